@@ -197,6 +197,8 @@ impl Common {
             {
                 self.is_unrestricted(principal)
             }
+            // Priorities are older than this action, and files without it must keep working.
+            None if action == Action::UsePriorities && !self.has_list(action) => true,
             None if action.objects().is_some() => self.is_permissive(),
             None => self.allows_unlisted_administration(action, principal),
         }

@@ -30,6 +30,7 @@ const SESSION: Acl = PerObject(&[
 ]);
 const SUBMISSION: Acl = PerObject(&[
     RunTasks,
+    UsePriorities,
     UseSecrets,
     RegisterFrameworks,
     ReserveResources,

@@ -1,5 +1,7 @@
-//! Finds the deployments, rollbacks and failures in a write of job records, for the event timeline.
+//! Finds the deployments, evictions and failures in a write of job records, for the event timeline.
 //! Comparing stored records means that each change is reported once, by the leader that writes it.
+
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -18,6 +20,14 @@ pub enum Change {
     RolledBack { version: u32, cause: String },
     /// The job failed for this reason.
     Failed(String),
+    /// This many runs lost their tasks to another job or to the owner of revocable resources, or
+    /// else because their gang was stopped.
+    Evicted {
+        tasks: usize,
+        reason: String,
+        for_job: Option<JobId>,
+        by_agent: bool,
+    },
 }
 
 /// The name and the user of a job.
@@ -40,6 +50,20 @@ struct JobFields {
     update_failed: String,
     #[serde(default)]
     reason: String,
+}
+
+#[derive(Deserialize)]
+struct RunFields {
+    eviction: Option<EvictionFields>,
+}
+
+#[derive(Deserialize)]
+struct EvictionFields {
+    number: u32,
+    reason: String,
+    for_job: Option<JobId>,
+    #[serde(default)]
+    by_agent: bool,
 }
 
 #[derive(Deserialize)]
@@ -66,7 +90,8 @@ fn read<'a, T: Deserialize<'a>>(value: Option<&'a [u8]>) -> Option<T> {
 }
 
 impl Write<'_> {
-    /// Returns the changes that the write makes, in the order of its records.
+    /// Returns the changes that the write makes: its evictions, then the others in the order of its
+    /// records.
     pub fn changes(&self) -> Vec<(JobId, Label, Change)> {
         let change = |record: &Record| {
             let (before, after) = (|| (self.stored)(&record.key), Some(&record.value[..]));
@@ -84,7 +109,38 @@ impl Write<'_> {
                 _ => None,
             }
         };
-        self.records.iter().filter_map(change).collect()
+        let changes = self.records.iter().filter_map(change);
+        self.evictions().chain(changes).collect()
+    }
+
+    /// Returns one change for all new evictions with the same job and reason.
+    fn evictions(&self) -> impl Iterator<Item = (JobId, Label, Change)> {
+        let eviction = |value| read::<RunFields>(value)?.eviction;
+        let mut counts = BTreeMap::new();
+        for record in self.records {
+            if let Some(Key::Run(id, _)) = Key::parse(&record.key)
+                && let Some(after) = eviction(Some(&record.value[..]))
+                && eviction((self.stored)(&record.key)).is_none_or(|it| it.number < after.number)
+            {
+                *counts
+                    .entry((id, after.reason, after.for_job, after.by_agent))
+                    .or_default() += 1;
+            }
+        }
+        counts
+            .into_iter()
+            .filter_map(|((id, reason, for_job, by_agent), tasks)| {
+                Some((
+                    id,
+                    self.label(id)?,
+                    Change::Evicted {
+                        tasks,
+                        reason,
+                        for_job,
+                        by_agent,
+                    },
+                ))
+            })
     }
 
     /// Returns the name and the user of a job after the write.

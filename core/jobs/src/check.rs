@@ -18,6 +18,8 @@ use crate::task::{port_position, port_variable};
 /// Maximum number of tasks of one job.
 pub const COUNT_MAX: u32 = 10_000;
 const NAME_MAX: usize = 64;
+/// Maximum number of tasks of a gang. Each task's environment lists all of them.
+const GANG_MAX: u32 = 500;
 const PORTS_MAX: u32 = 100;
 
 /// What is wrong with a field, and what to write instead.
@@ -55,6 +57,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_named_ports(spec)?;
     check_placement(spec)?;
     check_count(spec)?;
+    check_gang(spec)?;
     check_environment(spec)?;
     container::check(spec)?;
     sidecars::check(spec)?;
@@ -170,8 +173,32 @@ fn check_placement(spec: &Spec) -> Result<(), Problem> {
             "'every_agent' sets the number of instances: remove it",
         );
     }
+    if spec.preemptible && spec.service.is_some() {
+        return problem("preemptible", "it applies to batch jobs: remove it");
+    }
     if spec.max_running > 0 && spec.service.is_some() {
         return problem("max_running", "it applies to batch jobs: use 'count'");
+    }
+    Ok(())
+}
+
+fn check_gang(spec: &Spec) -> Result<(), Problem> {
+    if !spec.gang {
+        return Ok(());
+    }
+    let conflicts = [
+        ("service", spec.service.is_some()),
+        ("max_running", spec.max_running > 0),
+        ("resource_pool", spec.resource_pool.is_some()),
+    ];
+    if let Some((field, _)) = conflicts.iter().find(|(_, is_set)| *is_set) {
+        return problem(
+            "gang",
+            format!("it cannot be combined with '{field}': remove one of the two"),
+        );
+    }
+    if spec.count > GANG_MAX {
+        return problem("count", format!("a gang can have up to {GANG_MAX} tasks"));
     }
     Ok(())
 }

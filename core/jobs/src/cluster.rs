@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use caprock_model::{Millis, Name, Quantities, Ranges, Reservation, Resources, Scalar};
+use caprock_model::lending::Lending;
+use caprock_model::{Millis, Name, Quantities, Ranges, Reservation, Resource, Resources, Scalar};
 use caprock_proto::mesos::v1::{Attribute, Offer};
 
 use crate::spec::Pool;
@@ -44,6 +45,10 @@ pub struct Host {
     /// Set if the agent has reservations. It holds all resources except volumes, and the part of
     /// them that other frameworks use.
     pub reservations: Option<(Resources, Resources)>,
+    /// The sources of its revocable resources, which the other fields do not include.
+    pub lending: Lending,
+    /// The revocable resources that other frameworks use.
+    pub lent_to_others: Quantities,
 }
 
 impl Host {
@@ -112,10 +117,25 @@ impl Host {
         &unused - &reserved + &marked
     }
 
+    /// Returns the amounts that other frameworks leave of the resources that pass a filter, or
+    /// `None` if the agent has no reservations.
+    pub(crate) fn left_of(&self, filter: impl Fn(&Resource) -> bool) -> Option<Quantities> {
+        let (total, foreign) = self.reservations.as_ref()?;
+        Some(total.filter(&filter).counts() - &foreign.filter(&filter).counts())
+    }
+
+    /// Returns the unreserved amounts that no other framework uses.
+    pub(crate) fn unreserved(&self) -> Quantities {
+        self.left_of(Resource::is_unreserved)
+            .unwrap_or_else(|| self.total.clone() - &self.foreign)
+    }
+
     /// Returns whether other frameworks use any of the agent's resources.
     pub(crate) fn is_shared(&self) -> bool {
         let reserved = self.reservations.as_ref();
-        !self.foreign.is_empty() || reserved.is_some_and(|(_, foreign)| !foreign.is_empty())
+        !self.foreign.is_empty()
+            || !self.lent_to_others.is_empty()
+            || reserved.is_some_and(|(_, foreign)| !foreign.is_empty())
     }
 
     pub(crate) fn accepts_tasks(&self) -> bool {
@@ -134,6 +154,14 @@ pub fn attributes(hostname: &str, attributes: &[Attribute]) -> BTreeMap<String, 
         }
     }
     values
+}
+
+/// The guarantee of a top-level role.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Guarantee {
+    pub amounts: Quantities,
+    /// The unreserved resources that other frameworks use in the role and its subroles.
+    pub foreign: Quantities,
 }
 
 /// The quota limits of a role.

@@ -383,6 +383,8 @@ pub struct Run {
     pub earlier: Vec<Ended>,
     /// Agents on which recent attempts failed, oldest first.
     pub failed_on: Vec<String>,
+    /// The latest decision to take a task away from this run.
+    pub eviction: Option<Eviction>,
 
     pub live: Option<Live>,
     /// The instance that keeps serving until its replacement is healthy.
@@ -417,6 +419,11 @@ impl Run {
         }
     }
 
+    /// Returns why a task of this run is evicted, if it is.
+    pub fn eviction_of(&self, task: &Live) -> Option<&Eviction> {
+        self.eviction.as_ref().filter(|it| task.number <= it.number)
+    }
+
     /// Returns the number of the next task.
     pub fn next_number(&self) -> u32 {
         let live = self.tasks().map(|live| live.number).max();
@@ -428,6 +435,18 @@ impl Run {
         let live = self.live.as_ref();
         live.is_some_and(|live| live.stable && live.version == version)
     }
+}
+
+/// The decision to stop a batch task and to queue its run again, without using a retry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Eviction {
+    /// The number of the task.
+    pub number: u32,
+    pub reason: String,
+    /// The job that needs the resources, if that is the reason.
+    pub for_job: Option<JobId>,
+    /// Whether the agent evicted the task to reclaim revocable resources.
+    pub by_agent: bool,
 }
 
 /// A terminal task, kept so that users can find its output.
@@ -466,6 +485,10 @@ pub struct Live {
     pub agent: Agent,
     /// The task's resources, including the number of its ports.
     pub resources: Quantities,
+    /// The revocable part of `resources`.
+    pub borrowed: Quantities,
+    /// The reserved part of `resources`.
+    pub reserved: Quantities,
     /// The task's ports, in the order of `$PORT0`, `$PORT1`.
     pub ports: Vec<u64>,
     pub named_ports: BTreeMap<String, u64>,

@@ -2,16 +2,24 @@
 
 mod actions;
 mod agents;
+mod borrowing;
 mod canaries;
 mod capacity;
 mod claims;
 mod drain_plan;
+mod earmarks;
 mod end;
+mod eviction;
 mod explain;
+mod fairness;
+mod gangs;
+mod gathering;
+mod guarantees;
 mod offers;
 mod phases;
 mod placement;
 mod plan;
+mod preemption;
 mod ready;
 mod reconcile;
 mod restore;
@@ -25,7 +33,9 @@ mod spread;
 mod status;
 mod submit;
 mod surplus;
+mod usage;
 mod versions;
+mod victims;
 mod wall_clock;
 
 use std::cmp::Reverse;
@@ -36,8 +46,8 @@ use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis, Quantities};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
-use crate::cluster::{Host, Quota};
-use crate::job::{Index, Job, JobId, Phase, Run};
+use crate::cluster::{Guarantee, Host, Quota};
+use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
 use crate::routes::Published;
@@ -46,6 +56,7 @@ pub use actions::Action;
 pub(crate) use claims::Claim;
 pub use drain_plan::{Displaced, Fate};
 pub(crate) use explain::Explainer;
+pub(crate) use fairness::Average;
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
 pub(crate) use rollout::FAILURES_MAX;
@@ -99,6 +110,7 @@ pub struct Jobs {
     common: Common,
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
+    fairness: fairness::Fairness,
     /// The volume claims, by service name and instance index.
     claims: BTreeMap<(String, Index), Claim>,
     /// The routes of the active services, as they are stored.
@@ -112,9 +124,17 @@ pub struct Jobs {
     hosts_changed: bool,
     /// The quotas, by role.
     quotas: BTreeMap<String, Quota>,
+    /// The guarantees of all roles, including those without jobs.
+    guarantees: BTreeMap<String, Guarantee>,
     roles: roles::Roles,
     sizes: sizes::Sizes,
     limits: QueueLimits,
+    /// No gang may hold offers before this time.
+    gather_from: Option<Millis>,
+    /// The offers that are held for a gang.
+    gathering: Option<gathering::Gathering>,
+    preemption: preemption::Preemption,
+    earmarks: earmarks::Earmarks,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
@@ -197,6 +217,7 @@ impl Jobs {
     pub fn subscribed(&mut self) {
         self.revive = false;
         self.roles.subscribed();
+        self.forget_offers();
         self.trouble.clear();
         self.calls.clear();
     }
@@ -221,6 +242,7 @@ impl Jobs {
 
     /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
+        self.fairness.now = now;
         if self.disabled.is_some() {
             return;
         }
@@ -236,6 +258,8 @@ impl Jobs {
             self.review_agents(now);
         }
         self.advance_rollouts(now);
+        self.review_gathering(now);
+        self.preempt(now);
     }
 
     /// Returns when [`Jobs::tick`] has to be called next.
@@ -245,6 +269,8 @@ impl Jobs {
             self.starts.first().map(|(at, _)| self.steady_time(*at)),
             self.rollouts.first().map(|(at, _)| now.max(*at)),
             self.next_lost,
+            self.gathering.as_ref().map(|gathering| gathering.until),
+            self.earmarks.renew_at,
             self.hosts_changed.then_some(now),
         ];
         let next = times.into_iter().flatten().min();
@@ -274,6 +300,7 @@ impl Jobs {
             }
             Key::Routes(id) => self.routes.get(id).map(Stored::encode),
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
+            Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
         };
         Record {
@@ -298,6 +325,14 @@ impl Jobs {
         self.jobs.get_mut(&id)?.runs.get_mut(index as usize)
     }
 
+    /// Returns the tasks of batch jobs that are not known to be terminal.
+    fn batch_tasks(&self) -> impl Iterator<Item = (&Job, Index, &Live)> {
+        self.live.iter().filter_map(|(id, index)| {
+            let job = self.jobs.get(id).filter(|job| !job.is_service())?;
+            Some((job, *index, job.runs.get(*index as usize)?.live.as_ref()?))
+        })
+    }
+
     /// Returns the indexes of a job's runs.
     fn indexes(&self, id: JobId) -> std::ops::Range<Index> {
         let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
@@ -318,6 +353,7 @@ impl Jobs {
             self.finished_runs += job.runs.len();
         } else {
             self.unfinished_runs += job.runs.len();
+            self.preemption.note(&job);
             self.services.extend(job.is_service().then_some(id));
             self.children
                 .extend(job.started_by.map(|parent| (parent, id)));

@@ -21,6 +21,9 @@ pub struct Plan {
     pub starts: Vec<AgentTasks>,
     /// The agents on which tasks would be stopped.
     pub stops: Vec<AgentTasks>,
+    /// The preemptible jobs that would lose tasks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evicts: Vec<JobTasks>,
     /// The number of tasks that cannot start now.
     pub unplaced: usize,
     /// The reason why those tasks cannot start.
@@ -53,6 +56,13 @@ pub struct Change {
 pub struct AgentTasks {
     pub agent_id: String,
     pub hostname: String,
+    pub tasks: usize,
+}
+
+/// A number of tasks of one job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTasks {
+    pub job: JobId,
     pub tasks: usize,
 }
 

@@ -1,12 +1,16 @@
 //! The order of the queue and the choice of agents. Clusters and simulations share this code.
 //!
 //! Queued runs are sorted by priority, then services before batch jobs, then by policy: first come,
-//! first served (FCFS) or shortest job first (SJF). They are placed in that order.
+//! first served (FCFS) or shortest job first (SJF). They are placed in that order. Under the fair
+//! policy, the users take turns instead.
 //!
 //! A batch job that has to wait for other batch tasks to finish blocks the batch jobs behind it,
 //! which would otherwise take the resources that it waits for. With backfill they may start if that
 //! does not delay it (EASY backfill). A run that would not fit even then blocks nothing, and
 //! nothing blocks a service.
+
+mod gang;
+mod turns;
 
 use std::cmp::Reverse;
 
@@ -14,6 +18,8 @@ use caprock_model::{DurationMs, Millis, Quantities};
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
+use gang::Verdict;
+use turns::Turns;
 
 /// Maximum number of rejected runs that are kept to reject larger runs without a search.
 const REJECTED_MAX: usize = 64;
@@ -27,6 +33,8 @@ pub enum Order {
     Fcfs,
     /// Shortest job first.
     Sjf,
+    /// The user with the least recent usage first.
+    Fair,
 }
 
 /// The policy of the queue.
@@ -46,6 +54,8 @@ pub struct Item {
     /// Runs of one job and version have the same requirements, unless `only` is set.
     pub version: u32,
     pub priority: i32,
+    /// Identifies the user under the fair policy.
+    pub owner: usize,
     /// The expected duration, if it is known.
     pub expected: Option<DurationMs>,
     /// The required resources, including the number of ports.
@@ -57,6 +67,28 @@ pub struct Item {
     pub constrained: bool,
     /// The only node that it can run on.
     pub only: Option<usize>,
+    /// The number of tasks of a gang, for which this item stands; 0 for other runs.
+    pub gang: usize,
+    /// Whether a node can take only one task of the job.
+    pub exclusive: bool,
+}
+
+impl Item {
+    /// Returns the number of tasks that have to start together.
+    pub fn tasks(&self) -> usize {
+        self.gang.max(1)
+    }
+
+    /// Returns the resources of all these tasks.
+    pub fn total(&self) -> Quantities {
+        (1..self.gang).fold(self.demand.clone(), |sum, _| sum + &self.demand)
+    }
+
+    /// Returns how many of these tasks fit into the resources of one node.
+    pub fn slots(&self, resources: &Quantities) -> usize {
+        let most = if self.exclusive { 1 } else { self.tasks() };
+        times(resources, &self.demand).min(most)
+    }
 }
 
 /// An agent, as the queue sees it.
@@ -112,9 +144,30 @@ pub trait Placement {
         false
     }
 
+    /// Frees resources for the run if that lets it start on some of the `usable` nodes. Returns
+    /// false if the run must not start now, whatever the nodes have.
+    fn make_room(
+        &mut self,
+        _item: &Item,
+        _usable: impl Iterator<Item = usize>,
+        _nodes: &mut [Node],
+    ) -> bool {
+        true
+    }
+
+    /// Returns whether a gang may hold offers until it has enough of them.
+    fn may_gather(&self) -> bool {
+        false
+    }
+
     /// Returns whether the run fits into the quota now, later or never.
     fn quota(&self, _item: &Item) -> QuotaFit {
         QuotaFit::Now
+    }
+
+    /// Returns the recent usage of the run's owner, including the runs that were just placed.
+    fn usage(&self, _item: &Item) -> f64 {
+        0.0
     }
 
     /// Records a placement.
@@ -126,6 +179,15 @@ pub trait Placement {
 pub struct Anywhere;
 
 impl Placement for Anywhere {}
+
+/// Returns how many tasks with this demand fit into these resources.
+pub(crate) fn times(resources: &Quantities, demand: &Quantities) -> usize {
+    let each = demand.iter();
+    let least = each
+        .filter_map(|(name, amount)| resources.of(name).0.checked_div(amount.0))
+        .min();
+    least.map_or(usize::MAX, |times| usize::try_from(times).unwrap_or(0))
+}
 
 impl Node {
     fn has_room(&self, item: &Item) -> bool {
@@ -178,7 +240,7 @@ impl Node {
 pub fn sort(order: Order, typical: DurationMs, items: &mut [Item]) {
     items.sort_by_cached_key(|item| {
         let length = match order {
-            Order::Fcfs => DurationMs::ZERO,
+            Order::Fcfs | Order::Fair => DurationMs::ZERO,
             Order::Sjf => item.expected.unwrap_or(typical),
         };
         let rank = (Reverse(item.priority), !item.service, length);
@@ -218,17 +280,19 @@ impl Reservation {
         }
     }
 
+    /// Returns whether a run is expected to finish before the one that waits can start.
+    fn is_in_time(&self, item: &Item, now: Millis) -> bool {
+        let ends = item.expected.map(|expected| now + expected);
+        matches!((ends, self.at), (Some(ends), Some(at)) if ends <= at)
+    }
+
     /// Returns whether a run can start on a node without delaying the one that waits.
     fn allows(&self, item: &Item, node: usize, now: Millis) -> bool {
-        let ends = item.expected.map(|expected| now + expected);
-        let in_time = matches!((ends, self.at), (Some(ends), Some(at)) if ends <= at);
-        node != self.node || in_time || self.spare.contains(&item.demand)
+        node != self.node || self.is_in_time(item, now) || self.spare.contains(&item.demand)
     }
 
     fn note(&mut self, item: &Item, node: usize, now: Millis) {
-        let ends = item.expected.map(|expected| now + expected);
-        let in_time = matches!((ends, self.at), (Some(ends), Some(at)) if ends <= at);
-        if node == self.node && !in_time {
+        if node == self.node && !self.is_in_time(item, now) {
             self.spare -= &item.demand;
         }
     }
@@ -237,8 +301,11 @@ impl Reservation {
 /// The result of [`plan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// The launches, each as an index into the items and an index into the nodes.
+    /// The launches, each as an index into the items and an index into the nodes. A gang has one
+    /// entry for each task.
     pub starts: Vec<(usize, usize)>,
+    /// The gang that lacks only offers, and the nodes whose offers it needs.
+    pub gathers: Option<(usize, Vec<usize>)>,
     /// Whether no batch run that is queued after these items could start on any node.
     pub is_blocked: bool,
 }
@@ -256,13 +323,36 @@ pub fn plan(
     // These are the offered nodes that batch jobs may still use.
     let mut open: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].offered).collect();
     let offered = open.clone();
+    // A gang also has to know which of the other nodes are kept for earlier runs.
+    let mut closed = vec![false; nodes.len()];
+    let mut gathers = None;
     let mut rejected: Vec<&Item> = Vec::new();
     let mut rejected_job = None;
-    for (position, item) in items.iter().enumerate() {
+    let mut turns = Turns::new(rules.order, items, placement);
+    while let Some((position, item)) = turns.next(placement) {
         if (!item.service && open.is_empty())
             || (rejected_job == Some((item.job, item.version)) && item.only.is_none())
             || rejected.iter().any(|other| is_harder(item, other))
         {
+            continue;
+        }
+        if item.gang > 0 {
+            let is_usable = |node: &usize| {
+                let reserved = reservation.as_ref().filter(|it| it.node == *node);
+                !closed[*node] && reserved.is_none_or(|it| it.is_in_time(item, now))
+            };
+            let usable: Vec<usize> = (0..nodes.len()).filter(is_usable).collect();
+            match gang::place(item, now, nodes, usable, placement) {
+                Verdict::Starts(chosen) => starts.extend(chosen.iter().map(|at| (position, *at))),
+                Verdict::Gathers(wanted) if gathers.is_none() => {
+                    close(&wanted, &mut closed, &mut open);
+                    gathers = Some((position, wanted));
+                }
+                Verdict::Awaits(kept) if reservation.is_none() => {
+                    close(&kept, &mut closed, &mut open);
+                }
+                Verdict::Gathers(_) | Verdict::Awaits(_) => {}
+            }
             continue;
         }
         let usable = match (&item.only, item.service) {
@@ -270,11 +360,13 @@ pub fn plan(
             (None, true) => offered.as_slice(),
             (None, false) => open.as_slice(),
         };
-        let fitting = usable.iter().copied().filter(|node| {
+        let usable = usable.iter().copied().filter(|node| {
             let reserved = reservation.as_ref().filter(|_| !item.service);
-            nodes[*node].has_room(item)
-                && placement.allows(item, *node)
-                && reserved.is_none_or(|reserved| reserved.allows(item, *node, now))
+            reserved.is_none_or(|reserved| reserved.allows(item, *node, now))
+        });
+        let may_start = placement.make_room(item, usable.clone(), nodes);
+        let fitting = usable.filter(|node| {
+            may_start && nodes[*node].has_room(item) && placement.allows(item, *node)
         });
         if let Some((penalty, node)) = choose(item, nodes, fitting, placement) {
             if prefers_another(item, nodes, penalty, placement) {
@@ -303,17 +395,29 @@ pub fn plan(
         }
         if item.service {
             let kept = Reservation::new(item, nodes, &awaited, now).node;
-            open.retain(|node| *node != kept);
+            close(&[kept], &mut closed, &mut open);
         } else if rules.backfill {
             reservation = Some(Reservation::new(item, nodes, &awaited, now));
         } else if item.constrained {
-            open.retain(|node| awaited.binary_search(node).is_err());
+            close(&awaited, &mut closed, &mut open);
         } else {
             open.clear();
         }
     }
     let is_blocked = open.is_empty();
-    Planned { starts, is_blocked }
+    Planned {
+        starts,
+        gathers,
+        is_blocked,
+    }
+}
+
+/// Keeps nodes from the batch jobs that are still to be placed.
+fn close(nodes: &[usize], closed: &mut [bool], open: &mut Vec<usize>) {
+    for node in nodes {
+        closed[*node] = true;
+    }
+    open.retain(|node| !closed[*node]);
 }
 
 /// Returns whether `item` is certain not to fit on any node where the unconstrained run `other` did

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | 1 | No `schema` field. Keys `common`, `job/ID`, `run/ID/INDEX` and `learnt/NAME` |
 //! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
-//! | 2, log revision 6 | Adds optional fields and `routes/ID` |
+//! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
@@ -22,10 +22,10 @@ use caprock_model::{DurationMs, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::job::{
-    Agent, Dependency, Ended, Fallback, Index, Job, JobId, Outcome, Phase, Run, ScheduleLog,
-    Version,
+    Agent, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
+    ScheduleLog, Version,
 };
-use crate::jobs::{Claim, Common, Learnt};
+use crate::jobs::{Average, Claim, Common, Learnt};
 use crate::queue::{Order, Rules};
 use spec::SpecRecord;
 
@@ -42,6 +42,7 @@ pub(crate) enum Key {
     Learnt(String),
     Claim(String, Index),
     Routes(JobId),
+    Usage(String),
 }
 
 impl Key {
@@ -53,6 +54,7 @@ impl Key {
             Self::Version(id, number) => format!("version/{id}/{number}"),
             Self::Routes(id) => format!("{ROUTES_PREFIX}{id}"),
             Self::Learnt(name) => format!("learnt/{name}"),
+            Self::Usage(owner) => format!("usage/{owner}"),
             Self::Claim(name, index) => format!("claim/{name}/{index}"),
         }
     }
@@ -67,6 +69,7 @@ impl Key {
             ["version", id, number] => Self::Version(id.parse().ok()?, number.parse().ok()?),
             ["routes", id] => Self::Routes(id.parse().ok()?),
             ["learnt", name] => Self::Learnt(name.to_owned()),
+            ["usage", _, ..] => Self::Usage(text.split_once('/')?.1.to_owned()),
             ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
             _ => return None,
         })
@@ -115,6 +118,8 @@ enum OrderRecord {
     #[default]
     Fcfs,
     Sjf,
+    /// Added in log revision 6.
+    Fair,
 }
 
 impl Stored for Common {
@@ -124,6 +129,7 @@ impl Stored for Common {
         let order = match self.rules.order {
             Order::Fcfs => OrderRecord::Fcfs,
             Order::Sjf => OrderRecord::Sjf,
+            Order::Fair => OrderRecord::Fair,
         };
         let backfill = self.rules.backfill;
         CommonRecord {
@@ -137,6 +143,7 @@ impl Stored for Common {
         let order = match record.rules.order {
             OrderRecord::Fcfs => Order::Fcfs,
             OrderRecord::Sjf => Order::Sjf,
+            OrderRecord::Fair => Order::Fair,
         };
         let backfill = record.rules.backfill;
         Self {
@@ -169,6 +176,35 @@ impl Stored for Learnt {
         Self {
             runs: record.runs,
             mean: DurationMs(record.mean),
+            at: Millis(record.at),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UsageRecord {
+    cpus: f64,
+    mem: f64,
+    gpus: f64,
+    at: i64,
+}
+
+impl Stored for Average {
+    type Record = UsageRecord;
+
+    fn to_record(&self) -> UsageRecord {
+        let ([cpus, mem, gpus], at) = (self.amounts, self.at.0);
+        UsageRecord {
+            cpus,
+            mem,
+            gpus,
+            at,
+        }
+    }
+
+    fn from_record(record: UsageRecord) -> Self {
+        Self {
+            amounts: [record.cpus, record.mem, record.gpus],
             at: Millis(record.at),
         }
     }
@@ -454,6 +490,19 @@ pub(crate) struct RunRecord {
     earlier: Vec<EndedRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failed_on: Vec<String>,
+    /// Added in log revision 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    eviction: Option<EvictionRecord>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EvictionRecord {
+    number: u32,
+    reason: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    for_job: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    by_agent: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -480,6 +529,12 @@ impl Stored for Run {
             last: self.last.as_ref().map(Ended::to_record),
             earlier: self.earlier.iter().map(Ended::to_record).collect(),
             failed_on: self.failed_on.clone(),
+            eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
+                number: eviction.number,
+                reason: eviction.reason.clone(),
+                for_job: eviction.for_job,
+                by_agent: eviction.by_agent,
+            }),
         }
     }
 
@@ -496,6 +551,12 @@ impl Stored for Run {
             last: record.last.map(Ended::from_record),
             earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
             failed_on: record.failed_on,
+            eviction: record.eviction.map(|eviction| Eviction {
+                number: eviction.number,
+                reason: eviction.reason,
+                for_job: eviction.for_job,
+                by_agent: eviction.by_agent,
+            }),
             ..Self::default()
         }
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_leader::LeaderView;
-use caprock_model::role::is_within;
+use caprock_model::role::ancestors;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 use caprock_registry::{Agent, PackedStatus, Registry, Task};
 
-use crate::cluster::{self, Host, HostState, Quota};
+use crate::cluster::{self, Guarantee, Host, HostState, Quota};
 use crate::{Jobs, KnownTask};
 
 /// The runner's failover timeout. A new leader subscribes immediately, so it expires only if the
@@ -25,6 +25,7 @@ pub(crate) fn framework_info(id: &str, user: &str, roles: Vec<String>) -> Framew
         capability::Type::PartitionAware,
         capability::Type::ReservationRefinement,
         capability::Type::GpuResources,
+        capability::Type::RevocableResources,
     ];
     let capability = |kind: capability::Type| Capability {
         r#type: Some(kind as i32),
@@ -114,15 +115,17 @@ impl AgentTracker {
             let earlier = known.and_then(|(_, since)| *since);
             let earlier = earlier.filter(|_| !self.had_contact(agent, view));
             let silent_since = silent_since(agent, view, now).map(|since| earlier.unwrap_or(since));
-            let conditions = condition_kinds(view, &id);
             let seen = self.seen.as_ref();
             if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since)
-                && seen.is_some_and(|(_, before)| condition_kinds(before, &id) == conditions)
+                && seen.is_some_and(|(_, before)| {
+                    before.agent_health.get(&id) == view.agent_health.get(&id)
+                })
             {
                 continue;
             }
             let host = Host {
-                conditions,
+                conditions: condition_kinds(view, &id),
+                lending: view.lending(&id).unwrap_or_default(),
                 ..host(agent, &framework, jobs.default_role(), silent_since)
             };
             changes.push((id.to_string(), Some(host)));
@@ -130,9 +133,7 @@ impl AgentTracker {
         }
         self.seen = Some((registry.clone(), view.clone()));
         jobs.update_hosts(changes);
-        let roles = jobs.known_roles();
-        let quotas: Vec<Quota> = roles.map(|it| quota(registry, &framework, it)).collect();
-        jobs.set_quotas(quotas);
+        refresh_quotas(jobs, registry, &framework);
     }
 
     /// Returns whether the agent has attached, or answered an overdue ping, since the last refresh.
@@ -182,10 +183,15 @@ fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis>
 }
 
 fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option<Millis>) -> Host {
-    let (volumes, total) = agent.total.partition(Resource::is_persistent_volume);
+    let (volumes, total) = agent
+        .total
+        .non_revocable()
+        .partition(Resource::is_persistent_volume);
     let others = agent.used_by.iter().filter(|(id, _)| *id != framework);
     let foreign: Resources = others.map(|(_, used)| used).sum();
+    let lent_to_others = foreign.revocable().quantities();
     let foreign = foreign
+        .non_revocable()
         .unallocated()
         .filter(|it| !it.is_persistent_volume());
     let mut host = Host {
@@ -197,6 +203,7 @@ fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option
         },
         silent_since,
         volumes,
+        lent_to_others,
         ..Host::default()
     };
     let has_reservations = !total.iter().all(Resource::is_unreserved);
@@ -206,22 +213,35 @@ fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option
     host
 }
 
-fn quota(registry: &Registry, framework: &FrameworkId, role: &str) -> Quota {
-    let role = Role::from(role);
-    let Some(quota) = registry.quota(&role) else {
-        return Quota::default();
-    };
-    let mut foreign = Quantities::new();
-    for other in registry.frameworks().filter(|other| other.id != *framework) {
-        for (charged_to, amounts) in &other.charged {
-            if is_within(charged_to, &role) {
-                foreign += amounts;
+/// Passes on the quotas of all roles, because a plan may be for a role that has no jobs yet.
+fn refresh_quotas(jobs: &mut Jobs, registry: &Registry, framework: &FrameworkId) {
+    let roles = registry
+        .quotas()
+        .map(|(role, _)| (role.as_str(), Quantities::new()));
+    let mut foreign: BTreeMap<&str, Quantities> = roles.collect();
+    if !foreign.is_empty() {
+        let others = registry.frameworks().filter(|other| other.id != *framework);
+        for (role, amounts) in others.flat_map(|other| &other.charged) {
+            for role in ancestors(role).chain([role.as_str()]) {
+                foreign.entry(role).and_modify(|sum| *sum += amounts);
             }
         }
     }
-    Quota {
-        role: role.to_string(),
-        limits: quota.limits.clone(),
-        foreign,
+    let (mut quotas, mut guarantees) = (Vec::new(), BTreeMap::new());
+    for (role, quota) in registry.quotas() {
+        let foreign = foreign.remove(role.as_str()).unwrap_or_default();
+        // The allocator honours only the guarantees of top-level roles.
+        if !quota.guarantees.is_empty() && !role.contains('/') {
+            let (amounts, foreign) = (quota.guarantees.clone(), foreign.clone());
+            guarantees.insert(role.to_string(), Guarantee { amounts, foreign });
+        }
+        let (role, limits) = (role.to_string(), quota.limits.clone());
+        quotas.push(Quota {
+            role,
+            limits,
+            foreign,
+        });
     }
+    jobs.set_quotas(quotas);
+    jobs.set_guarantees(guarantees);
 }

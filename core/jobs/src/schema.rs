@@ -90,6 +90,8 @@ pub(crate) const JOB: &[Field] = &[
     ("resource_pool", R6, Text, "reserved or unreserved: the only resources that the tasks use."),
     ("port_variables", R6, PAIRS, "Further variables for ports, such as {PORT: http}."),
     ("sidecars", R6, List(&Fields("Sidecar")), "Containers that start before each task."),
+    ("gang", R6, Flag, "Starts all tasks together or not at all, and retries them together."),
+    ("preemptible", R6, Flag, "Lets the tasks borrow idle resources and be evicted."),
 ];
 
 #[rustfmt::skip]

@@ -117,6 +117,7 @@ impl Session {
     /// Records that the event stream has closed.
     pub fn disconnected(&mut self) {
         self.is_subscribed = false;
+        self.jobs.forget_offers();
     }
 
     /// Returns when the next step is due if no request or event arrives.
@@ -199,8 +200,12 @@ impl Session {
             }
             (event::Type::Update, _, Some(update)) => self.jobs.update(now, &update.status),
             (event::Type::Error, ..) => self.disconnected(),
-            // Offers are answered immediately, so none needs to be rescinded. Status updates cover
-            // the remaining events.
+            (event::Type::Rescind, ..) => {
+                if let Some(rescind) = &event.rescind {
+                    self.jobs.rescind(&rescind.offer_id);
+                }
+            }
+            // Status updates cover the remaining events.
             _ => {}
         }
     }

@@ -173,6 +173,12 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(deserialize_with = "fields::one_or_many")]
     pub sidecars: Vec<Sidecar>,
+    /// The tasks start together or not at all, and are retried together.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gang: bool,
+    /// The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub preemptible: bool,
 }
 
 /// A container beside each task of a job. Fields mean the same as in the job.
@@ -370,6 +376,8 @@ impl Spec {
             resource_pool: None,
             port_variables: BTreeMap::new(),
             sidecars: Vec::new(),
+            gang: false,
+            preemptible: false,
         }
     }
 

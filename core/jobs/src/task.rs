@@ -7,7 +7,7 @@ pub(crate) mod volumes;
 use std::collections::BTreeMap;
 
 use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::{DRAIN_LAST_LABEL, label_of};
+use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
 use caprock_model::{AgentId, Amount, Millis, Name, Quantities, Ranges, Resources, Scalar};
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
 use caprock_proto::mesos::v1::{
@@ -171,6 +171,27 @@ fn assign_ports(spec: &Spec, resources: &Resources) -> AssignedPorts {
     ports
 }
 
+/// Returns the agent's port behind `$PORT0`.
+pub(crate) fn first_port(spec: &Spec, resources: &Resources) -> Option<u64> {
+    assign_ports(spec, resources).first().map(|(_, port)| *port)
+}
+
+/// Sets environment variables, unless the job sets them.
+pub(crate) fn add_variables(info: &mut TaskInfo, added: &[(&str, String)]) {
+    let Some(environment) = info.command.as_mut().and_then(|it| it.environment.as_mut()) else {
+        return;
+    };
+    for (name, value) in added {
+        if environment.variables.iter().all(|it| it.name != *name) {
+            environment.variables.push(environment::Variable {
+                name: (*name).to_owned(),
+                value: Some(value.clone()),
+                ..environment::Variable::default()
+            });
+        }
+    }
+}
+
 /// Builds the state of a task that has just been launched.
 pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) -> Live {
     // The resources came from an offer, or the master has validated them.
@@ -182,6 +203,22 @@ pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) ->
         .chain(of_executor)
         .flat_map(|it| &it.disk);
     let total = label_of(info, group::RESOURCES).and_then(|it| Quantities::parse(it).ok());
+    let resources = resources.filter(|it| !it.is_persistent_volume());
+    let own = resources.counts();
+    let total = total.unwrap_or_else(|| own.clone());
+    // Sidecars are served first, so they have the same kind of a resource if the main task has any.
+    let part = |of_main: Resources| -> Quantities {
+        let of_main = of_main.counts();
+        let amounts = of_main.iter();
+        amounts
+            .map(|(name, it)| {
+                (
+                    name.clone(),
+                    it + total.of(name).minus_clamped(own.of(name)),
+                )
+            })
+            .collect()
+    };
     let published = info.discovery.as_ref().and_then(|info| info.ports.as_ref());
     let published = published.map_or(&[][..], |ports| &ports.ports);
     let named = |port: &Port| Some((port.name.clone()?, u64::from(port.number)));
@@ -194,8 +231,9 @@ pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) ->
             ports => ports.iter().map(|port| port.number.into()).collect(),
         },
         named_ports: published.iter().filter_map(named).collect(),
-        resources: total
-            .unwrap_or_else(|| resources.filter(|it| !it.is_persistent_volume()).counts()),
+        borrowed: part(resources.revocable()),
+        reserved: part(resources.reserved()),
+        resources: total,
         has_volumes: disks.any(|disk| disk.persistence.is_some()),
         has_sidecars: info.executor.is_some(),
         state: TaskState::TaskStaging,
@@ -240,6 +278,13 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     }
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
+    }
+    if spec.preemptible {
+        labels.retain(|label| label.key != PRIORITY_LABEL);
+        labels.push(label((
+            &PRIORITY_LABEL.to_owned(),
+            &spec.priority.to_string(),
+        )));
     }
     if let Some(delay) = spec.stop_delay() {
         labels.retain(|label| label.key != STOP_DELAY_LABEL);

@@ -238,6 +238,9 @@ pub struct Queue {
     pub rules: Rules,
     pub waiting: usize,
     pub running: usize,
+    /// Under the fair policy, each user's recent usage as a share of the cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub usage: BTreeMap<String, f64>,
 }
 
 impl Jobs {
@@ -292,6 +295,7 @@ impl Jobs {
             rules: self.rules(),
             waiting: all.waiting,
             running: all.running,
+            usage: self.usage(),
         }
     }
 }
@@ -393,8 +397,29 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
             job.spec.name
         ));
     }
+    parts.extend(eviction_reason(job));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     parts.join("; ")
+}
+
+/// Says why tasks were evicted that have not started again.
+fn eviction_reason(job: &Job) -> Option<String> {
+    // A gang that is being stopped has its own explanation.
+    if !job.spec.preemptible || (job.spec.gang && job.live().next().is_some()) {
+        return None;
+    }
+    let open = job.runs.iter().filter(|run| run.outcome.is_none());
+    let mut evictions = open.filter_map(|run| {
+        run.eviction
+            .as_ref()
+            .filter(|it| run.next_number() - 1 == it.number)
+    });
+    evictions.find_map(|eviction| match eviction.for_job {
+        Some(id) => Some(format!("tasks were evicted for job {id}")),
+        None => eviction
+            .by_agent
+            .then(|| format!("tasks were {}", eviction.reason)),
+    })
 }
 
 fn retry_reason(job: &Job) -> Option<String> {
@@ -597,13 +622,20 @@ fn task(index: Index, run: &Run) -> Task {
     }
 }
 
-/// Returns why the attempt before the live one failed.
+/// Returns why the live task is evicted, why the attempt before it did not succeed, or that it
+/// borrows.
 fn last_message(run: &Run, live: &Live) -> String {
-    let before = run.last.as_ref().filter(|_| run.failures > 0);
-    match before {
-        Some(last) if live.number > 1 => format!("previous attempt: {}", last.message),
-        _ => String::new(),
+    if let Some(eviction) = run.eviction_of(live) {
+        return eviction.reason.clone();
     }
+    let before = run
+        .last
+        .as_ref()
+        .filter(|_| run.failures > 0 || run.eviction.is_some());
+    let before = before.filter(|_| live.number > 1);
+    let before = before.map(|last| format!("previous attempt: {}", last.message));
+    let borrows = (!live.borrowed.is_empty()).then(|| "uses revocable resources".to_owned());
+    Vec::from_iter(borrows.into_iter().chain(before)).join("; ")
 }
 
 fn state_name(live: &Live) -> &'static str {

@@ -64,6 +64,11 @@ impl AgentRig {
     }
 
     pub fn with(config: Config) -> Self {
+        Self::seeded(config, 7)
+    }
+
+    /// Creates an agent whose IDs differ from those of agents with another seed.
+    pub fn seeded(config: Config, entropy: u128) -> Self {
         let mut rig = Self {
             agent: Agent::new(config.clone()),
             config,
@@ -71,7 +76,7 @@ impl AgentRig {
             now: Millis(1_000_000),
             term: 1,
             timers: BTreeMap::new(),
-            entropy: 7,
+            entropy,
             next_request: 0,
             next_index: 0,
         };

@@ -6,14 +6,17 @@
 //!     ▲                             ▲──────────────────────────────────────────┘
 //!     └──── Effects ──────┐
 //!   test ── Input ──► AgentRig: agent ── records ──► disk ── restart ──► agent
+//!   test ── jobs ───► ClusterRig: the job runner, a LeaderRig and AgentRigs
 //! ```
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
 pub mod agent;
+pub mod cluster;
 pub mod leader;
 
 pub use agent::AgentRig;
+pub use cluster::ClusterRig;
 pub use leader::LeaderRig;
 
 /// The maximum number of timers fired in a row, which stops a timer that keeps rescheduling itself.

@@ -108,6 +108,8 @@ class Job(_Named, total=False):
     fetch: list[str | Fetch]
     labels: dict[str, str]
     priority: int
+    gang: bool
+    preemptible: bool
     retries: int
     backoff: Duration
     time_limit: Duration
@@ -211,12 +213,21 @@ class Change(TypedDict):
     new: Any
 
 
-class Plan(TypedDict):
-    """What submitting one job would do."""
+class JobTasks(TypedDict):
+    job: int
+    tasks: int
 
+
+class _Plan(TypedDict):
     name: str
     action: Literal["create", "update", "unchanged"]
     changes: list[Change]
+
+
+class Plan(_Plan, total=False):
+    """What submitting one job would do."""
+
+    evicts: list[JobTasks]
 
 
 class Port(TypedDict):

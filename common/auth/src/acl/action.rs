@@ -63,6 +63,8 @@ actions! {
         "Remove a framework and kill its tasks";
     RunTasks "run_tasks" "users" OwnUsers
         "Run tasks as a user; submit, change and cancel the jobs of that user";
+    UsePriorities "use_priorities" "priorities" Admin
+        "Give a job a priority above 0. Without this list, everyone may";
     UseSecrets "use_secrets" "secrets" OwnPrefix
         "Pass a secret to a task or a job, which can then read its value";
     ManageSecrets "manage_secrets" "secrets" OwnPrefix

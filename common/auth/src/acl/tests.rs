@@ -114,12 +114,15 @@ fn administrative_list_denies_everyone_it_does_not_name() {
 
 #[test]
 fn roles_grant_their_actions_and_nothing_else() {
-    let acls = acls(json!({"role_bindings": [
-        {"role": "admin", "principals": ["root"]},
-        {"role": "viewer", "principals": ["eve"]},
-        {"role": "submitter", "principals": ["ann"]},
-        {"role": "submitter", "principals": ["ci"], "users": ["deploy"]},
-    ]}));
+    // Priorities are unrestricted unless the file has a list for them.
+    let acls = acls(
+        json!({"use_priorities": only("op", "priorities"), "role_bindings": [
+            {"role": "admin", "principals": ["root"]},
+            {"role": "viewer", "principals": ["eve"]},
+            {"role": "submitter", "principals": ["ann"]},
+            {"role": "submitter", "principals": ["ci"], "users": ["deploy"]},
+        ]}),
+    );
     let may = |principal, action, object| acls.allows(action, Some(principal), Some(object));
     for &action in Action::ALL {
         assert!(may("root", action, "x"), "{action}");
@@ -147,6 +150,23 @@ fn role_applies_despite_a_catch_all_entry() {
     }));
     assert!(acls.allows(Action::RunTasks, Some("op"), Some("root")));
     assert!(acls.allows(Action::RunTasks, Some("marathon"), Some("root")));
+}
+
+#[test]
+fn priorities_are_restricted_only_by_their_own_list() {
+    let bindings = json!([{"role": "submitter", "principals": ["ann", "bob"]}]);
+    let list = json!([{"principals": {"values": ["ann"]}, "priorities": {"values": ["10"]}}]);
+    let open = acls(json!({"role_bindings": bindings}));
+    let listed = acls(json!({"role_bindings": bindings, "use_priorities": list}));
+    for (principal, priority, is_listed) in [
+        ("ann", "10", true),
+        ("ann", "11", false),
+        ("bob", "10", false),
+    ] {
+        let allows =
+            |acls: &Common| acls.allows(Action::UsePriorities, Some(principal), Some(priority));
+        assert_eq!((allows(&open), allows(&listed)), (true, is_listed));
+    }
 }
 
 #[test]

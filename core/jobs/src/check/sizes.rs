@@ -6,6 +6,8 @@ use crate::spec::Spec;
 
 /// Maximum size of a specification as JSON. Every master keeps it in memory.
 const SPEC_BYTES_MAX: usize = 256 * 1024;
+/// Maximum size of the specification of a gang times its tasks, which are launched in one step.
+const GANG_BYTES_MAX: usize = 4 << 20;
 /// The longest argument or `NAME=VALUE` that Linux passes to a process: `MAX_ARG_STRLEN` with pages
 /// of 4 KB, without the final NUL byte.
 const STRING_BYTES_MAX: usize = 128 * 1024 - 1;
@@ -21,14 +23,18 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
         check_string("env", &subject, name.len() + 1 + value.len())?;
     }
     let size = serde_json::to_vec(spec).map_or(0, |json| json.len());
-    if size <= SPEC_BYTES_MAX {
+    let limit = match spec.gang {
+        true => SPEC_BYTES_MAX.min(GANG_BYTES_MAX / spec.count.max(1) as usize),
+        false => SPEC_BYTES_MAX,
+    };
+    if size <= limit {
         return Ok(());
     }
     let json = serde_json::json!(spec);
     let fields = schema::JOB.iter().map(|(name, ..)| *name);
     let largest = fields.max_by_key(|name| json[name].to_string().len());
     let text = format!(
-        "the job has {size} bytes, more than {SPEC_BYTES_MAX}, and this is its largest field: \
+        "the job has {size} bytes, more than {limit}, and this is its largest field: \
          {REMEDY}"
     );
     problem(largest.unwrap_or("command"), text)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use caprock_model::Millis;
 use caprock_registry::JOBS_SCHEMA_2_REVISION;
 
+use super::sizes::Change;
 use super::submit::invalid;
 use super::{Jobs, Refusal, linked};
 use crate::check::check_count;
@@ -80,6 +81,7 @@ impl Jobs {
                 )));
             }
             Action::Restart => {
+                self.take_space_to_change(id, &spec, Change::NewVersion)?;
                 self.start_version(now, id, spec);
                 self.skip_canaries(id);
             }
@@ -149,6 +151,7 @@ impl Jobs {
         }
         let owner = self.jobs.get(&id).map_or("", |job| job.owner());
         self.check_limits(owner, 0, count.saturating_sub(spec.count) as usize)?;
+        self.take_space_to_change(id, &scaled, Change::InPlace)?;
         if let Some(job) = self.jobs.get_mut(&id) {
             let fallback = job.fallback.iter_mut().map(|fallback| &mut fallback.spec);
             for other in fallback.chain(&mut job.pending) {

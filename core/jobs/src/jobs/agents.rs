@@ -49,7 +49,7 @@ impl Jobs {
         }
     }
 
-    /// Sets the quotas of the runner's roles.
+    /// Sets the quotas of all roles.
     pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = Quota>) {
         let quotas = quotas.into_iter();
         self.quotas = quotas.map(|quota| (quota.role.clone(), quota)).collect();

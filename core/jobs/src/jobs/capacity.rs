@@ -3,7 +3,7 @@
 use caprock_model::Ranges;
 
 use super::Jobs;
-use super::placement::Usage;
+use super::usage::Usage;
 use crate::cluster::Host;
 use crate::constraint::Constraints;
 use crate::job::{Index, Job, Live};

@@ -78,6 +78,7 @@ impl Jobs {
 
     fn simulate_drain(&mut self, now: Millis, agent: &str, ids: &[JobId]) {
         self.planning = true;
+        self.forget_offers();
         self.calls.clear();
         let mut host = self.hosts.get(agent).cloned();
         if let Some(host) = &mut host {

@@ -4,7 +4,7 @@ use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
-use super::{Jobs, LEARNT_MAX, Learnt};
+use super::{Jobs, LEARNT_MAX, Learnt, gangs};
 use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase};
 use crate::record::Key;
 use crate::task::Place;
@@ -42,6 +42,23 @@ impl Jobs {
         task: &Live,
         end: &End,
     ) {
+        self.charge(now, id, task);
+        let excused = self.end_by_eviction(id, index, task, end);
+        let excused = excused.or_else(|| self.end_by_peer(id, task, end));
+        let end = excused.as_ref().unwrap_or(end);
+        self.continue_run(now, id, index, task, end);
+        let is_gang = self.jobs.get(&id).is_some_and(|job| job.spec.gang);
+        if is_gang && end.state != TaskState::TaskFinished {
+            let cause = match end.message.is_empty() {
+                true => format!("task {index}: {}", end.state.as_str_name()),
+                false => format!("task {index}: {}", end.message),
+            };
+            self.stop_gang(now, id, &gangs::stopped(task.number, &cause));
+        }
+    }
+
+    /// Gives a run its outcome, or queues it again.
+    fn continue_run(&mut self, now: Millis, id: JobId, index: Index, task: &Live, end: &End) {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
@@ -52,6 +69,12 @@ impl Jobs {
             false => BACKOFF,
         };
         let backoff = job.spec.backoff.map_or(usual, |backoff| backoff.0);
+        // The tasks of a gang share their retries.
+        let peers = (0..).zip(&job.runs).filter(|(at, _)| *at != index);
+        let of_peers: u32 = match job.spec.gang {
+            true => peers.map(|(_, run)| run.failures).sum(),
+            false => 0,
+        };
         let Some(run) = job.runs.get_mut(index as usize) else {
             return;
         };
@@ -87,6 +110,7 @@ impl Jobs {
             run.failed_on.retain(|agent| *agent != task.agent.id);
             push_bounded(&mut run.failed_on, task.agent.id.clone());
         }
+        let failures = run.failures.saturating_add(of_peers);
         let outcome = match end.state {
             TaskState::TaskFinished if task.number == 1 && faults::is(Fault::RepeatSuccesses) => {
                 None
@@ -97,7 +121,7 @@ impl Jobs {
             // The task is invalid, so a retry would fail in the same way.
             TaskState::TaskError => Some(Outcome::Failed),
             TaskState::TaskFailed if faults::is(Fault::HideFailures) => Some(Outcome::Succeeded),
-            TaskState::TaskFailed if run.failures > retries => Some(Outcome::Failed),
+            TaskState::TaskFailed if failures > retries => Some(Outcome::Failed),
             _ => None,
         };
         if outcome.is_some() {
@@ -114,7 +138,7 @@ impl Jobs {
         };
         let pause = match (failed, task.killed) {
             (_, Some(Killed::Replaced)) => DurationMs::ZERO,
-            (true, None | Some(Killed::Cancelled)) => grown(backoff, run.failures).min(longest),
+            (true, None | Some(Killed::Cancelled)) => grown(backoff, failures).min(longest),
             (false, None | Some(Killed::Cancelled)) => PAUSE,
         };
         self.wait_until(id, index, now + pause, now);
@@ -124,7 +148,8 @@ impl Jobs {
     /// repeated. It is too late once the next attempt has been launched.
     pub(super) fn accept_late_success(&mut self, now: Millis, place: &Place, end: &End) {
         let (id, index) = (place.job, place.index);
-        let is_batch = self.jobs.get(&id).is_some_and(|job| !job.is_service());
+        let job = self.jobs.get(&id);
+        let is_batch = job.is_some_and(|job| !job.is_service() && !job.spec.gang);
         let is_waiting = self.run(id, index).is_some_and(|run| {
             run.ended == place.number && run.live.is_none() && run.outcome.is_none()
         });

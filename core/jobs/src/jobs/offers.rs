@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::faults::{self, Fault};
+use caprock_model::lending::{as_revocable, lendable};
 use caprock_model::{AgentId, Millis, Quantities, Resources, sizes};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
 use caprock_proto::mesos::v1::{Filters, Offer, OfferId, TaskInfo};
 
-use super::placement::Start;
+use super::placement::{Chosen, Gathers, Pass};
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
 use crate::job::{Agent, Index, Job, JobId};
+use crate::queue::times;
 use crate::task::{self, Place, volumes};
 
 /// Declined resources are offered again after this time, or as soon as more become free.
@@ -25,9 +27,14 @@ const HEAD_RUNS: usize = 64;
 const HEAD_GROWTH: usize = 16;
 
 /// An offer and the tasks that are launched on it.
+#[derive(Clone, Debug)]
 pub(super) struct Room {
     pub offer: Offer,
+    /// The ID of that offer, and of those that were merged into it.
+    pub ids: Vec<OfferId>,
+    /// The resources that the current pass divides among tasks.
     pub free: Resources,
+    pub revocable: Resources,
     volumes: Resources,
     /// Reservations and new volumes for the tasks.
     operations: Vec<offer::Operation>,
@@ -40,8 +47,10 @@ impl Room {
     fn new(offer: Offer) -> Self {
         let free = Resources::from_protos(&offer.resources).unwrap_or_default();
         Self {
-            free: task::divisible(&free),
+            free: task::divisible(&free.non_revocable()),
+            revocable: free.revocable(),
             volumes: free.persistent_volumes(),
+            ids: vec![offer.id.clone()],
             offer,
             operations: Vec::new(),
             tasks: Vec::new(),
@@ -49,16 +58,26 @@ impl Room {
         }
     }
 
+    /// Adds an unused offer for the same agent and role.
+    pub fn merge(&mut self, other: Self) {
+        self.ids.extend(other.ids);
+        self.free += &other.free;
+        self.revocable += &other.revocable;
+        self.volumes += &other.volumes;
+    }
+
+    /// Returns the agent's IP address, or else its host name.
+    pub fn host(&self) -> &str {
+        let url = self.offer.url.as_ref();
+        let ip = url.and_then(|url| url.address.ip.as_deref());
+        ip.unwrap_or(&self.offer.hostname)
+    }
+
     fn agent(&self) -> Agent {
-        let url = self.offer.url.as_ref().map(|url| &url.address);
-        let host = &self.offer.hostname;
-        let address = match url {
-            Some(url) => format!("{}:{}", url.ip.as_deref().unwrap_or(host), url.port),
-            None => format!("{host}:5051"),
-        };
+        let port = self.offer.url.as_ref().map_or(5051, |url| url.address.port);
         Agent {
             id: self.offer.agent_id.value.clone(),
-            address,
+            address: format!("{}:{port}", self.host()),
         }
     }
 }
@@ -84,44 +103,83 @@ impl Jobs {
         }
     }
 
-    fn use_offers(&mut self, now: Millis, role: &str, mut rooms: Vec<Room>) {
-        for (id, index, room) in self.choose_runs(now, role, &rooms) {
-            self.launch(now, id, index, &mut rooms[room]);
-        }
+    pub(super) fn use_offers(&mut self, now: Millis, role: &str, mut rooms: Vec<Room>) {
+        let before = self.add_held(role, &mut rooms);
+        let gathers = self.start_runs(now, (role, Pass::Regular), &mut rooms);
+        let gathers = self.borrow(now, role, &mut rooms, gathers);
         self.roles.launched = true;
-        let (used, unused): (Vec<Room>, Vec<Room>) = rooms
-            .into_iter()
-            .partition(|room| !room.tasks.is_empty() || !room.groups.is_empty());
-        for room in used {
-            self.accept(room);
+        let (mut held, mut unused) = (Vec::new(), Vec::new());
+        for (at, room) in rooms.into_iter().enumerate() {
+            if !room.tasks.is_empty() || !room.groups.is_empty() {
+                self.accept(room);
+            } else if gathers
+                .as_ref()
+                .is_some_and(|(_, wanted)| wanted.contains(&at))
+            {
+                held.push(room);
+            } else {
+                unused.extend(room.ids);
+            }
         }
-        self.decline(unused.into_iter().map(|room| room.offer.id).collect());
+        self.decline(unused);
+        if let Some((gang, _)) = gathers {
+            self.hold(now, (gang, role), held, before);
+        }
+    }
+
+    /// Adds the runs that can start in one pass to the offers.
+    pub(super) fn start_runs(
+        &mut self,
+        now: Millis,
+        scope: (&str, Pass),
+        rooms: &mut [Room],
+    ) -> Gathers {
+        let Chosen { starts, gathers } = self.choose_runs(now, scope, rooms);
+        for starts in starts.chunk_by(|one, other| one.0 == other.0) {
+            for (id, index, room) in starts {
+                let Some(job) = self.jobs.get(id).filter(|job| self.may_launch_now(job)) else {
+                    break;
+                };
+                if job.spec.gang {
+                    let places: Vec<usize> = starts.iter().map(|(.., room)| *room).collect();
+                    self.launch_gang(now, *id, &places, rooms);
+                    break;
+                }
+                self.launch(now, (*id, *index), &mut rooms[*room], &[]);
+            }
+        }
+        gathers
     }
 
     /// Chooses the runs to launch. The result is the same as for placing the whole queue, but the
     /// search stops once no later run can start.
-    fn choose_runs(&mut self, now: Millis, role: &str, rooms: &[Room]) -> Vec<Start> {
+    fn choose_runs(&mut self, now: Millis, (role, pass): (&str, Pass), rooms: &[Room]) -> Chosen {
         let smallest = self.smallest_demand();
         let fits = |free: &Quantities| free.contains(&smallest);
-        if !rooms.iter().any(|room| fits(&room.free.counts())) {
-            return Vec::new();
+        let each = rooms.iter().map(|it| times(&it.free.counts(), &smallest));
+        let most = each.fold(0, usize::saturating_add);
+        if most == 0 {
+            return Chosen::default();
         }
         let mut limit = HEAD_RUNS;
         loop {
-            let (runs, is_partial) = self.head(role, limit);
+            let (mut runs, is_partial) = self.head(role, limit, most);
+            if pass == Pass::Revocable {
+                runs.retain(|(id, _)| self.jobs.get(id).is_some_and(Job::may_borrow));
+            }
             for (id, index) in &runs {
                 if let Some(run) = self.run_mut(*id, *index) {
                     run.considered_at.get_or_insert(now);
                 }
             }
-            let (starts, left) = self.place(now, role, &runs, rooms);
+            let (chosen, left) = self.place(now, (role, pass), &runs, rooms);
             if !is_partial {
                 // The cached lower bound of the demand may be too low by now. Recomputing it costs
                 // no more than this pass over the whole queue.
                 self.smallest = None;
             }
-            if !is_partial || !left.iter().any(fits) {
-                return starts;
+            if !is_partial || !(runs.is_empty() || left.iter().any(fits)) {
+                return chosen;
             }
             limit *= HEAD_GROWTH;
         }
@@ -162,16 +220,20 @@ impl Jobs {
         }
     }
 
-    fn launch(&mut self, now: Millis, id: JobId, index: Index, room: &mut Room) {
+    /// Adds the task of a run to an offer, with these further environment variables.
+    pub(super) fn launch(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        room: &mut Room,
+        variables: &[(&str, String)],
+    ) {
         let Some(job) = self.jobs.get(&id) else {
             return;
         };
         let Some(run) = job.runs.get(index as usize) else {
             return;
         };
-        if !self.may_launch_now(job) {
-            return;
-        }
         let spec = Arc::clone(job.target(index).0);
         let agent = AgentId::from(&room.offer.agent_id);
         let existing = self.hosts.get(agent.as_str()).map(|it| it.volumes.clone());
@@ -195,6 +257,7 @@ impl Jobs {
             number: run.next_number(),
         };
         let mut info = task::info(job, &place, &agent, &resources);
+        task::add_variables(&mut info, variables);
         let live = if spec.sidecars.is_empty() {
             info.resources.extend(taken.resources);
             let live = task::live(&info, &place, room.agent(), now);
@@ -213,6 +276,14 @@ impl Jobs {
             live
         };
         room.operations.extend(taken.operations);
+        if self
+            .hosts
+            .get(agent.as_str())
+            .is_some_and(|it| it.lending.lends_idle)
+        {
+            let taken = as_revocable(&lendable(&(&room.free - &free)));
+            room.revocable -= taken.with_allocation(room.revocable.allocation_role());
+        }
         room.free = free;
         if spec.is_stateful() {
             self.claim_agent(&spec, index, agent.as_str());
@@ -243,7 +314,7 @@ impl Jobs {
             }));
         let mut call = self.call(call::Type::Accept);
         call.accept = Some(call::Accept {
-            offer_ids: vec![room.offer.id],
+            offer_ids: room.ids,
             operations: room.operations,
             filters: Some(self.refuse()),
         });

@@ -59,6 +59,7 @@ impl Jobs {
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         self.changed.insert(Key::Job(id));
         self.services.remove(&id);
+        self.preemption.forget(job);
         self.finished.insert((job.ended_at, id));
         self.finished_runs += job.runs.len();
         self.unfinished_runs -= job.runs.len();

@@ -6,10 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::{DurationMs, Millis, Quantities, Ranges};
 
 use super::Jobs;
+use super::borrowing;
+use super::fairness::Shares;
+use super::guarantees::Ledger;
 use super::offers::Room;
+use super::usage::{Usage, Used};
 use crate::cluster::{Host, Quota};
 use crate::constraint::Constraints;
-use crate::job::{Index, Job, JobId, Live};
+use crate::job::{Index, Job, JobId};
 use crate::queue::{self, Item, Node, Penalty, Placement, QuotaFit};
 use crate::spec::Spec;
 use crate::task;
@@ -18,88 +22,22 @@ use crate::task;
 /// different agents do not always arrive together.
 const PREFERENCE_TIMEOUT: DurationMs = DurationMs::from_secs(5);
 
-/// A run that can start, and the position of its offer.
-pub(super) type Start = (JobId, Index, usize);
-
-/// The resources that the runner's own tasks use, on one agent or in total.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Used {
-    pub all: Quantities,
-    /// The part of `all` that services use. Services do not finish, so waiting does not free it.
-    pub services: Quantities,
-}
-
-/// The resources and ports that the runner's tasks use.
+/// What to do with a round of offers.
 #[derive(Debug, Default)]
-pub(super) struct Usage<'a> {
-    /// The total usage of each role.
-    totals: BTreeMap<&'a str, Used>,
-    agents: BTreeMap<&'a str, Used>,
-    ports: BTreeSet<(&'a str, u64)>,
+pub(super) struct Chosen {
+    /// The runs that can start, each with the position of its offer.
+    pub starts: Vec<(JobId, Index, usize)>,
+    pub gathers: Gathers,
 }
 
-impl<'a> Usage<'a> {
-    pub fn of(jobs: &'a Jobs) -> Self {
-        let mut usage = Self::default();
-        for (id, index) in &jobs.live {
-            let job = jobs.jobs.get(id).filter(|_| !jobs.services.contains(id));
-            let live = jobs.run(*id, *index).and_then(|run| run.live.as_ref());
-            if let (Some(job), Some(live)) = (job, live) {
-                usage.add(live, jobs.role_of(&job.spec), false);
-            }
-        }
-        for job in jobs.services.iter().filter_map(|id| jobs.jobs.get(id)) {
-            for live in job.live() {
-                let version = job.history.get(&live.version);
-                let spec = version.map_or(&job.spec, |version| &version.spec);
-                usage.add(live, jobs.role_of(spec), true);
-            }
-        }
-        usage
-    }
+/// A gang, and the positions of the offers to hold for it.
+pub(super) type Gathers = Option<(JobId, BTreeSet<usize>)>;
 
-    /// Returns the resources that the tasks in one role use.
-    pub fn total(&self, role: &str) -> Used {
-        self.totals.get(role).cloned().unwrap_or_default()
-    }
-
-    /// Returns the ports of an agent that no task uses.
-    pub fn free_ports(&self, agent: &'a str, host: &Host) -> Ranges {
-        let used = self.ports.range((agent, 0)..=(agent, u64::MAX));
-        host.ports
-            .minus(&Ranges::new(used.map(|(_, port)| (*port, *port))))
-    }
-
-    fn add(&mut self, live: &'a Live, role: &'a str, is_service: bool) {
-        let agent = live.agent.id.as_str();
-        for used in [
-            self.totals.entry(role).or_default(),
-            self.agents.entry(agent).or_default(),
-        ] {
-            used.all += &live.resources;
-            if is_service {
-                used.services += &live.resources;
-            }
-        }
-        self.ports
-            .extend(live.ports.iter().map(|port| (agent, *port)));
-    }
-
-    /// Returns the resources that are free on an agent now, and those that will be free when its
-    /// batch tasks have finished.
-    pub fn free_on(&self, agent: &str, host: &Host) -> (Quantities, Quantities) {
-        let ours = host.total.clone() - &host.foreign;
-        match self.agents.get(agent) {
-            Some(used) => (ours.clone() - &used.all, ours - &used.services),
-            None => (ours.clone(), ours),
-        }
-    }
-
-    /// Returns whether an agent has these ports and nothing uses them.
-    pub fn has_ports(&self, agent: &str, host: &Host, ports: &Ranges) -> bool {
-        let mut numbers = ports.iter().flat_map(|(first, last)| first..=last);
-        host.ports.contains(ports) && !numbers.any(|port| self.ports.contains(&(agent, port)))
-    }
+/// The resources on which runs are placed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pass {
+    Regular,
+    Revocable,
 }
 
 /// The placement rules of one version of a job, and where the job's tasks are.
@@ -166,25 +104,75 @@ impl<'a> JobRules<'a> {
 }
 
 /// The cluster during one round of offers. `hosts` is parallel to the queue's nodes.
-struct Round<'a> {
+pub(super) struct Round<'a> {
     jobs: &'a Jobs,
     now: Millis,
-    hosts: Vec<(&'a str, &'a Host)>,
+    pub hosts: Vec<(&'a str, &'a Host)>,
     /// The offer of each of these agents, if there is one.
     rooms: Vec<Option<&'a Room>>,
-    role: &'a str,
-    usage: Usage<'a>,
+    pub role: &'a str,
+    pub pass: Pass,
+    pub usage: Usage<'a>,
     /// The quota of the role of the offers, and what the tasks in that role use.
     quota: Option<&'a Quota>,
     used: Used,
     rules: BTreeMap<(JobId, u32), JobRules<'a>>,
+    shares: Option<Shares<'a>>,
+    /// Whether runs start only within the quota. Real offers are already limited by it.
+    pub checks_quota: bool,
+    /// The guarantees of all roles. It is empty for real offers, for the same reason.
+    pub ledger: Ledger<'a>,
+}
+
+impl Round<'_> {
+    /// Returns whether the quota and the guarantees of other roles let a run start now.
+    pub fn admits(&self, item: &Item) -> bool {
+        self.pass == Pass::Revocable
+            || (self.quota(item) == QuotaFit::Now && self.ledger.withheld(&item.total()).is_none())
+    }
+
+    /// Predicts what one task of a run would use on a node.
+    fn usage_on(&self, item: &Item, node: usize) -> Used {
+        let (agent, host) = self.hosts[node];
+        let load = self.usage.on(agent);
+        let mut used = Used::default();
+        if self.pass == Pass::Revocable {
+            let chosen = borrowing::chosen(&load.free_on(host), &load.revocable_on(host));
+            used.borrowed = chosen.unwrap_or_default().least(&item.demand);
+        }
+        used.all = item.demand.clone() - &used.borrowed;
+        if host.reservations.is_some() {
+            let reserved = host.total.clone() - &host.foreign - &host.unreserved();
+            used.reserved = (reserved - &load.reserved).least(&used.all);
+        }
+        if item.service {
+            used.services.clone_from(&used.all);
+        }
+        used
+    }
+
+    /// Adds or removes tasks of a role on a node.
+    pub fn change(&mut self, role: &str, node: usize, by: &Used, is_added: bool) {
+        self.usage
+            .agents
+            .entry(self.hosts[node].0)
+            .or_default()
+            .change(by, is_added);
+        self.ledger.change(role, by, is_added);
+        if role == self.role {
+            self.used.change(by, is_added);
+        }
+    }
 }
 
 impl Placement for Round<'_> {
     fn allows(&self, item: &Item, node: usize) -> bool {
         let (agent, host) = self.hosts[node];
-        // Only a plan needs this check, because real offers are already limited by the quota.
-        if self.jobs.planning && self.quota(item) != QuotaFit::Now {
+        if (self.checks_quota && !self.admits(item))
+            || self
+                .jobs
+                .is_earmarked_for_others(agent, (self.role, self.pass), item)
+        {
             return false;
         }
         if !host.accepts_tasks() || !item.constrained {
@@ -237,12 +225,17 @@ impl Placement for Round<'_> {
         waited.is_some_and(|waited| (DurationMs::ZERO..PREFERENCE_TIMEOUT).contains(&waited))
     }
 
+    fn may_gather(&self) -> bool {
+        self.jobs.may_gather(self.now)
+    }
+
     fn quota(&self, item: &Item) -> QuotaFit {
         let exceeds = |used| {
             self.quota
-                .is_some_and(|it| it.exceeded(used, &item.demand).is_some())
+                .filter(|_| self.pass == Pass::Regular)
+                .is_some_and(|it| it.exceeded(used, &item.total()).is_some())
         };
-        let Used { all, services } = &self.used;
+        let Used { all, services, .. } = &self.used;
         match (exceeds(all), exceeds(services)) {
             (false, _) => QuotaFit::Now,
             (true, false) => QuotaFit::Later,
@@ -250,11 +243,15 @@ impl Placement for Round<'_> {
         }
     }
 
+    fn usage(&self, item: &Item) -> f64 {
+        self.shares.as_ref().map_or(0.0, |it| it.share(item.owner))
+    }
+
     fn placed(&mut self, item: &Item, node: usize) {
         let (agent, host) = self.hosts[node];
-        self.used.all += &item.demand;
-        if item.service {
-            self.used.services += &item.demand;
+        self.change(self.role, node, &self.usage_on(item, node), true);
+        if let Some(shares) = self.shares.as_mut().filter(|_| !item.service) {
+            shares.note_launch(item.owner, &item.demand);
         }
         if let Some(rules) = self.rules.get_mut(&(item.job, item.version)) {
             rules.count(agent, Some(host));
@@ -271,14 +268,49 @@ impl Jobs {
     pub(super) fn place(
         &self,
         now: Millis,
-        role: &str,
+        (role, pass): (&str, Pass),
         runs: &[(JobId, Index)],
         rooms: &[Room],
-    ) -> (Vec<Start>, Vec<Quantities>) {
+    ) -> (Chosen, Vec<Quantities>) {
         if runs.is_empty() {
-            return (Vec::new(), Vec::new());
+            return (Chosen::default(), Vec::new());
         }
         let hosts = self.hosts_for(role);
+        let mut offered = BTreeMap::new();
+        for (at, room) in rooms.iter().enumerate() {
+            offered.entry(&room.offer.agent_id.value).or_insert(at);
+        }
+        let room_of = |agent: &String| offered.get(agent).map(|at| &rooms[*at]);
+        let (mut round, mut nodes, items) = self.prepare(now, (role, pass, &hosts), runs, room_of);
+        let planned = queue::plan(self.common.rules, now, &items, &mut nodes, &mut round);
+        let room = |node: &usize| offered.get(&round.hosts[*node].0.to_owned()).copied();
+        let mut starts = Vec::new();
+        for tasks in planned.starts.chunk_by(|one, other| one.0 == other.0) {
+            for (rank, (item, node)) in (0..).zip(tasks) {
+                let Item { job, index, .. } = items[*item];
+                starts.extend(room(node).map(|room| (job, index + rank, room)));
+            }
+        }
+        let gathers = planned
+            .gathers
+            .map(|(item, wanted)| (items[item].job, wanted.iter().filter_map(room).collect()));
+        let open = nodes
+            .into_iter()
+            .filter(|node| node.offered && !planned.is_blocked);
+        (
+            Chosen { starts, gathers },
+            open.map(|node| node.free).collect(),
+        )
+    }
+
+    /// Describes the cluster and the runs of a role to the queue. The items are sorted.
+    pub(super) fn prepare<'a>(
+        &'a self,
+        now: Millis,
+        (role, pass, hosts): (&'a str, Pass, &'a [(&String, Cow<'_, Host>)]),
+        runs: &[(JobId, Index)],
+        room_of: impl Fn(&String) -> Option<&'a Room>,
+    ) -> (Round<'a>, Vec<Node>, Vec<Item>) {
         let usage = Usage::of(self);
         let mut round = Round {
             jobs: self,
@@ -288,19 +320,27 @@ impl Jobs {
             role,
             quota: self.quotas.get(role),
             used: usage.total(role),
+            pass,
+            ledger: match self.planning {
+                true => Ledger::new(self, &usage, role),
+                false => Ledger::default(),
+            },
             usage,
             rules: BTreeMap::new(),
+            checks_quota: self.planning,
+            shares: Shares::of(self, now),
         };
-        let mut offered = BTreeMap::new();
-        for (at, room) in rooms.iter().enumerate() {
-            offered.entry(&room.offer.agent_id.value).or_insert(at);
-        }
         let mut ends = self.expected_ends();
         let mut nodes = Vec::new();
-        for (agent, host) in &hosts {
-            let room = offered.get(agent).map(|at| &rooms[*at]);
+        for (agent, host) in hosts {
+            let room = room_of(agent);
             let free = room.map(|room| room.free.counts()).unwrap_or_default();
-            let (unused, attainable) = round.usage.free_on(agent, host);
+            let (unused, attainable) = match (pass, round.usage.on(agent)) {
+                (Pass::Regular, _) => round.usage.free_on(agent, host),
+                (Pass::Revocable, used) => {
+                    (used.room_on(host, pass), used.lasting().room_on(host, pass))
+                }
+            };
             nodes.push(Node {
                 withheld: unused - &free,
                 free,
@@ -331,6 +371,7 @@ impl Jobs {
                 index: *index,
                 version,
                 priority: spec.priority,
+                owner: round.shares.as_mut().map_or(0, |it| it.owner(job.owner())),
                 expected: self.expected(*id).filter(|_| !job.is_service()),
                 demand: self.demand(spec, *index),
                 service: job.is_service(),
@@ -341,19 +382,12 @@ impl Jobs {
                     || spec.resource_pool.is_some()
                     || only.is_some(),
                 only,
+                gang: if spec.gang { job.runs.len() } else { 0 },
+                exclusive: spec.one_per_agent || !rules.fixed_ports.is_empty(),
             });
         }
         queue::sort(self.common.rules.order, self.typical(), &mut items);
-        let planned = queue::plan(self.common.rules, now, &items, &mut nodes, &mut round);
-        let start = |(item, node): (usize, usize)| {
-            let room = offered.get(&round.hosts[node].0.to_owned())?;
-            Some((items[item].job, items[item].index, *room))
-        };
-        let starts = planned.starts.into_iter().filter_map(start).collect();
-        let open = nodes
-            .into_iter()
-            .filter(|node| node.offered && !planned.is_blocked);
-        (starts, open.map(|node| node.free).collect())
+        (round, nodes, items)
     }
 
     /// Returns the agents with the resources that a role can use.

@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::lending::as_revocable;
 use caprock_model::{Amount, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::resource::AllocationInfo;
 use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
 
-use super::placement::Usage;
+use super::usage::Usage;
 use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{JobId, Phase, Run};
-use crate::plan::{AgentTasks, Plan, PlannedAction, diff};
+use crate::plan::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
 use crate::spec::Spec;
 use crate::task;
 
@@ -30,6 +31,7 @@ impl Jobs {
     /// The submission would be rejected.
     pub fn plan(mut self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
         self.planning = true;
+        self.forget_offers();
         self.calls.clear();
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
         let submission = Submission {
@@ -40,14 +42,21 @@ impl Jobs {
         for (id, plan) in ids.iter().zip(&mut plans) {
             plan.notes.extend(self.skip_waiting(now, *id));
         }
+        // Only the evictions of this simulation belong in the plan.
+        let runs = self.jobs.values_mut().flat_map(|job| &mut job.runs);
+        for eviction in runs.filter_map(|run| run.eviction.as_mut()) {
+            eviction.for_job = None;
+        }
         let (mut starts, mut stops) = (Tally::new(), Tally::new());
         let size = self.hosts.len() + self.unfinished_runs + 1;
         let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
         let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
+        let mut evicted = self.evicted_by_job();
         let explainer = Explainer::new(&self);
         for (id, plan) in ids.iter().zip(&mut plans) {
             plan.starts = self.by_agent(starts.remove(id));
             plan.stops = self.by_agent(stops.remove(id));
+            plan.evicts = evicted.remove(id).unwrap_or_default();
             let Some(job) = self.jobs.get(id) else {
                 continue;
             };
@@ -62,6 +71,12 @@ impl Jobs {
                         .push("the update waits for instances that are not healthy".to_owned());
                 }
             }
+            let borrowers = job.live().filter(|task| !task.borrowed.is_empty()).count();
+            if borrowers > 0 {
+                plan.notes.push(format!(
+                    "{borrowers} of its tasks would use revocable resources"
+                ));
+            }
             let is_used = |index, name: &str| {
                 let mut volumes = job.spec.persistent_volumes();
                 index < job.spec.count && volumes.any(|it| name == "*" || it.1 == name)
@@ -73,6 +88,28 @@ impl Jobs {
             plan.notes.extend(note);
         }
         Ok(plans)
+    }
+
+    /// Counts the runs that were evicted for each job.
+    fn evicted_by_job(&self) -> BTreeMap<JobId, Vec<JobTasks>> {
+        let mut evicted: BTreeMap<JobId, Vec<JobTasks>> = BTreeMap::new();
+        for job in self.jobs.values() {
+            for for_job in job
+                .runs
+                .iter()
+                .filter_map(|run| run.eviction.as_ref()?.for_job)
+            {
+                let victims = evicted.entry(for_job).or_default();
+                match victims.last_mut().filter(|last| last.job == job.id) {
+                    Some(last) => last.tasks += 1,
+                    None => victims.push(JobTasks {
+                        job: job.id,
+                        tasks: 1,
+                    }),
+                }
+            }
+        }
+        evicted
     }
 
     fn compare(&self, spec: &Spec) -> Plan {
@@ -89,6 +126,7 @@ impl Jobs {
             changes: changes.unwrap_or_default(),
             starts: Vec::new(),
             stops: Vec::new(),
+            evicts: Vec::new(),
             unplaced: 0,
             reason: String::new(),
             notes: Vec::new(),
@@ -204,7 +242,8 @@ impl Jobs {
                 scalars.map(|(name, it)| Resource::plain(name.clone(), Amount::Scalar(it)));
             let ports = Resource::plain("ports", Amount::Ranges(usage.free_ports(agent, host)));
             let resources: Resources = scalars.chain([ports]).collect();
-            let resources = host.with_reservations_of(role, resources);
+            let resources = host.with_reservations_of(role, resources)
+                + &as_revocable(&usage.on(agent).revocable_on(host));
             Offer {
                 agent_id: agent.as_str().into(),
                 allocation_info: Some(AllocationInfo {

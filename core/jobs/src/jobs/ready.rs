@@ -35,7 +35,7 @@ impl Jobs {
         }
     }
 
-    fn has_ready(&self, id: JobId) -> bool {
+    pub(super) fn has_ready(&self, id: JobId) -> bool {
         self.ready.range(runs_of(id)).next().is_some()
     }
 
@@ -46,13 +46,27 @@ impl Jobs {
     }
 
     /// Returns the first `limit` startable runs of a role in queue order, or all of them if that
-    /// order is not indexed. Also returns whether runs may have been left out.
-    pub(super) fn head(&self, role: &str, limit: usize) -> (Vec<(JobId, Index)>, bool) {
-        // The ranks of services, and all ranks under SJF, change while their runs are queued.
+    /// order is not indexed. Also returns whether runs may have been left out. `most` is an
+    /// upper bound of the number of launches.
+    pub(super) fn head(
+        &self,
+        role: &str,
+        limit: usize,
+        most: usize,
+    ) -> (Vec<(JobId, Index)>, bool) {
+        // The ranks of services, and all ranks under the other policies, change while their runs
+        // are queued.
         if self.common.rules.order != Order::Fcfs
             || self.services.iter().any(|id| self.has_ready(*id))
         {
-            let runs = self.ready_jobs().flat_map(|id| self.startable(id, role));
+            let runs = self.ready_jobs().flat_map(|id| {
+                // One more run of a batch job than can start shows whether it blocks the others.
+                let needed = match self.services.contains(&id) {
+                    true => usize::MAX,
+                    false => most.saturating_add(1),
+                };
+                self.startable(id, role).take(needed)
+            });
             return (runs.collect(), false);
         }
         let jobs = self.ready_batch.iter();
@@ -63,14 +77,18 @@ impl Jobs {
     }
 
     /// Returns the ready runs of a job that are in this role and that `max_running` and
-    /// `stop_first` allow to start.
-    fn startable(&self, id: JobId, role: &str) -> impl Iterator<Item = (JobId, Index)> {
+    /// `stop_first` allow to start. The first run of a gang stands for all of them.
+    pub(super) fn startable(&self, id: JobId, role: &str) -> impl Iterator<Item = (JobId, Index)> {
         self.jobs.get(&id).into_iter().flat_map(move |job| {
             let ready = self.ready.range(runs_of(id)).copied();
             let ready = ready.filter(move |(_, index)| self.role_of(job.target(*index).0) == role);
             let is_held = self.waits_for_exits(job);
             let ready = ready.filter(move |(_, index)| !is_held && !job.waits_for_exit(*index));
-            ready.take(self.free_slots(job))
+            let slots = self.free_slots(job);
+            ready.take(match job.spec.gang {
+                true => slots.min(self.is_assembled(job).into()),
+                false => slots,
+            })
         })
     }
 
@@ -93,6 +111,6 @@ impl Jobs {
 fn least(known: Quantities, demand: &Quantities) -> Quantities {
     match demand.contains(&known) {
         true => known,
-        false => known.clone() - &(known - demand),
+        false => known.least(demand),
     }
 }

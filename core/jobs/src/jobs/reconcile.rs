@@ -87,6 +87,9 @@ impl Jobs {
             self.record_missed_end(now, &place, &task);
         }
         self.repeat_kills(now);
+        self.resume_evictions();
+        self.resume_preemption(now);
+        self.stop_partial_gangs(now);
         self.review_claims(true);
         self.review_agents(now);
     }

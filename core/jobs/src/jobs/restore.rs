@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::Millis;
 
-use super::{Claim, Common, Jobs, Learnt};
+use super::{Average, Claim, Common, Jobs, Learnt};
 use crate::job::{Job, JobId, Phase, Run, Version};
 use crate::record::{Key, Stored};
 
@@ -31,6 +31,7 @@ impl Jobs {
         records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Self, RestoreError> {
         let mut jobs = Self::default();
+        jobs.fairness.now = now;
         for (key, value) in sorted(records) {
             jobs.load_record(now, &key, value)
                 .map_err(|error| RestoreError {
@@ -131,6 +132,12 @@ impl Jobs {
             }
             Key::Routes(id) => {
                 self.routes.insert(*id, Stored::decode(value)?);
+            }
+            Key::Usage(owner) => {
+                let mut average = Average::decode(value)?;
+                // The clock of the previous leader may have been ahead by any amount.
+                average.at = average.at.min(now);
+                self.fairness.averages.insert(owner.clone(), average);
             }
             Key::Learnt(name) => {
                 self.learnt.insert(name.clone(), Learnt::decode(value)?);

@@ -76,7 +76,7 @@ impl Jobs {
     }
 
     /// Returns the default role, and at least the allowed roles of all unfinished jobs.
-    pub(crate) fn known_roles(&self) -> impl Iterator<Item = &str> {
+    fn known_roles(&self) -> impl Iterator<Item = &str> {
         let named = self.roles.named.iter().map(String::as_str);
         let named = named.filter(|role| *role != self.default_role() && self.roles.allows(role));
         [self.default_role()].into_iter().chain(named)

@@ -141,13 +141,22 @@ impl Jobs {
             // After a failover, the health of a running task may be unknown. Keeping that task is
             // still better than keeping an instance that never started.
             let is_only_one = live.running_since.is_some() && previous.running_since.is_none();
-            let is_better = job.is_promoted(live.version) && !job.is_promoted(previous.version);
-            if ((live.is_healthy() || is_only_one) && !previous.is_healthy())
-                || (live.is_healthy() && is_better)
+            let is_better = live.is_healthy()
+                && job.is_promoted(live.version)
+                && !job.is_promoted(previous.version);
+            // A promoted instance may still serve although its agent has not reconnected yet.
+            let may_serve = previous.running_since.is_some()
+                && previous.healthy != Some(false)
+                && !previous.overdue
+                && job.is_promoted(previous.version)
+                && !job.is_promoted(live.version);
+            if ((live.is_healthy() || is_only_one) && !previous.is_healthy() && !may_serve)
+                || (is_better && live.stable)
             {
                 self.stop_previous(id, index);
                 self.wake_service(id);
-            } else {
+            } else if !is_better {
+                // A better task that is not stable yet may still fail, so then both stay for now.
                 self.stop_live(id, index);
                 self.wait_until(id, index, now, now);
             }

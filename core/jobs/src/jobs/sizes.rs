@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::sizes::{self, StateFull, StateSpace};
 
-use super::{Jobs, Record, Refusal};
+use super::{Jobs, Record, Refusal, runs_of};
 use crate::job::{Job, JobId};
 use crate::record::{Key, Stored};
 use crate::spec::Spec;
@@ -24,6 +24,29 @@ const WRITE_BYTES_MAX: usize = 64 << 20;
 /// them.
 const HISTORY_DIVISOR: usize = 16;
 
+/// A new version of a service is stored in its job and in its history, and both count twice.
+const VERSION_COPIES: usize = 4;
+
+/// What a change of a service or a schedule adds to the state.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Change {
+    /// The specification replaces the stored one.
+    InPlace,
+    /// The specification is stored beside the current one, and replaces its instances.
+    NewVersion,
+    /// A rollback deploys a copy of a version that was admitted before.
+    EarlierVersion,
+}
+
+impl Change {
+    fn of(old: &Job, new: &Spec) -> Self {
+        match old.is_scheduled() || old.spec.has_same_tasks(new) {
+            true => Self::InPlace,
+            false => Self::NewVersion,
+        }
+    }
+}
+
 /// The sizes that the runner tracks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sizes {
@@ -32,6 +55,8 @@ pub(super) struct Sizes {
     /// What this step has accepted and launched.
     accepted: usize,
     launched: usize,
+    /// The requests and scheduled runs that were refused since the caller last asked.
+    refusals: u64,
     /// The size of each finished job's records.
     finished: BTreeMap<JobId, usize>,
 }
@@ -40,6 +65,16 @@ impl Sizes {
     pub fn count_launch(&mut self, size: usize) {
         self.launched += size;
         self.space.used += size;
+    }
+
+    /// Counts a request with specifications of this size, or its refusal.
+    fn take(&mut self, size: usize, admitted: Result<(), StateFull>) -> Result<(), Refusal> {
+        self.refusals += u64::from(admitted.is_err());
+        admitted.map_err(|full| Refusal::Conflict(format!("no space for new work: {full}")))?;
+        // The registry counts job records twice.
+        self.space.used += 2 * size;
+        self.accepted += size;
+        Ok(())
     }
 }
 
@@ -53,24 +88,65 @@ impl Jobs {
         self.sizes.space = space;
     }
 
+    /// Returns how many requests and scheduled runs were refused for lack of space since the last
+    /// call.
+    pub fn take_space_refusals(&mut self) -> u64 {
+        std::mem::take(&mut self.sizes.refusals)
+    }
+
     /// Returns whether the caller must take the effects before it passes another request.
     pub fn is_step_full(&self) -> bool {
         self.sizes.accepted >= STEP_BYTES
     }
 
-    /// Takes space in the state for new jobs.
+    /// Takes space in the state for new jobs and for updates.
     pub(super) fn take_space(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
         let each: Vec<usize> = jobs.iter().map(|job| size_of(&job.spec)).collect();
-        let (total, largest) = (each.iter().sum(), each.into_iter().max().unwrap_or(0));
+        let total = each.iter().sum();
         let remedy = "submit fewer jobs at a time";
         sizes::check("the submission", total, SUBMISSION_BYTES_MAX, remedy)
             .map_err(|error| Refusal::Conflict(error.to_string()))?;
-        let admitted = self.sizes.space.admit(largest);
-        admitted.map_err(|full| Refusal::Conflict(format!("no space for new jobs: {full}")))?;
-        // The registry counts job records twice.
-        self.sizes.space.used += 2 * total;
-        self.sizes.accepted += total;
-        Ok(())
+        let admit = |(job, size): (&Job, usize)| match self.jobs.get(&job.id) {
+            Some(old) => self.admit_change(old, &job.spec, Change::of(old, &job.spec)),
+            None => self.sizes.space.admit(size),
+        };
+        let admitted = jobs.iter().zip(each).try_for_each(admit);
+        self.sizes.take(total, admitted)
+    }
+
+    /// Takes space in the state for an action that gives a service this specification.
+    pub(super) fn take_space_to_change(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        change: Change,
+    ) -> Result<(), Refusal> {
+        let old = self.jobs.get(&id);
+        let admitted = old.map_or(Ok(()), |old| self.admit_change(old, spec, change));
+        self.sizes.take(size_of(spec), admitted)
+    }
+
+    /// Checks a change of a service or a schedule. Only one that grows it counts as new work.
+    fn admit_change(&self, old: &Job, new: &Spec, change: Change) -> Result<(), StateFull> {
+        let space = self.sizes.space;
+        if space.admit(usize::MAX).is_ok() {
+            return Ok(());
+        }
+        let (old_size, size) = (size_of(&old.spec), size_of(&new.with_count(old.spec.count)));
+        let running = self.live.range(runs_of(old.id)).count().min(old.width());
+        let instances = match new.every_agent {
+            true => old.width(),
+            false => new.count as usize,
+        };
+        let frees_space = running * old_size >= (instances + VERSION_COPIES) * size;
+        let grows = size > old_size || new.count > old.spec.count;
+        match change {
+            _ if frees_space => Ok(()),
+            Change::InPlace | Change::NewVersion if grows => space.admit(size),
+            Change::InPlace => Ok(()),
+            // Beyond this threshold, the instances of the version could not start either.
+            Change::NewVersion | Change::EarlierVersion => space.admit_queued(size),
+        }
     }
 
     /// Returns why the state has no space for another task of this job.

@@ -64,6 +64,9 @@ impl Jobs {
         }
         self.hosts_changed |= state == TaskState::TaskUnreachable;
         self.wake_service(job);
+        if status.reason == Some(Reason::ContainerPreempted as i32) {
+            self.evicted_by_agent(now, &place, &message(status));
+        }
         if has_ended {
             let message = message(status);
             self.record_end(now, job, index, id, &End { state, message });

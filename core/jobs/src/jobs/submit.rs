@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
-use caprock_registry::{JOBS_SCHEMA_2_REVISION, REVISION};
+use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
 
 use super::{Jobs, QueueLimits};
 use crate::check::{Problem, check};
 use crate::job::{Dependency, Job, JobId, Phase, Run};
-use crate::queue::Rules;
+use crate::queue::{Order, Rules};
 use crate::record::Key;
 use crate::revision;
 use crate::spec::Spec;
@@ -329,12 +329,19 @@ impl Jobs {
     }
 
     /// Changes the policy of the queue.
-    pub fn set_rules(&mut self, rules: Rules) {
+    ///
+    /// # Errors
+    /// A master does not support the policy.
+    pub fn set_rules(&mut self, rules: Rules) -> Result<(), Refusal> {
+        if rules.order == Order::Fair {
+            self.require_revision(JOB_ROUTES_REVISION, "the fair policy")?;
+        }
         if self.common.rules != rules {
             self.common.rules = rules;
             self.changed.insert(Key::Common);
             self.revive = true;
         }
+        Ok(())
     }
 }
 

@@ -4,11 +4,15 @@ mod canaries;
 mod contacts;
 mod containers;
 mod drain_plans;
+mod fairness;
+mod fields;
+mod gangs;
 mod lifecycle;
 mod limits;
 mod long_queues;
 mod placement;
 mod plans;
+mod preemption;
 mod records;
 mod roles;
 mod rollouts;
@@ -181,10 +185,13 @@ fn shortest_first_learns_from_earlier_runs() {
         world.run_until_over(id);
     }
     let order = crate::Order::Sjf;
-    world.jobs.set_rules(Rules {
-        order,
-        backfill: false,
-    });
+    world
+        .jobs
+        .set_rules(Rules {
+            order,
+            backfill: false,
+        })
+        .unwrap();
     world.submit("blocker", "ok 10", |_| {});
     world.run(3);
     for name in ["slow", "quick"] {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
 
+use super::sizes::Change;
 use super::{Jobs, Refusal};
 use crate::job::{Fallback, Job, JobId, Phase, Version};
 use crate::record::Key;
@@ -172,6 +173,9 @@ impl Jobs {
         self.check_routes(std::slice::from_ref(&spec))?;
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
+        if changes_version && !ends_update {
+            self.take_space_to_change(id, &spec, Change::EarlierVersion)?;
+        }
         self.unlink_dependencies(id);
         if let Some(job) = self.jobs.get_mut(&id) {
             job.pending = None;

@@ -142,6 +142,10 @@ pub(crate) struct SpecRecord {
     port_variables: Texts,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sidecars: Vec<SidecarRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    gang: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    preemptible: bool,
 }
 
 type Texts = BTreeMap<String, String>;
@@ -270,6 +274,8 @@ impl Stored for Arc<Spec> {
             network: spec.network,
             container_ports: spec.container_ports,
             stop_signal: spec.stop_signal,
+            gang: spec.gang,
+            preemptible: spec.preemptible,
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -332,6 +338,8 @@ impl Stored for Arc<Spec> {
             network: record.network,
             container_ports: record.container_ports,
             stop_signal: record.stop_signal,
+            gang: record.gang,
+            preemptible: record.preemptible,
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

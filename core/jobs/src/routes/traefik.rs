@@ -32,8 +32,8 @@ pub trait Backend {
 pub struct Configuration(Value);
 
 impl Default for Configuration {
-    /// Traefik ignores an empty configuration, so it would keep the last route forever. The
-    /// middleware is therefore always present.
+    /// The middleware is present even without routes, so that Traefik cannot mistake the removal
+    /// of the last route for a provider without a configuration.
     fn default() -> Self {
         Self(json!({"http": {"middlewares": {RETRY: {"retry": {"attempts": 3}}}}}))
     }

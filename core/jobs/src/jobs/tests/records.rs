@@ -159,6 +159,8 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
     for fields in [
         r#""image":"i","force_pull":true"#,
         r#""image":"i","image_user":true"#,
+        r#""command":"x","gang":true"#,
+        r#""command":"x","preemptible":true"#,
         r#""command":"x","resource_pool":"reserved""#,
         r#""command":"x","resource_pool":"unreserved""#,
         r#""command":"x","ports":1,"port_variables":{"PORT":"PORT0"}"#,

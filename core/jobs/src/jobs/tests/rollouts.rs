@@ -251,6 +251,49 @@ fn lost_after_counts_from_the_loss_of_contact() {
     assert_eq!(world.lives(), ["web.1.0.2"]);
 }
 
+/// Applies each step and runs for its seconds. Three good instances must exist at all times.
+fn stays_available(parallel: u32, steps: &[(u8, usize)]) -> Result<(), TestCaseError> {
+    let mut world = World::new(&[12, 12, 12]);
+    let version = |command: &str| {
+        let mut spec = web(command, 3);
+        spec.service.as_mut().unwrap().parallel = parallel;
+        spec
+    };
+    let id = deploy(&mut world, version("ok 90000"));
+    for (number, (step, seconds)) in steps.iter().copied().chain([(8, 800)]).enumerate() {
+        let command = match step {
+            0 => Some(format!("ok {}", 90_001 + number)),
+            1 => Some("fail 4".to_owned()),
+            2 => Some("sick 90000".to_owned()),
+            _ => None,
+        };
+        match (step, command) {
+            (_, Some(command)) => drop(world.submit_all(vec![version(&command)]).unwrap()),
+            (3, _) => drop(world.act(id, Action::Rollback(None))),
+            (4, _) => world.agent("a1").state = HostState::Draining,
+            (5, _) => world.agent("a1").state = HostState::Active,
+            (6, _) => world.elect(),
+            (7, _) => world.dies_after = Some(seconds % 4),
+            _ => {}
+        }
+        for _ in 0..seconds {
+            world.run(1);
+            let commands = world.commands("web");
+            let good = commands.iter().filter(|command| command.starts_with("ok"));
+            prop_assert!(good.count() >= 3, "{commands:?}");
+        }
+    }
+    let detail = world.detail(id);
+    prop_assert_eq!(world.lives().len(), 3, "{:?}", detail);
+    prop_assert_eq!(world.commands("web"), [detail.spec.command.as_str(); 3]);
+    Ok(())
+}
+
+#[test]
+fn unproven_instance_on_a_draining_agent_displaces_no_instance_of_an_interrupted_update() {
+    stays_available(1, &[(0, 12), (0, 12), (1, 1), (4, 0)]).unwrap();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..super::sequences::config() })]
     /// No sequence of updates, rollbacks, drains and failovers reduces the number of healthy
@@ -260,38 +303,6 @@ proptest! {
         steps in prop::collection::vec((0u8..9, 0usize..25), 1..14),
         parallel in 1u32..4,
     ) {
-        let mut world = World::new(&[12, 12, 12]);
-        let version = |command: &str| {
-            let mut spec = web(command, 3);
-            spec.service.as_mut().unwrap().parallel = parallel;
-            spec
-        };
-        let id = deploy(&mut world, version("ok 90000"));
-        for (number, (step, seconds)) in steps.into_iter().chain([(8, 800)]).enumerate() {
-            let command = match step {
-                0 => Some(format!("ok {}", 90_001 + number)),
-                1 => Some("fail 4".to_owned()),
-                2 => Some("sick 90000".to_owned()),
-                _ => None,
-            };
-            match (step, command) {
-                (_, Some(command)) => drop(world.submit_all(vec![version(&command)]).unwrap()),
-                (3, _) => drop(world.act(id, Action::Rollback(None))),
-                (4, _) => world.agent("a1").state = HostState::Draining,
-                (5, _) => world.agent("a1").state = HostState::Active,
-                (6, _) => world.elect(),
-                (7, _) => world.dies_after = Some(seconds % 4),
-                _ => {}
-            }
-            for _ in 0..seconds {
-                world.run(1);
-                let commands = world.commands("web");
-                let good = commands.iter().filter(|command| command.starts_with("ok"));
-                prop_assert!(good.count() >= 3, "{commands:?}");
-            }
-        }
-        let detail = world.detail(id);
-        prop_assert_eq!(world.lives().len(), 3, "{:?}", detail);
-        prop_assert_eq!(world.commands("web"), [detail.spec.command.as_str(); 3]);
+        stays_available(parallel, &steps)?;
     }
 }

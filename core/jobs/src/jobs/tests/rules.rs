@@ -102,6 +102,20 @@ fn old_instance_beside_a_canary_survives_a_short_loss_of_contact() {
 }
 
 #[test]
+fn draining_canary_does_not_replace_an_instance_whose_agent_reconnects_later() {
+    let mut world = World::new(&[1, 1]);
+    deploy(&mut world, with_canary(OLD, 1));
+    deploy(&mut world, with_canary(NEW, 1));
+    world.agent("a1").silent_since = Some(world.now);
+    world.agent("a2").state = HostState::Draining;
+    world.elect();
+    world.run(2);
+    world.agent("a1").silent_since = None;
+    world.run(30);
+    assert_eq!(world.lives(), ["web.1.0.1"]);
+}
+
+#[test]
 fn rolled_back_canary_does_not_replace_a_draining_instance() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, with_canary(OLD, 1));

@@ -44,7 +44,12 @@ pub struct World {
     /// Unreachable agents.
     pub lost: BTreeSet<String>,
     tasks: BTreeMap<String, Task>,
-    offers: BTreeMap<String, String>,
+    /// The unanswered offers, each with its agent.
+    pub offers: BTreeMap<String, (String, Resources)>,
+    /// Agents whose unused resources are offered to another framework.
+    pub withheld: BTreeSet<String>,
+    /// The agents that the runner has earmarked.
+    pub earmarked: Vec<String>,
     suppressed: bool,
     serial: u64,
     /// Every task that was ever started, with its command.
@@ -89,6 +94,8 @@ impl World {
             lost: BTreeSet::new(),
             tasks: BTreeMap::new(),
             offers: BTreeMap::new(),
+            withheld: BTreeSet::new(),
+            earmarked: Vec::new(),
             suppressed: false,
             serial: 0,
             started: Vec::new(),
@@ -204,6 +211,7 @@ impl World {
         self.jobs.subscribed();
         (self.suppressed, self.dies_after) = (false, None);
         self.offers.clear();
+        self.earmarked.clear();
         self.reconcile();
         for task in self.tasks.values_mut() {
             // Agents resend unacknowledged updates to the new leader.
@@ -372,6 +380,7 @@ impl World {
         }
         let is_offered = |(id, host): &(&String, &Host)| {
             !self.lost.contains(*id)
+                && !self.withheld.contains(*id)
                 && host.state == HostState::Active
                 && host.conditions.is_empty()
         };
@@ -382,14 +391,16 @@ impl World {
         }
         let mut offers = Vec::new();
         for agent in agents {
-            let free = self.free(&agent);
+            let held = self.offers.values().filter(|(other, _)| *other == agent);
+            let free = held.fold(self.free(&agent), |free, (_, held)| &free - held);
             self.serial += 1;
             let id = format!("o{}", self.serial);
-            self.offers.insert(id.clone(), agent.clone());
+            self.offers
+                .insert(id.clone(), (agent.clone(), free.clone()));
             offers.push(Offer {
                 id: id.into(),
+                hostname: agent.clone(),
                 agent_id: agent.into(),
-                hostname: "host".to_owned(),
                 resources: free.to_protos(),
                 ..Offer::default()
             });
@@ -452,6 +463,10 @@ impl World {
                     task.killed = true;
                 }
             }
+            call::Type::Request => {
+                let requests = call.request.unwrap().requests.into_iter();
+                self.earmarked = requests.map(|it| it.agent_id.unwrap().value).collect();
+            }
             call::Type::Suppress => self.suppressed = true,
             call::Type::Revive | call::Type::UpdateFramework => self.suppressed = false,
             other => panic!("{other:?}"),
@@ -459,10 +474,10 @@ impl World {
     }
 
     fn accept(&mut self, accept: call::Accept) {
-        let agent = self
-            .offers
-            .remove(&accept.offer_ids[0].value)
-            .expect("an open offer");
+        let mut agent = String::new();
+        for id in &accept.offer_ids {
+            (agent, _) = self.offers.remove(&id.value).expect("an open offer");
+        }
         for create in accept.operations.iter().flat_map(|it| &it.create) {
             let volumes = Resources::from_protos(&create.volumes).unwrap();
             let host = self.agent(&agent);

@@ -1,0 +1,151 @@
+//! The recent usage of each user, by which the fair policy orders the queue.
+//!
+//! A user's usage is what the user's batch tasks hold now, plus a moving average of what they have
+//! held. A task's part of that average is stored in the same write as its end, and the part of a
+//! running task follows from its launch time, so a failover neither loses nor repeats any usage.
+
+use std::collections::BTreeMap;
+
+use caprock_model::faults::{self, Fault};
+use caprock_model::{DurationMs, Millis, Quantities};
+
+use super::Jobs;
+use crate::job::{JobId, Live};
+use crate::queue::Order;
+use crate::record::Key;
+
+/// Usage counts half as much after this time.
+const HALF_LIFE: DurationMs = DurationMs::from_secs(3600);
+/// Maximum number of users with a record.
+const USERS_MAX: usize = 1_000;
+
+/// Amounts of CPUs, memory and GPUs. They are not rounded, because a short task adds very little.
+type Amounts = [f64; 3];
+
+/// The moving average of the resources that a user's terminal tasks have held.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Average {
+    pub amounts: Amounts,
+    pub at: Millis,
+}
+
+/// The stored usage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Fairness {
+    pub averages: BTreeMap<String, Average>,
+    /// The time of the last tick, for the views.
+    pub now: Millis,
+}
+
+fn amounts(resources: &Quantities) -> Amounts {
+    ["cpus", "mem", "gpus"].map(|name| resources.get(name).to_f64())
+}
+
+fn add(sum: &mut Amounts, more: Amounts, weight: f64) {
+    for (sum, more) in sum.iter_mut().zip(more) {
+        *sum += weight * more;
+    }
+}
+
+/// Returns the weight of what was used at an earlier time.
+fn decay(earlier: Millis, now: Millis) -> f64 {
+    (-now.since(earlier).seconds_f64() / HALF_LIFE.seconds_f64()).exp2()
+}
+
+/// The usage of all users at one time.
+#[derive(Debug, Default)]
+pub(super) struct Shares<'a> {
+    cluster: Amounts,
+    owners: BTreeMap<&'a str, usize>,
+    used: Vec<Amounts>,
+}
+
+impl<'a> Shares<'a> {
+    /// Measures the usage, or returns `None` under another policy.
+    pub fn of(jobs: &'a Jobs, now: Millis) -> Option<Self> {
+        if jobs.common.rules.order != Order::Fair {
+            return None;
+        }
+        let mut shares = Self::default();
+        for host in jobs.hosts.values() {
+            add(&mut shares.cluster, amounts(&host.total), 1.0);
+        }
+        for (owner, average) in &jobs.fairness.averages {
+            let owner = shares.owner(owner);
+            add(
+                &mut shares.used[owner],
+                average.amounts,
+                decay(average.at, now),
+            );
+        }
+        for (job, _, live) in jobs.batch_tasks() {
+            let (owner, weight) = (
+                shares.owner(job.owner()),
+                2.0 - decay(live.launched_at, now),
+            );
+            add(&mut shares.used[owner], amounts(&live.resources), weight);
+        }
+        Some(shares)
+    }
+
+    /// Returns the number that identifies a user here.
+    pub fn owner(&mut self, name: &'a str) -> usize {
+        *self.owners.entry(name).or_insert_with(|| {
+            self.used.push(Amounts::default());
+            self.used.len() - 1
+        })
+    }
+
+    /// Returns a user's largest share of any resource of the cluster.
+    pub fn share(&self, owner: usize) -> f64 {
+        let pairs = self.used[owner].into_iter().zip(self.cluster);
+        let present = pairs.filter(|(_, total)| *total > 0.0);
+        present
+            .map(|(used, total)| used / total)
+            .fold(0.0, f64::max)
+    }
+
+    pub fn note_launch(&mut self, owner: usize, demand: &Quantities) {
+        add(&mut self.used[owner], amounts(demand), 1.0);
+    }
+}
+
+impl Jobs {
+    /// Adds a batch task that has just terminated to its owner's average.
+    pub(super) fn charge(&mut self, now: Millis, id: JobId, task: &Live) {
+        let is_fair = self.common.rules.order == Order::Fair;
+        let Some(job) = self
+            .jobs
+            .get(&id)
+            .filter(|job| is_fair && !job.is_service())
+        else {
+            return;
+        };
+        let averages = &mut self.fairness.averages;
+        let average = averages.entry(job.owner().to_owned()).or_default();
+        let before = std::mem::take(average);
+        average.at = now;
+        add(&mut average.amounts, before.amounts, decay(before.at, now));
+        let weight = 1.0 - decay(task.launched_at, now);
+        add(&mut average.amounts, amounts(&task.resources), weight);
+        if !faults::is(Fault::ForgetUsage) {
+            self.changed.insert(Key::Usage(job.owner().to_owned()));
+        }
+        if averages.len() > USERS_MAX {
+            let oldest = averages.iter().min_by_key(|(_, average)| average.at);
+            if let Some(owner) = oldest.map(|(owner, _)| owner.clone()) {
+                averages.remove(&owner);
+                self.changed.insert(Key::Usage(owner));
+            }
+        }
+    }
+
+    /// Returns each user's recent usage as a share of the cluster. It is empty unless the policy is
+    /// fair.
+    pub(crate) fn usage(&self) -> BTreeMap<String, f64> {
+        let shares = Shares::of(self, self.fairness.now).unwrap_or_default();
+        let owners = shares.owners.iter();
+        let share = |(name, owner): (&&str, &usize)| ((*name).to_owned(), shares.share(*owner));
+        owners.map(share).collect()
+    }
+}

@@ -1,0 +1,462 @@
+//! Guarantees and revocable resources, with the real job runner, leader and agents.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+use caprock_core_testing::ClusterRig;
+use caprock_core_testing::agent::{task, with_capabilities};
+use caprock_core_testing::leader::Scheduler;
+use caprock_jobs::view::{Detail, State};
+use caprock_jobs::{JobId, Order, Rules, Spec};
+use caprock_model::lending::Lending;
+use caprock_model::{Quantities, Resources};
+use caprock_proto::mesos::v1::framework_info::capability::Type;
+use caprock_proto::mesos::v1::offer::{Operation, operation};
+use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+const AGENT: &str = "cpus:4;mem:4096";
+/// The default grace period, plus one second.
+const RECLAIM: f64 = 4.0;
+
+fn idle() -> Lending {
+    Lending {
+        lends_idle: true,
+        ..Lending::default()
+    }
+}
+
+fn fixed(amounts: &str) -> Lending {
+    Lending {
+        oversubscribed: Quantities::parse(amounts).unwrap(),
+        lends_idle: false,
+    }
+}
+
+/// Describes a job of long tasks that is named after its role.
+fn firm(role: &str, count: u32, cpus: f64) -> Spec {
+    Spec {
+        role: Some(role.to_owned()),
+        user: role.to_owned(),
+        count,
+        cpus,
+        ..Spec::new(role, "1000")
+    }
+}
+
+fn spot(role: &str, count: u32, cpus: f64) -> Spec {
+    Spec {
+        preemptible: true,
+        ..firm(role, count, cpus)
+    }
+}
+
+fn start(rig: &mut ClusterRig, spec: Spec) -> JobId {
+    let id = rig.submit(spec);
+    rig.run(RECLAIM);
+    id
+}
+
+fn detail(rig: &ClusterRig, id: JobId) -> Detail {
+    rig.runner.jobs.detail(&id.to_string()).unwrap()
+}
+
+/// Returns the CPUs of a role's processes.
+fn cpus(rig: &ClusterRig, role: &str) -> f64 {
+    let own = rig
+        .running()
+        .filter(|it| it.task.split('.').next() == Some(role));
+    own.map(|it| it.cpus).sum()
+}
+
+fn stopped(rig: &ClusterRig) -> Vec<&str> {
+    let stopped = rig.processes.iter().filter(|it| it.is_stopped);
+    stopped.map(|it| it.task.as_str()).collect()
+}
+
+fn framework(rig: &mut ClusterRig, role: &str, capabilities: &[Type]) -> (Scheduler, Offer) {
+    let info = with_capabilities(&[&[Type::MultiRole], capabilities].concat());
+    let scheduler = rig.leader.subscribe(FrameworkInfo {
+        id: None,
+        roles: vec![role.to_owned()],
+        ..info
+    });
+    rig.run(RECLAIM);
+    let offers = rig.events.drain(..).filter_map(|it| it.offers.clone());
+    let mut offers: Vec<Offer> = offers.flat_map(|it| it.offers).collect();
+    assert_eq!(offers.len(), 1, "{offers:?}");
+    (scheduler, offers.remove(0))
+}
+
+/// Launches one task on all of an offer's CPUs, and asks for no more offers.
+fn launch(rig: &mut ClusterRig, (scheduler, offer): &(Scheduler, Offer), id: &str) {
+    let mut info = task(id);
+    (info.agent_id, info.resources) = (offer.agent_id.clone(), offer.resources.clone());
+    info.resources.retain(|it| it.name == "cpus");
+    info.command.as_mut().unwrap().value = Some("1000".to_owned());
+    let operation = Operation {
+        r#type: Some(operation::Type::Launch as i32),
+        launch: Some(operation::Launch {
+            task_infos: vec![info],
+        }),
+        ..Operation::default()
+    };
+    rig.leader
+        .call(scheduler, call::Type::Suppress, Call::default());
+    rig.leader.accept(scheduler, &[offer], vec![operation]);
+    rig.run(RECLAIM);
+}
+
+/// Returns the regular and the revocable CPUs of an offer.
+fn offered(offer: &Offer) -> (f64, f64) {
+    let all = Resources::from_protos(&offer.resources).unwrap();
+    (
+        all.non_revocable().cpus().to_f64(),
+        all.revocable().cpus().to_f64(),
+    )
+}
+
+#[test]
+fn idle_guarantee_is_lent_only_by_and_to_those_who_agree() {
+    for (lending, job, expected) in [
+        (idle(), spot("b", 4, 1.0), 4.0),
+        (idle(), firm("b", 4, 1.0), 1.0),
+        (Lending::default(), spot("b", 4, 1.0), 1.0),
+    ] {
+        let mut rig = ClusterRig::new(&[AGENT], &lending);
+        rig.guarantee("a", "cpus:3");
+        let id = start(&mut rig, job);
+        assert_eq!(cpus(&rig, "b"), expected);
+        let reason = detail(&rig, id).summary.reason;
+        assert_eq!(
+            reason.contains("guarantee of role 'a'"),
+            expected < 4.0,
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn task_that_exceeds_the_regular_resources_borrows_all_of_its_own() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("a", "cpus:2");
+    start(&mut rig, spot("b", 1, 4.0));
+    assert_eq!(cpus(&rig, "b"), 4.0);
+}
+
+/// Two queues that both borrowed evicted each other indefinitely (kubernetes-sigs/kueue#4588).
+#[test]
+fn role_takes_back_its_guarantee_and_no_more() {
+    let mut rig = ClusterRig::new(&[AGENT; 4], &idle());
+    rig.guarantee("a", "cpus:8");
+    rig.guarantee("b", "cpus:8");
+    let victim = start(&mut rig, spot("b", 30, 1.0));
+    let plan = rig
+        .runner
+        .jobs
+        .clone()
+        .plan(rig.now(), vec![spot("a", 30, 1.0)])
+        .unwrap();
+    assert_eq!((plan[0].evicts[0].tasks, plan[0].unplaced), (8, 22));
+    start(&mut rig, spot("a", 30, 1.0));
+    assert_eq!((cpus(&rig, "a"), cpus(&rig, "b")), (8.0, 8.0));
+    rig.fail_over();
+    rig.run(40.0);
+    assert_eq!(stopped(&rig).len(), 8);
+    assert!(
+        detail(&rig, victim)
+            .runs
+            .iter()
+            .all(|run| run.failures == 0)
+    );
+}
+
+#[test]
+fn guarantee_that_is_set_on_a_full_cluster_is_met_across_a_failover() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    start(&mut rig, firm("c", 1, 1.0));
+    start(&mut rig, spot("b", 9, 1.0));
+    rig.guarantee("a", "cpus:4");
+    rig.submit(firm("a", 4, 1.0));
+    rig.run(1.0);
+    rig.fail_over();
+    rig.run(RECLAIM - 1.0);
+    assert_eq!(
+        (cpus(&rig, "a"), cpus(&rig, "c"), stopped(&rig).len()),
+        (3.0, 1.0, 3)
+    );
+}
+
+#[test]
+fn owner_uses_an_idle_agent_before_it_evicts() {
+    let mut rig = ClusterRig::new(&[AGENT; 6], &idle());
+    rig.guarantee("a", "cpus:4");
+    rig.guarantee("c", "cpus:20");
+    start(&mut rig, spot("b", 5, 4.0));
+    rig.submit(firm("a", 1, 4.0));
+    rig.run(0.5);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (4.0, 0));
+}
+
+/// Workloads were evicted for one that could have borrowed (kubernetes-sigs/kueue#1561).
+#[test]
+fn urgent_job_borrows_before_it_evicts() {
+    let mut rig = ClusterRig::new(&[AGENT], &fixed("cpus:2"));
+    start(&mut rig, spot("b", 4, 1.0));
+    start(
+        &mut rig,
+        Spec {
+            priority: 5,
+            ..spot("a", 3, 1.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (3.0, 1));
+}
+
+/// A priority pushed another queue below its quota (kubernetes-sigs/kueue#10211).
+#[test]
+fn priority_takes_only_what_exceeds_another_roles_guarantee() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("b", "cpus:3");
+    start(&mut rig, spot("b", 4, 1.0));
+    start(
+        &mut rig,
+        Spec {
+            priority: 5,
+            ..spot("a", 4, 1.0)
+        },
+    );
+    rig.run(30.0);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (1.0, 1));
+}
+
+#[test]
+fn nothing_is_evicted_if_a_guarantee_would_keep_the_freed_resources() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("a", "cpus:4");
+    start(&mut rig, spot("b", 4, 1.0));
+    start(
+        &mut rig,
+        Spec {
+            priority: 5,
+            ..firm("b", 1, 1.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "b"), stopped(&rig).len()), (4.0, 0));
+}
+
+#[test]
+fn victims_for_a_large_task_come_from_one_agent() {
+    let mut rig = ClusterRig::new(&[AGENT; 2], &Lending::default());
+    for _ in 0..4 {
+        start(
+            &mut rig,
+            Spec {
+                one_per_agent: true,
+                ..spot("b", 2, 1.0)
+            },
+        );
+    }
+    rig.guarantee("a", "cpus:4");
+    rig.guarantee("b", "cpus:4");
+    start(&mut rig, firm("a", 1, 4.0));
+    assert_eq!((cpus(&rig, "a"), cpus(&rig, "b")), (4.0, 4.0));
+}
+
+#[test]
+fn owner_of_a_reservation_evicts_a_whole_gang() {
+    let mut rig = ClusterRig::new(&["cpus(a):4;mem(a):4096"; 2], &idle());
+    let gang = start(
+        &mut rig,
+        Spec {
+            gang: true,
+            ..spot("b", 2, 4.0)
+        },
+    );
+    assert_eq!(cpus(&rig, "b"), 8.0);
+    start(
+        &mut rig,
+        Spec {
+            command: "10".to_owned(),
+            ..firm("a", 1, 1.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "a"), cpus(&rig, "b")), (1.0, 0.0));
+    let reason = detail(&rig, gang).summary.reason;
+    assert!(reason.contains("role 'a' needs its cpus back"), "{reason}");
+    rig.run(12.0);
+    assert_eq!(cpus(&rig, "b"), 8.0);
+}
+
+#[test]
+fn agent_evicts_the_lower_priority_although_it_loses_more_work() {
+    let mut rig = ClusterRig::new(&["cpus(a):4;mem(a):4096"], &idle());
+    for (role, priority) in [("low", -5), ("high", 50)] {
+        start(
+            &mut rig,
+            Spec {
+                priority,
+                ..spot(role, 1, 2.0)
+            },
+        );
+    }
+    start(&mut rig, firm("a", 1, 2.0));
+    assert_eq!(stopped(&rig), ["low.1.0.1"]);
+}
+
+#[test]
+fn role_that_borrows_beyond_its_limit_gives_way_to_a_preemptible_job() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.set_quota("b", "", "cpus:1");
+    start(&mut rig, spot("b", 9, 1.0));
+    start(&mut rig, spot("a", 9, 1.0));
+    rig.run(30.0);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (3.0, 3));
+}
+
+#[test]
+fn plan_applies_the_limit_of_a_role_without_jobs() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    rig.set_quota("b", "", "cpus:2");
+    start(&mut rig, firm("a", 1, 1.0));
+    let plan = rig
+        .runner
+        .jobs
+        .clone()
+        .plan(rig.now(), vec![firm("b", 3, 1.0)]);
+    assert_eq!(plan.unwrap()[0].unplaced, 1);
+}
+
+#[test]
+fn guarantee_costs_one_victim_for_each_task() {
+    let mut rig = ClusterRig::new(&[AGENT; 2], &idle());
+    rig.guarantee("a", "cpus:4");
+    start(&mut rig, spot("b", 10, 1.0));
+    start(&mut rig, firm("a", 4, 1.0));
+    rig.run(20.0);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (4.0, 4));
+}
+
+#[test]
+fn framework_is_offered_its_guarantee_while_jobs_borrow_it() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("a", "cpus:3");
+    start(&mut rig, spot("b", 9, 1.0));
+    let owner = framework(&mut rig, "a", &[]);
+    assert_eq!((offered(&owner.1), stopped(&rig).len()), ((3.0, 0.0), 0));
+    launch(&mut rig, &owner, "a");
+    assert_eq!(
+        (cpus(&rig, "a"), cpus(&rig, "b"), stopped(&rig).len()),
+        (3.0, 1.0, 3)
+    );
+}
+
+#[test]
+fn framework_is_offered_each_cpu_in_one_form() {
+    let both = Lending {
+        lends_idle: true,
+        ..fixed("cpus:2")
+    };
+    for (lending, capabilities, expected) in [
+        (idle(), &[Type::RevocableResources][..], (1.0, 3.0)),
+        (fixed("cpus:2"), &[Type::RevocableResources], (1.0, 2.0)),
+        (both.clone(), &[Type::RevocableResources], (1.0, 5.0)),
+        (both, &[], (1.0, 0.0)),
+    ] {
+        let mut rig = ClusterRig::new(&[AGENT], &lending);
+        rig.guarantee("a", "cpus:3");
+        assert_eq!(offered(&framework(&mut rig, "b", capabilities).1), expected);
+    }
+}
+
+#[test]
+fn revocable_task_uses_no_quota_and_survives_a_failover_until_the_owner_returns() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("a", "cpus:4");
+    let borrower = framework(&mut rig, "b", &[Type::RevocableResources]);
+    launch(&mut rig, &borrower, "b");
+    assert!(rig.leader.registry.consumed_quota(&"b".into()).is_empty());
+    rig.fail_over();
+    assert_eq!((cpus(&rig, "b"), stopped(&rig).len()), (4.0, 0));
+    start(&mut rig, firm("a", 1, 1.0));
+    assert_eq!((cpus(&rig, "a"), stopped(&rig)), (1.0, vec!["b"]));
+}
+
+#[test]
+fn revocable_offer_is_rescinded_when_the_owner_uses_the_resources() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.guarantee("a", "cpus:4;mem:4096");
+    let (_, offer) = framework(&mut rig, "b", &[Type::RevocableResources]);
+    start(&mut rig, firm("a", 1, 1.0));
+    let mut rescinded = rig.events.iter().flat_map(|it| &it.rescind);
+    assert!(cpus(&rig, "a") == 1.0 && rescinded.any(|it| it.offer_id == offer.id));
+}
+
+/// Fixes the seed and runs few cases, unless proptest's variables say otherwise.
+fn config() -> ProptestConfig {
+    let usual = ProptestConfig::default();
+    let rng_seed = match usual.rng_seed {
+        RngSeed::Random => RngSeed::Fixed(1),
+        fixed @ RngSeed::Fixed(_) => fixed,
+    };
+    ProptestConfig {
+        cases: usual.cases / 8,
+        rng_seed,
+        failure_persistence: None,
+        ..usual
+    }
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    /// Whatever two roles borrow, a third gets its guarantee within the grace period. Evictions
+    /// then cease, no agent is overcommitted, and every job succeeds without a retry.
+    #[test]
+    fn guarantee_is_met_in_time_and_evictions_come_to_an_end(
+        jobs in prop::collection::vec((any::<(bool, bool)>(), 1u32..4, 1u32..5, 0i32..3), 2..8),
+        order in prop::sample::select(vec![Order::Fcfs, Order::Fair]),
+        (backfill, fails_over) in any::<(bool, bool)>(),
+        count in prop::sample::select(vec![1u32, 2, 4]),
+    ) {
+        let mut rig = ClusterRig::new(&[AGENT; 3], &idle());
+        rig.leader.is_checked = false;
+        rig.runner.jobs.set_rules(Rules { order, backfill }).unwrap();
+        rig.guarantee("a", "cpus:4");
+        rig.guarantee("b", "cpus:2");
+        let mut ids = Vec::new();
+        for ((is_guaranteed, gang), count, cpus, priority) in jobs {
+            let job = spot(if is_guaranteed { "b" } else { "c" }, count, cpus.into());
+            ids.push(start(&mut rig, Spec { gang, priority, ..job }));
+        }
+        if fails_over {
+            rig.fail_over();
+        }
+        rig.run(20.0);
+        ids.push(start(&mut rig, firm("a", count, 4.0 / f64::from(count))));
+        prop_assert_eq!(cpus(&rig, "a"), 4.0, "{:#?}", rig.processes);
+        rig.run(20.0);
+        while let Some(next) = rig.next_exit() {
+            let evictions = stopped(&rig).len();
+            rig.run(((next - rig.now()).seconds_f64() - 0.1).min(10.0));
+            let is_quiet = rig.processes.iter().all(|it| it.is_stopped || it.ends_at > rig.now()
+                || (rig.now() - it.ends_at).seconds_f64() > 29.0);
+            prop_assert!(!is_quiet || stopped(&rig).len() == evictions, "{:#?}", rig.processes);
+            prop_assert!(rig.processes.len() < 200, "{:#?}", rig.processes);
+            if !rig.running().any(|it| it.is_stopped) {
+                rig.skip_to(rig.next_exit().unwrap_or(rig.now()));
+            }
+            rig.run(20.0);
+        }
+        for id in ids {
+            prop_assert_eq!(detail(&rig, id).summary.state, State::Succeeded);
+        }
+        for process in &rig.processes {
+            let at = process.started_at;
+            let beside = rig.processes.iter().filter(|it| it.agent == process.agent);
+            let beside = beside.filter(|it| it.started_at <= at && at < it.ends_at);
+            prop_assert!(beside.map(|it| it.cpus).sum::<f64>() <= 4.0);
+        }
+    }
+}
