@@ -82,8 +82,8 @@ fn workload(text: &str) -> Result<Vec<Work>, Box<dyn Error>> {
     let jobs = text.lines().filter(|line| !line.starts_with(';'));
     let read = |line: &str| -> Result<Work, Box<dyn Error>> {
         let fields: Result<Vec<i64>, _> = line.split(' ').map(str::parse).collect();
-        let [submitted, takes, cpus, declared] = fields?[..] else {
-            return Err(format!("not four numbers: {line}").into());
+        let [submitted, takes, cpus, declared, _user] = fields?[..] else {
+            return Err(format!("not five numbers: {line}").into());
         };
         Ok(Work {
             submitted: Millis(submitted * 1000),

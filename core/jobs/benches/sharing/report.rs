@@ -1,0 +1,190 @@
+//! Derives the figures of a replay from the starts and exits of its processes.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use caprock_core_testing::cluster::Process;
+use caprock_model::Millis;
+
+use crate::{GRACE, GUARANTEE, TASK_CPUS_MAX, TENANTS, Work};
+
+/// The figures of one replay, each with its title.
+pub struct Report(Vec<(String, String)>);
+
+/// The CPUs that a tenant uses and that it waits for, or a change of them.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    used: f64,
+    waiting: f64,
+}
+
+type Changes = BTreeMap<Millis, [Load; 2]>;
+
+impl Report {
+    pub fn new(
+        workload: &[Work],
+        start: Millis,
+        processes: &[Process],
+    ) -> Result<Self, Box<dyn Error>> {
+        let mut changes = Changes::new();
+        let mut change = |at: Millis, work: &Work, used: f64, waiting: f64| {
+            let load = &mut changes.entry(at).or_default()[work.tenant()];
+            load.used += used * work.cpus;
+            load.waiting += waiting * work.cpus;
+        };
+        let (mut lost, mut useful, mut evictions) = (0.0, 0.0, 0);
+        // A job's wait lasts until the start of the attempt that completes.
+        let mut waits: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
+        for process in processes {
+            let name = process.task.split('.').next().unwrap_or_default();
+            let work = &workload[name.trim_start_matches('j').parse::<usize>()?];
+            let seconds = (process.ends_at - process.started_at).seconds_f64();
+            change(process.started_at, work, 1.0, -1.0);
+            change(
+                process.ends_at,
+                work,
+                -1.0,
+                u8::from(process.is_stopped).into(),
+            );
+            if process.is_stopped {
+                (lost, evictions) = (lost + seconds * work.cpus, evictions + 1);
+            } else {
+                useful += seconds * work.cpus;
+                change(start + work.submitted, work, 0.0, 1.0);
+                let wait = process.started_at - (start + work.submitted);
+                waits
+                    .entry((work.tenant(), work.user))
+                    .or_default()
+                    .push(wait.seconds_f64() / 60.0);
+            }
+        }
+        let end = changes.keys().last().copied().unwrap_or(start);
+        let mut rows = vec![
+            (
+                "Utilization while work is waiting",
+                format!("{:.1} %", 100.0 * utilization(&changes)),
+            ),
+            (
+                "Makespan",
+                format!("{:.0} h", (end - start).seconds_f64() / 3600.0),
+            ),
+            ("Evictions", evictions.to_string()),
+            (
+                "Work lost to eviction",
+                format!("{:.1} %", 100.0 * lost / useful),
+            ),
+        ];
+        for (title, only_lent) in [
+            ("Guarantees met within the grace period plus 1 s", false),
+            (
+                "The same while the other tenant exceeds its guarantee",
+                true,
+            ),
+        ] {
+            let times = shortfalls(&changes, only_lent);
+            let timely = times
+                .iter()
+                .filter(|it| **it <= GRACE.seconds_f64() + 1.0)
+                .count();
+            let longest = times.iter().copied().fold(0.0, f64::max);
+            rows.push((
+                title,
+                format!("{timely} of {}; longest {longest:.0} s", times.len()),
+            ));
+        }
+        let mut means: Vec<f64> = waits.values().map(|it| mean(it)).collect();
+        means.sort_by(f64::total_cmp);
+        rows.extend(
+            means
+                .get(means.len() / 2)
+                .map(|it| ("Mean wait of the median user", format!("{it:.0} min"))),
+        );
+        let rows = rows
+            .into_iter()
+            .map(|(title, value)| (title.to_owned(), value));
+        let users = waits.iter().map(|((tenant, user), waits)| {
+            let title = format!(
+                "Mean wait of user {user} ({}, {} jobs)",
+                TENANTS[*tenant],
+                waits.len()
+            );
+            (title, format!("{:.0} min", mean(waits)))
+        });
+        Ok(Self(rows.chain(users).collect()))
+    }
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+/// Returns the length in seconds and the loads of each period between two changes.
+fn periods(changes: &Changes) -> impl Iterator<Item = (f64, [Load; 2])> {
+    let mut loads = [Load::default(); 2];
+    changes
+        .iter()
+        .zip(changes.keys().skip(1))
+        .map(move |((at, changes), next)| {
+            for (load, change) in loads.iter_mut().zip(changes) {
+                load.used += change.used;
+                load.waiting += change.waiting;
+            }
+            ((*next - *at).seconds_f64(), loads)
+        })
+}
+
+fn utilization(changes: &Changes) -> f64 {
+    let (mut used, mut capacity) = (0.0, 0.0);
+    for (seconds, [one, other]) in periods(changes) {
+        if one.waiting + other.waiting > 0.0 {
+            used += seconds * (one.used + other.used);
+            capacity += seconds * 2.0 * GUARANTEE;
+        }
+    }
+    used / capacity
+}
+
+/// Returns for how many seconds a tenant lacked CPUs that were due to it, each time that this was
+/// so. Its demand is due up to its guarantee, less one task because tasks are indivisible.
+/// With `only_lent`, no more is due than the other tenant uses beyond its own guarantee.
+fn shortfalls(changes: &Changes, only_lent: bool) -> Vec<f64> {
+    let mut all = Vec::new();
+    for tenant in 0..TENANTS.len() {
+        // Each open shortfall has the CPUs that still have to start, and its age.
+        let (mut open, mut before) = (Vec::<(f64, f64)>::new(), Load::default());
+        for (seconds, loads) in periods(changes) {
+            let load = loads[tenant];
+            let mut due = load.waiting.min(GUARANTEE - TASK_CPUS_MAX - load.used);
+            if only_lent {
+                due = due.min(loads[1 - tenant].used - GUARANTEE - TASK_CPUS_MAX);
+            }
+            let started = (before.waiting - load.waiting).max(0.0);
+            open.iter_mut()
+                .for_each(|(cpus, _)| *cpus = due.min(*cpus - started));
+            all.extend(
+                open.extract_if(.., |(cpus, _)| *cpus <= 0.0)
+                    .map(|(_, age)| age),
+            );
+            if due > open.last().map_or(0.0, |(cpus, _)| *cpus) {
+                open.push((due, 0.0));
+            }
+            open.iter_mut().for_each(|(_, age)| *age += seconds);
+            before = load;
+        }
+    }
+    all
+}
+
+/// Prints a Markdown table with one column for each variant.
+pub fn print(reports: &[(&str, Report)]) {
+    let names: Vec<&str> = reports.iter().map(|(name, _)| *name).collect();
+    println!(
+        "| | {} |\n|---|{}",
+        names.join(" | "),
+        "---|".repeat(names.len())
+    );
+    for (row, (title, _)) in reports[0].1.0.iter().enumerate() {
+        let values: Vec<&str> = reports.iter().map(|(_, it)| it.0[row].1.as_str()).collect();
+        println!("| {title} | {} |", values.join(" | "));
+    }
+}
