@@ -69,6 +69,7 @@ pub(crate) fn conditions_of(agent: &Agent, view: &LeaderView) -> Vec<Condition> 
 
 fn problems_of(agent: &Agent, view: &LeaderView) -> Option<AgentProblems> {
     let health = view.agent_health.get(&agent.id);
+    let health = health.filter(|it| !it.conditions.is_empty() || !it.unclaimed_volumes.is_empty());
     if health.is_none() && agent.is_reachable() {
         return None;
     }

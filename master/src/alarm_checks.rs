@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use caprock_model::Millis;
 use caprock_process::clock;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::event_details::Severity;
@@ -11,9 +12,18 @@ use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use caprock_raft_store::ReplicationState;
 use caprock_registry::{EVENTS_REVISION, Registry};
 
-use crate::context::Master;
+use crate::backups::Backups;
+use crate::config::MasterConfig;
+use crate::consistency::Verdicts;
 use crate::events::alarms::{Alarms, Problems, STATE_DIFFERS};
 use crate::events::{agent_conditions, notice};
+use crate::jobs::JobsHandle;
+use crate::machine::RegistryStore;
+use crate::member::MemberInfo;
+use crate::mesos_agents::takeover::Takeover;
+use crate::published::Published;
+use crate::secrets::SecretStore;
+use crate::state_size;
 
 const TICK: Duration = Duration::from_secs(1);
 /// The time without a response after which a member counts as down.
@@ -21,9 +31,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The interval between certificate checks. Reading all certificates is too slow for every check.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The parts that the leader checks.
+#[derive(Debug)]
+pub(crate) struct AlarmChecks {
+    pub config: Arc<MasterConfig>,
+    pub member: MemberInfo,
+    pub started_at: Millis,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub jobs: JobsHandle,
+    pub backups: Arc<Backups>,
+    pub secrets: Arc<SecretStore>,
+    pub takeover: Arc<Takeover>,
+    pub verdicts: Arc<Verdicts>,
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(master: Arc<Master>) {
-    let mut leadership = master.store.leadership();
+pub(crate) async fn run(checks: Arc<AlarmChecks>) {
+    let mut leadership = checks.store.leadership();
     loop {
         let leading = leadership.wait_for(|now| now.leading_term().is_some());
         let Ok(Some(own)) = leading.await.map(|now| now.own()) else {
@@ -36,32 +61,34 @@ pub(crate) async fn run(master: Arc<Master>) {
                 .is_ok()
         };
         tokio::select! {
-            () = lead(&master, own.0) => {}
+            () = lead(&checks, own.0) => {}
             _ = deposed => {}
         }
     }
 }
 
-async fn lead(master: &Master, term: u64) {
+async fn lead(checks: &AlarmChecks, term: u64) {
     // After this delay, every running member has responded to this leader.
     tokio::time::sleep(SILENCE_MAX).await;
-    let mut alarms = Alarms::recorded(&master.published.registry_to_keep());
+    let mut alarms = Alarms::recorded(&checks.published.registry_to_keep());
     let (mut certificates, mut certificates_due) = (Problems::new(), Instant::now());
     loop {
         tokio::time::sleep(TICK).await;
         // Older members do not keep the names of alarms.
-        if master.store.common_revision() < EVENTS_REVISION {
+        if checks.store.common_revision() < EVENTS_REVISION {
             continue;
         }
         if Instant::now() >= certificates_due {
             certificates_due = Instant::now() + CERTIFICATES_INTERVAL;
-            certificates = of_certificates(&master.published.registry_to_keep(), clock::wall().0);
+            certificates = of_certificates(&checks.published.registry_to_keep(), clock::wall().0);
         }
-        let mut problems = of_members(master);
-        problems.extend(of_leader(master));
-        problems.extend(of_digests(master, term, &alarms));
+        let mut problems = of_members(checks);
+        problems.extend(of_leader(checks));
+        let space = state_size::space(&checks.config, &checks.published);
+        problems.extend(state_size::problems(space));
+        problems.extend(of_digests(checks, term, &alarms));
         problems.extend(certificates.clone());
-        let (registry, view) = (master.published.registry_to_keep(), master.published.view());
+        let (registry, view) = (checks.published.registry_to_keep(), checks.published.view());
         problems.extend(agent_conditions::problems(&registry, &view, &alarms.raised));
         let notices = alarms.check(&registry, &problems);
         drop((registry, view));
@@ -69,32 +96,32 @@ async fn lead(master: &Master, term: u64) {
             continue;
         }
         let records = notices.into_iter().map(|it| it.record(None)).collect();
-        if let Err(error) = notice::write(&master.store, term, records).await {
+        if let Err(error) = notice::write(&checks.store, term, records).await {
             tracing::warn!(%error, "cannot record an alarm");
         }
-        alarms.raised = Alarms::recorded(&master.published.registry_to_keep()).raised;
+        alarms.raised = Alarms::recorded(&checks.published.registry_to_keep()).raised;
     }
 }
 
-fn of_members(master: &Master) -> Problems {
-    let contacts = master.store.contacts();
+fn of_members(checks: &AlarmChecks) -> Problems {
+    let contacts = checks.store.contacts();
     let is_up =
-        |id| id == master.member.id || contacts.get(&id).is_some_and(|ago| *ago <= SILENCE_MAX);
+        |id| id == checks.member.id || contacts.get(&id).is_some_and(|ago| *ago <= SILENCE_MAX);
     let mut problems = Problems::new();
-    let members = master.store.status().members;
+    let members = checks.store.status().members;
     let is_voter = |id| members.iter().any(|member| member.id == id && member.voter);
     for member in &members {
         if member.voter && !is_up(member.id) {
             let mut message = format!("member {} ({}) is down", member.id, member.address);
             let mut severity = Severity::Warning;
-            if master.store.failure_tolerance() == Some(0) {
+            if checks.store.failure_tolerance() == Some(0) {
                 message += ", and one more failure would lose the quorum";
                 severity = Severity::Error;
             }
             problems.insert(format!("member_down/{}", member.id), (severity, message));
         }
     }
-    for (id, report) in master.store.replication() {
+    for (id, report) in checks.store.replication() {
         let (name, severity) = match report.state {
             ReplicationState::CatchingUp | ReplicationState::Snapshot => ("behind", Severity::Info),
             ReplicationState::Stalled => ("stalled", Severity::Warning),
@@ -110,29 +137,29 @@ fn of_members(master: &Master) -> Problems {
 
 /// Finds the members whose state differs. An alarm lasts until this leader has compared the member,
 /// or the member is removed.
-fn of_digests(master: &Master, term: u64, alarms: &Alarms) -> Problems {
-    let findings = master.verdicts.of_term(term);
+fn of_digests(checks: &AlarmChecks, term: u64, alarms: &Alarms) -> Problems {
+    let findings = checks.verdicts.of_term(term);
     let problem = |id: u64| {
         let name = format!("{STATE_DIFFERS}{id}");
         let earlier = || alarms.raised.get(&name).cloned();
         let message = findings.get(&id).cloned().unwrap_or_else(earlier)?;
         Some((name, (Severity::Error, message)))
     };
-    let members = master.store.status().members.into_iter();
+    let members = checks.store.status().members.into_iter();
     members.filter_map(|member| problem(member.id)).collect()
 }
 
-fn of_leader(master: &Master) -> Problems {
+fn of_leader(checks: &AlarmChecks) -> Problems {
     let mut problems = Problems::new();
     let mut add = |name: &str, severity, message| {
         problems.insert(name.to_owned(), (severity, message));
     };
-    let (member, config) = (master.member.id, &master.config);
-    if let Some(count) = master.published.view().mass_loss {
+    let (member, config) = (checks.member.id, &checks.config);
+    if let Some(count) = checks.published.view().mass_loss {
         let message = format!("{count} agents went missing at the same time");
         add("agents_missing", Severity::Error, message);
     }
-    let rivals = crate::mesos_agents::takeover::rivals(&master.takeover, &master.published);
+    let rivals = crate::mesos_agents::takeover::rivals(&checks.takeover, &checks.published);
     if let Some(first) = rivals.addresses.first().filter(|_| rivals.leads) {
         let message = format!("the old Mesos master {first} has taken over in ZooKeeper");
         add("mesos_master_leads", Severity::Error, message);
@@ -140,25 +167,20 @@ fn of_leader(master: &Master) -> Problems {
         let message = format!("old Mesos masters run at {}", rivals.addresses.join(", "));
         add("mesos_masters_running", Severity::Warning, message);
     }
-    let unreadable = crate::secrets::count_unreadable(&master.secrets);
+    let unreadable = crate::secrets::count_unreadable(&checks.secrets);
     if unreadable > 0 {
         let advice = crate::secrets::UNREADABLE_ADVICE;
         let message = format!("secrets that cannot be decrypted: {unreadable}; {advice}");
         add("secrets_unreadable", Severity::Error, message);
     }
-    if let Some((name, severity, message)) =
-        crate::state_size::alarm(&master.config, &master.published)
-    {
-        add(name, severity, message);
-    }
-    let fsync_ms = master.store.fsync_p99().as_millis();
+    let fsync_ms = checks.store.fsync_p99().as_millis();
     if config.leader_max_fsync_ms > 0 && fsync_ms > config.leader_max_fsync_ms.into() {
         let message = format!("the disk of leader {member} is slow: fsync takes {fsync_ms} ms");
         add("slow_disk", Severity::Warning, message);
     }
     let mut values = Values::default();
-    master.jobs.gauges(&mut values);
-    master.backups.gauges(&config.backups, &mut values);
+    checks.jobs.gauges(&mut values);
+    checks.backups.gauges(&config.backups, &mut values);
     let value = |name: &str| values.named.get(name).copied().unwrap_or_default();
     if config.job_runner && value("caprock/jobs/runner_disabled") > 0.0 {
         let message = format!("the job runner has crashed: see the log of member {member}");
@@ -166,7 +188,7 @@ fn of_leader(master: &Master) -> Problems {
     }
     let interval = value("caprock/snapshots/interval_secs");
     let since_saved = clock::wall().seconds_f64() - value("caprock/snapshots/last_success_secs");
-    let since_started = clock::now().seconds_f64() - master.started_at.seconds_f64();
+    let since_started = clock::now().seconds_f64() - checks.started_at.seconds_f64();
     if interval > 0.0 && since_saved.min(since_started) > 2.0 * interval {
         let message = format!("member {member} has written no snapshot for two intervals");
         add("snapshots_overdue", Severity::Warning, message);

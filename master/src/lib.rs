@@ -12,10 +12,8 @@
 //!        reads, metrics ◄─────────────────────────────────────── (registry, view)
 //! ```
 //!
-//! The modules form no import cycle. `context::Master` holds all parts, and only the modules that
-//! route requests or report on the whole master import it: `listen`, `http`, `grpc`, `console`,
-//! `metrics` and `alarm_checks`. Each other part has a struct with what it uses, such as
-//! `pki::Pki`.
+//! The modules form no import cycle. Each part declares a struct with what it uses, such as
+//! `pki::Pki`. Only `node` sees all of them, and `node/parts.rs` lists what each one is given.
 //!
 //! Reading order: [`config`]; `node` (assembly) with `raft_threads`; `driver` (the event loop);
 //! `machine` and `published` (the state, and what readers see of it); `leader_health` (a slow
@@ -43,7 +41,6 @@ mod change;
 pub mod config;
 mod consistency;
 mod console;
-mod context;
 mod discovery;
 mod driver;
 pub mod events;

@@ -19,11 +19,11 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-use crate::access;
+use crate::access::{self, Access};
 use crate::audit::Requester;
-use crate::context::Master;
+use crate::config::MemberId;
 use crate::http::Server;
-use crate::machine::Leading;
+use crate::machine::{Leading, RegistryStore};
 use crate::mesos_agents::MesosAgents;
 
 const NEEDS_TLS: &str =
@@ -39,12 +39,14 @@ const UNCHARGED_SERVICES: [&str; 3] = [
 
 /// The service on a master's port.
 #[derive(Debug)]
-pub struct Port {
-    pub master: Arc<Master>,
+pub(crate) struct Port {
+    pub member: MemberId,
+    pub store: RegistryStore,
+    pub access: Arc<Access>,
     pub drivers: Arc<Drivers>,
     pub mesos_agents: Arc<MesosAgents>,
     pub limits: Limits,
-    pub http: Server,
+    pub http: Arc<Server>,
     pub grpc: Routes,
     /// The dedicated Raft threads, if there are any.
     pub raft_threads: Option<Handle>,
@@ -75,7 +77,7 @@ impl Service for Port {
 
     /// Only the leader acts on a lost agent, and agents check their own connections to followers.
     fn needs_pings(&self, rank: Rank) -> bool {
-        rank != Rank::Attached || self.master.store.leads()
+        rank != Rank::Attached || self.store.leads()
     }
 
     fn forwarded_for(&self, request: &Request<Incoming>) -> Option<IpAddr> {
@@ -101,7 +103,7 @@ impl Service for Port {
         }
         if let Err(refused) = access::check_peer(&request) {
             if let Some(peer) = request.extensions().get::<Peer>() {
-                self.master.tls.note_refusal(peer, &refused.to_string());
+                self.access.tls.note_refusal(peer, &refused.to_string());
             }
             return reply::text(StatusCode::FORBIDDEN, refused.to_string()).map(any_body);
         }
@@ -117,7 +119,7 @@ impl Service for Port {
             let answer = caprock_libprocess::receive(request, self.limits.clone(), take);
             return answer.await.map(any_body);
         }
-        let requester = Requester::of(&request, self.master.member.id);
+        let requester = Requester::of(&request, self.member);
         let answer = requester.scope(self.http.handle(request.map(Either::Left)));
         answer.await.map(any_body)
     }
@@ -125,9 +127,9 @@ impl Service for Port {
 
 impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
-        let requester = Requester::of(&request, self.master.member.id);
+        let requester = Requester::of(&request, self.member);
         let (parts, body) = request.into_parts();
-        let principal = match access::check_grpc(&self.master.access, &parts) {
+        let principal = match access::check_grpc(&self.access, &parts) {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),
         };

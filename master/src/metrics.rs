@@ -6,22 +6,36 @@ mod operations;
 mod quota;
 mod replication;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_gateway::Gateway;
 use caprock_http::prometheus::Kind;
 use caprock_leader::{OperationEnds, TaskEnd};
+use caprock_model::Millis;
 use caprock_process::metrics::{Family, Values};
 use caprock_process::{clock, host, open_files};
+use caprock_tls::Tls;
 
-use crate::context::Master;
-use crate::framework_metrics;
-use crate::machine::Leading;
+use crate::admission::Admission;
+use crate::backups::Backups;
+use crate::config::MasterConfig;
+use crate::driver::DriverHandle;
+use crate::framework_metrics::{self, FrameworkMetrics};
+use crate::jobs::JobsHandle;
+use crate::leader_health::Health;
+use crate::machine::{Leading, RegistryStore};
+use crate::mesos_agents::takeover::Takeover;
+use crate::published::Published;
 use crate::reads::{Snapshot, role_uses};
+use crate::requests::Requests;
 
 static TASK_ENDS: Family = Family {
     name: "master_task_ends",
     help: "Number of tasks that reached a terminal state, by state, source and reason",
 };
+
+const STATE_REFUSALS: &str = "caprock/state/refusals";
 
 /// Counters of the leader and of this process that exist from the start, at zero.
 const COUNTERS: &[&str] = &[
@@ -34,7 +48,7 @@ const COUNTERS: &[&str] = &[
     "caprock/limits/queue_full",
     "caprock/limits/shortened_updates",
     "caprock/limits/too_large",
-    "caprock/state/refusals",
+    STATE_REFUSALS,
     "caprock/tasks_taken_up",
     "master/dropped_messages",
     "master/http_cache_hits",
@@ -97,57 +111,76 @@ const COUNTERS: &[&str] = &[
     "master/valid_status_updates",
 ];
 
+/// The parts that metrics are read from.
+#[derive(Debug)]
+pub(crate) struct MetricSources {
+    pub config: Arc<MasterConfig>,
+    pub started_at: Millis,
+    pub store: RegistryStore,
+    pub tls: Tls,
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub jobs: JobsHandle,
+    pub gateway: Gateway,
+    pub admission: Arc<Admission>,
+    pub backups: Arc<Backups>,
+    pub framework_metrics: Arc<FrameworkMetrics>,
+    pub health: Arc<Health>,
+    pub takeover: Arc<Takeover>,
+    pub requests: Arc<Requests>,
+}
+
 /// Returns all metrics of this member. Cluster metrics are zero on followers, so that a sum over
 /// all masters is correct.
-pub fn snapshot(master: &Master) -> Values {
-    let mut values = counters(master);
-    values.extend(gauges(master));
+pub fn snapshot(from: &MetricSources) -> Values {
+    let mut values = counters(from);
+    values.extend(gauges(from));
     values
 }
 
 /// Returns all metrics, grouped into counters and gauges.
-pub fn by_kind(master: &Master) -> [(Kind, Values); 2] {
-    [
-        (Kind::Counter, counters(master)),
-        (Kind::Gauge, gauges(master)),
-    ]
+pub fn by_kind(from: &MetricSources) -> [(Kind, Values); 2] {
+    [(Kind::Counter, counters(from)), (Kind::Gauge, gauges(from))]
 }
 
 /// Returns the counters, which only increase while this member is the leader.
-fn counters(master: &Master) -> Values {
+fn counters(from: &MetricSources) -> Values {
     let mut values = Values::default();
     for name in COUNTERS {
         values.set(*name, 0.0);
     }
     operations::counters(&OperationEnds::default(), &mut values);
-    if master.store.leads() {
-        let view = master.published.view();
+    if from.store.leads() {
+        let view = from.published.view();
         operations::counters(&view.operation_ends, &mut values);
         for (name, value) in &view.metrics {
             values.set(*name, *value);
         }
+        let term = from.store.status().term;
+        let refused = from.published.state_refusals.in_term(term) as f64;
+        *values.named.entry(STATE_REFUSALS.to_owned()).or_default() += refused;
         for (end, count) in &view.task_ends {
             count_end(end, *count as f64, &mut values);
         }
-        if master.config.publish_per_framework_metrics {
-            let snapshot = Snapshot::take(&master.published);
-            master.framework_metrics.write(&snapshot, &mut values);
+        if from.config.publish_per_framework_metrics {
+            let snapshot = Snapshot::take(&from.published);
+            from.framework_metrics.write(&snapshot, &mut values);
             framework_metrics::task_ends(&snapshot, &mut values);
         }
     }
-    for (name, count) in master.requests.messages() {
+    for (name, count) in from.requests.messages() {
         values.set(name, count as f64);
     }
-    master.backups.counters(&mut values);
-    let (transfers, stays) = (master.health.transfers(), master.health.stays());
+    from.backups.counters(&mut values);
+    let (transfers, stays) = (from.health.transfers(), from.health.stays());
     values.set("caprock/hygiene/transfers", transfers as f64);
     values.set("caprock/hygiene/stays", stays as f64);
-    master.jobs.counters(&mut values);
-    let dropped = master.driver.dropped_messages();
+    from.jobs.counters(&mut values);
+    let dropped = from.driver.dropped_messages();
     values.set("caprock/limits/dropped_messages", dropped as f64);
-    let registry = master.published.registry_to_keep();
-    master.admission.counters(&registry, &mut values);
-    for (class, count) in master.requests.by_class() {
+    let registry = from.published.registry_to_keep();
+    from.admission.counters(&registry, &mut values);
+    for (class, count) in from.requests.by_class() {
         values.set(format!("caprock/http/responses_{class}xx"), count as f64);
     }
     values
@@ -170,30 +203,30 @@ fn count_end(end: &TaskEnd, count: f64, values: &mut Values) {
 }
 
 /// Returns the gauges.
-fn gauges(master: &Master) -> Values {
+fn gauges(from: &MetricSources) -> Values {
     let mut values = Values::default();
-    process(master, &mut values);
-    log(master, &mut values);
-    health(master, &mut values);
-    master.backups.gauges(&master.config.backups, &mut values);
+    process(from, &mut values);
+    log(from, &mut values);
+    health(from, &mut values);
+    from.backups.gauges(&from.config.backups, &mut values);
     host::gauges(&mut values);
     open_files::gauges(&mut values);
-    values.set("caprock/certificate_end_secs", master.tls.certificate_end());
-    master.jobs.gauges(&mut values);
+    values.set("caprock/certificate_end_secs", from.tls.certificate_end());
+    from.jobs.gauges(&mut values);
     crate::mesos_agents::takeover::gauges(
-        &master.takeover,
-        &master.published,
-        master.store.leads(),
+        &from.takeover,
+        &from.published,
+        from.store.leads(),
         &mut values,
     );
-    crate::state_size::gauges(&master.config, &master.published, &mut values);
-    let registry = master.published.registry_to_keep();
-    master.admission.gauges(&registry, &mut values);
-    let leads = master.store.leads();
-    let snapshot = leads.then(|| Snapshot::take(&master.published));
+    crate::state_size::gauges(&from.config, &from.published, &mut values);
+    let registry = from.published.registry_to_keep();
+    from.admission.gauges(&registry, &mut values);
+    let leads = from.store.leads();
+    let snapshot = leads.then(|| Snapshot::take(&from.published));
     cluster::gauges(snapshot.as_ref(), &mut values);
     operations::gauges(snapshot.as_ref(), &mut values);
-    let timings = &master.published.timings;
+    let timings = &from.published.timings;
     let allocation = "allocator/mesos/allocation_run";
     timings.allocation_run.write(allocation, &mut values);
     let latency = "allocator/mesos/allocation_run_latency";
@@ -203,34 +236,34 @@ fn gauges(master: &Master) -> Values {
         .write("registrar/state_store", &mut values);
     if let Some(snapshot) = &snapshot {
         let uses = role_uses(snapshot, None);
-        let excluded = &master.config.fair_sharing_excluded_resource_names;
+        let excluded = &from.config.fair_sharing_excluded_resource_names;
         allocator::gauges(snapshot, &uses, excluded, &mut values);
         quota::gauges(snapshot, &uses, &mut values);
-        if master.config.publish_per_framework_metrics {
+        if from.config.publish_per_framework_metrics {
             framework_metrics::gauges(snapshot, &mut values);
         }
     }
     values
 }
 
-fn process(master: &Master, values: &mut Values) {
-    let open = master.published.open();
-    let uptime = clock::now().since(master.started_at);
+fn process(from: &MetricSources, values: &mut Values) {
+    let open = from.published.open();
+    let uptime = clock::now().since(from.started_at);
     values.set("master/uptime_secs", uptime.0 as f64 / 1_000.0);
     values.set(
         "master/elected",
-        f64::from(u8::from(master.store.is_serving())),
+        f64::from(u8::from(from.store.is_serving())),
     );
     values.set("master/event_queue_messages", 0.0);
     values.set(
         "master/event_queue_dispatches",
-        master.driver.queue_length() as f64,
+        from.driver.queue_length() as f64,
     );
     values.set(
         "master/event_queue_http_requests",
-        master.requests.in_flight() as f64,
+        from.requests.in_flight() as f64,
     );
-    let subscribers = master.published.change_watchers() as f64;
+    let subscribers = from.published.change_watchers() as f64;
     values.set("master/operator_event_stream_subscribers", subscribers);
     values.set("allocator/mesos/event_queue_dispatches", 0.0);
     values.set("allocator/event_queue_dispatches", 0.0);
@@ -238,19 +271,19 @@ fn process(master: &Master, values: &mut Values) {
     values.set("caprock/agent_streams", open.agent_streams as f64);
     values.set(
         "caprock/gateway_streams",
-        master.gateway.session_count() as f64,
+        from.gateway.session_count() as f64,
     );
     values.set("caprock/timers", open.timers as f64);
 }
 
-fn log(master: &Master, values: &mut Values) {
-    let status = master.store.status();
-    let caught_up_in = master.store.caught_up_in();
+fn log(from: &MetricSources, values: &mut Values) {
+    let status = from.store.status();
+    let caught_up_in = from.store.caught_up_in();
     values.set(
         "registrar/state_fetch_ms",
         caught_up_in.as_secs_f64() * 1_000.0,
     );
-    let size = master.published.registry_bytes();
+    let size = from.published.registry_bytes();
     values.set("registrar/registry_size_bytes", size as f64);
     let queued = status
         .last_log_index
@@ -262,14 +295,14 @@ fn log(master: &Master, values: &mut Values) {
         f64::from(u8::from(status.leader.is_some())),
     );
     values.set("registrar/log/ensemble_size", status.members.len() as f64);
-    let is_ready = master.store.readiness().is_ok();
+    let is_ready = from.store.readiness().is_ok();
     values.set("caprock/ready", f64::from(u8::from(is_ready)));
     let voters = status.members.iter().filter(|member| member.voter).count();
     values.set("caprock/quorum/voters", voters as f64);
-    let tolerance = master.store.failure_tolerance().unwrap_or(0);
+    let tolerance = from.store.failure_tolerance().unwrap_or(0);
     values.set("caprock/quorum/failure_tolerance", f64::from(tolerance));
-    replication::gauges(master, values);
-    let differing = crate::events::differing_members(&master.published.registry_to_keep());
+    replication::gauges(&from.store, values);
+    let differing = crate::events::differing_members(&from.published.registry_to_keep());
     values.set("caprock/quorum/differing_members", differing.len() as f64);
     values.set("caprock/log/term", status.term as f64);
     values.set("caprock/log/last_index", status.last_log_index.0 as f64);
@@ -285,13 +318,13 @@ fn log(master: &Master, values: &mut Values) {
     );
     values.set(
         "caprock/log/election_timeout_ms",
-        master.store.election_timeout().as_millis() as f64,
+        from.store.election_timeout().as_millis() as f64,
     );
 }
 
 /// Adds the leader health metrics. A leader that exceeds their limits transfers leadership.
-fn health(master: &Master, values: &mut Values) {
-    let reading = master.health.reading(&master.store);
+fn health(from: &MetricSources, values: &mut Values) {
+    let reading = from.health.reading(&from.store);
     let ms = |duration: Duration| duration.as_secs_f64() * 1_000.0;
     values.set("caprock/hygiene/fsync_p99_ms", ms(reading.fsync));
     let delay = ms(reading.loop_delay);

@@ -25,10 +25,9 @@ use tonic::service::Routes;
 use crate::acl::Acls;
 use crate::auth::Authenticator;
 use crate::config::MasterConfig;
-use crate::context::Master;
 use crate::discovery;
-use crate::grpc::{AdminService, AgentService, CertificateService};
-use crate::http::{ForwardingService, Server};
+use crate::grpc::CertificateService;
+use crate::http::ForwardingService;
 use crate::jobs;
 use crate::listen::Port;
 use crate::machine::RegistryStore;
@@ -37,7 +36,7 @@ use crate::pki::Keystore;
 use crate::secrets;
 use crate::{events, watchdog};
 use chores::restarting;
-use parts::{Parts, assemble, host_of_mesos_agents};
+use parts::{Master, Parts, assemble};
 use settings::leader_config;
 
 /// How long a stopping leader waits for another member to take over, once the others have a quorum
@@ -141,7 +140,7 @@ async fn run_until_disk_full(
         config.data_dir.join("drivers"),
         advertised,
     )?;
-    let mesos_agents = MesosAgents::start(host_of_mesos_agents(&master), advertised);
+    let mesos_agents = MesosAgents::start(Arc::clone(&master.mesos_host), advertised);
     let own = SocketAddr::new(master.member.ip, master.member.port);
     let (own, member) = (advertised.unwrap_or(own), Some(master.takeover.member()));
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
@@ -158,8 +157,10 @@ async fn run_until_disk_full(
         drivers,
         mesos_agents: Arc::clone(&mesos_agents),
         limits: master.config.limits.clone(),
-        master: Arc::clone(&master),
-        http: Server::new(Arc::clone(&master)),
+        member: master.member.id,
+        store: master.store.clone(),
+        access: Arc::clone(&master.access),
+        http: Arc::clone(&master.server),
         grpc: routes(&master).prepare(),
         raft_threads: raft_threads.handle(),
     };
@@ -211,12 +212,12 @@ async fn run_until_disk_full(
 }
 
 /// Returns the gRPC services, including those of the log.
-fn routes(master: &Arc<Master>) -> Routes {
-    let agents = AgentSessionServer::new(AgentService::new(Arc::clone(master)))
+fn routes(master: &Master) -> Routes {
+    let agents = AgentSessionServer::from_arc(Arc::clone(&master.agent_service))
         .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
-    let mesos_agents = MesosAgentSessionServer::new(AgentService::new(Arc::clone(master)))
+    let mesos_agents = MesosAgentSessionServer::from_arc(Arc::clone(&master.agent_service))
         .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
-    let admin = AdminServer::new(AdminService::new(Arc::clone(master)));
+    let admin = AdminServer::from_arc(Arc::clone(&master.admin));
     let certificates = IdentitiesServer::new(CertificateService::new(
         Arc::clone(&master.pki),
         Arc::clone(&master.secrets),
@@ -224,7 +225,7 @@ fn routes(master: &Arc<Master>) -> Routes {
     let routes = master.store.routes().add_service(agents);
     let routes = routes.add_service(secrets::grpc::service(&master.secrets));
     let routes = routes.add_service(mesos_agents);
-    let routes = routes.add_service(ForwardingService::server(Arc::clone(master)));
+    let routes = routes.add_service(ForwardingService::server(Arc::clone(&master.server)));
     routes.add_service(admin).add_service(certificates)
 }
 

@@ -1,8 +1,8 @@
 //! The state that HTTP handlers read: the registry after each batch of applied entries, and the
 //! leader's view after each step of the driver. Readers never block the writers.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
@@ -20,6 +20,24 @@ use crate::timer::Timer;
 const CHANGE_BUFFER: usize = 16_384;
 /// A leader's lease is sampled, so an age up to this value only means that no sample was due yet.
 const LEADER_AGE_MAX_MS: u64 = 500;
+
+/// Counts the jobs and secrets that were refused because of the quota. Like the counters of the
+/// leader's state machine, which has all other refusals, it restarts in each term.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(Mutex<(u64, u64)>);
+
+impl Refusals {
+    pub fn add(&self, term: u64, more: u64) {
+        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = if counted.0 == term { counted.1 } else { 0 };
+        *counted = (term, earlier + more);
+    }
+
+    pub fn in_term(&self, term: u64) -> u64 {
+        let counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if counted.0 == term { counted.1 } else { 0 }
+    }
+}
 
 /// Counts of the objects that the driver currently holds open.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -67,6 +85,7 @@ pub struct Published {
     agent_streams: AtomicUsize,
     timers: AtomicUsize,
     pub(crate) timings: Timings,
+    pub(crate) state_refusals: Refusals,
 }
 
 /// The timers for the leader's work.
@@ -96,6 +115,7 @@ impl Published {
             agent_streams: AtomicUsize::new(0),
             timers: AtomicUsize::new(0),
             timings: Timings::default(),
+            state_refusals: Refusals::default(),
         }
     }
 

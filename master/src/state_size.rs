@@ -1,10 +1,11 @@
 //! The size of the replicated state, as metrics, alarms and handlers see it.
 
-use caprock_model::sizes::{StateFull, StateSpace};
+use caprock_model::sizes::StateSpace;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::event_details::Severity;
 
 use crate::config::MasterConfig;
+use crate::events::alarms::Problems;
 use crate::published::Published;
 
 pub(crate) fn space(config: &MasterConfig, published: &Published) -> StateSpace {
@@ -22,14 +23,34 @@ pub(crate) fn gauges(config: &MasterConfig, published: &Published, values: &mut 
     values.set("caprock/state/history_bytes", history as f64);
 }
 
-/// Returns the name, the severity and the text of the alarm, if new work is being refused.
-pub(crate) fn alarm(
-    config: &MasterConfig,
-    published: &Published,
-) -> Option<(&'static str, Severity, String)> {
-    let full = space(config, published).admit(usize::MAX).err()?;
-    Some(match full {
-        StateFull::Quota(_) => ("state_full", Severity::Error, full.to_string()),
-        StateFull::Reserved(_) => ("state_half_full", Severity::Warning, full.to_string()),
-    })
+/// Returns the alarms for the thresholds that the state has reached. A full state has both, because
+/// the end of an alarm is reported as a recovery.
+pub(crate) fn problems(space: StateSpace) -> Problems {
+    let mut problems = Problems::new();
+    if space.admit(usize::MAX).is_err() {
+        let message = format!(
+            "the cluster's state has reached half of its quota of {} bytes (--max-state-size), so \
+             new objects over 64 KB are refused: kill tasks, cancel jobs or raise the quota",
+            space.quota
+        );
+        problems.insert("state_half_full".to_owned(), (Severity::Warning, message));
+    }
+    if let Err(full) = space.admit(0) {
+        problems.insert("state_full".to_owned(), (Severity::Error, full.to_string()));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn half_full_alarm_lasts_while_the_state_is_full() {
+        let alarms = |used| Vec::from_iter(problems(StateSpace { used, quota: 100 }).into_keys());
+        assert_eq!(alarms(49), [""; 0]);
+        assert_eq!(alarms(50), ["state_half_full"]);
+        assert_eq!(alarms(99), ["state_half_full"]);
+        assert_eq!(alarms(100), ["state_full", "state_half_full"]);
+    }
 }

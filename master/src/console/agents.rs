@@ -30,13 +30,13 @@ pub(super) fn show(reader: &Reader) -> Built {
     let agent = snapshot.registry.agent(&AgentId::from(id));
     let agent = agent.ok_or_else(|| not_found("agent", id))?;
     let mut detail = row(agent).to_json();
-    let acls = &reader.master.acls.common;
+    let acls = &reader.console.acls.common;
     let reserved = agent.total.reservations().into_iter();
     let reserved = reserved
         .filter(|(role, _)| acls.may_view_role(reader.principal.as_deref(), role.as_str()))
         .map(|(role, resources)| (role.to_string(), Amounts::of(&resources)));
     detail["reserved"] = json!(reserved.collect::<BTreeMap<_, _>>());
-    let versions = &reader.master.agent_versions;
+    let versions = &reader.console.agent_versions;
     detail["software"] = json!(match agent.is_mesos() {
         true => Some(format!("Mesos {}", agent.version)),
         false => versions.at(&agent.address).map(|it| it.to_string()),
@@ -120,7 +120,13 @@ impl Row for AgentRow<'_> {
             "state" => Key::text(self.state()),
             "tasks" => Key::Number(agent.tasks.size() as f64),
             "registered" => Key::Number(agent.registered_at.0 as f64),
-            name => Key::Number(agent.used.scalar(name).share_of(agent.total.scalar(name))),
+            name => Key::Number(
+                agent
+                    .used
+                    .non_revocable()
+                    .scalar(name)
+                    .share_of(agent.total.scalar(name)),
+            ),
         }
     }
 
@@ -135,7 +141,7 @@ impl Row for AgentRow<'_> {
             "deactivated": agent.deactivated,
             "attributes": self.attributes(),
             "total": Amounts::of(&agent.total),
-            "allocated": Amounts::of(&agent.used),
+            "allocated": Amounts::of(&agent.used.non_revocable()),
             "task_count": agent.tasks.size(),
             "registered_ms": agent.registered_at,
             "tasks": self.is_mapped.then(|| self.mapped_tasks()),

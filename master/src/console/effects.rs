@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use caprock_http::{Reply, reply};
 use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::{Displaced, Fate, Jobs};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Millis, Resource};
 use caprock_registry::{Agent, Framework};
 use serde_json::json;
@@ -14,8 +15,6 @@ use serde_json::json;
 use super::{Built, Reader, jobs, not_found, tasks, volumes};
 use crate::reads::Snapshot;
 
-/// The prefix of the job runner's framework IDs.
-const JOB_RUNNER: &str = "caprock-jobs-";
 /// The sentences about jobs and frameworks are cut off after this many.
 const LISTED_MAX: usize = 20;
 
@@ -72,7 +71,7 @@ fn count(number: usize, noun: &str) -> String {
 fn of_teardown(framework: &Framework) -> Vec<String> {
     let live = framework.tasks.values().filter(|task| !task.has_ended());
     let tasks = count(live.count(), "task");
-    if framework.id.as_str().starts_with(JOB_RUNNER) {
+    if is_job_runner(framework.id.as_str()) {
         return vec![
             format!("All tasks of all jobs and services are killed at the same time ({tasks})."),
             "The jobs stay. Their framework subscribes again and restarts the tasks, so services \
@@ -100,7 +99,7 @@ fn of_eviction(
     let agent = agent.ok_or_else(|| not_found("agent", id.as_str()))?;
     // Refresh the agents, because an idle runner does not track them.
     AgentTracker::default().refresh(&mut jobs, (&*snapshot.registry, &*snapshot.view), now);
-    let (acls, principal) = (&reader.master.acls.common, reader.principal.as_deref());
+    let (acls, principal) = (&reader.console.acls.common, reader.principal.as_deref());
     let mut displaced = jobs.plan_drain(now, id.as_str());
     displaced.retain(|job| acls.may_view_task(principal, &job.user));
     let frameworks = tasks_of_frameworks(snapshot, agent);
@@ -145,7 +144,7 @@ fn of_eviction(
 fn tasks_of_frameworks<'a>(snapshot: &'a Snapshot, agent: &'a Agent) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
     for row in tasks::live_on(snapshot, agent).filter(|row| !row.task.has_ended()) {
-        if !row.framework.id.as_str().starts_with(JOB_RUNNER) {
+        if !is_job_runner(row.framework.id.as_str()) {
             *counts.entry(row.framework.info.name.as_str()).or_default() += 1;
         }
     }

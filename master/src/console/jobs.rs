@@ -32,9 +32,9 @@ pub(super) async fn show(reader: Reader) -> Built {
     let detail = detail.filter(|detail| may_see(&reader, &detail.summary));
     let mut detail = detail.ok_or(missing)?;
     let build = move |reader: &Reader| {
-        crate::jobs::limits::annotate(&reader.master.job_context, &mut detail);
+        crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
         let runs = std::mem::take(&mut detail.runs);
-        let registry = reader.master.published.registry_to_keep();
+        let registry = reader.console.published.registry_to_keep();
         let rows = runs.iter().map(|run| RunRow::new(run, &registry));
         // A schedule has no tasks. On its page, the parameters belong to the list of its runs.
         let none = Parameters::new();
@@ -99,7 +99,7 @@ async fn visible(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
 }
 
 fn may_see(reader: &Reader, job: &Summary) -> bool {
-    let acls = &reader.master.acls.common;
+    let acls = &reader.console.acls.common;
     acls.may_view_task(reader.principal.as_deref(), &job.user)
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn ask_at<T: Send + 'static>(
     read: impl FnOnce(&Jobs, Millis) -> T + Send + 'static,
 ) -> Result<T, Box<Reply>> {
     let answer = reader
-        .master
+        .console
         .jobs
         .ask(|jobs, now| read(jobs, now), |_| None);
     answer.await.ok_or_else(|| {

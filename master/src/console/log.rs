@@ -14,8 +14,7 @@ use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use serde_json::json;
 
-use super::{Built, Reader, not_found};
-use crate::context::Master;
+use super::{Built, Console, Reader, not_found};
 
 const SHOWN_BYTES_MAX: usize = 256 * 1024;
 /// Twice what `/log` returns.
@@ -23,15 +22,15 @@ const RECEIVED_BYTES_MAX: usize = 2 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn show(reader: &Reader, parts: &Parts) -> Built {
-    let master = &reader.master;
-    let own = master.member.id.to_string();
+    let console = &reader.console;
+    let own = console.member.id.to_string();
     let log = match reader.parameter("member").filter(|id| *id != own) {
         None => crate::own_log::tail().into(),
         Some(id) => {
-            let members = master.store.status().members;
+            let members = console.store.status().members;
             let member = members.iter().find(|member| member.id.to_string() == id);
             let address = &member.ok_or_else(|| not_found("member", id))?.address;
-            let fetched = tokio::time::timeout(TIMEOUT, fetch(master, address, parts)).await;
+            let fetched = tokio::time::timeout(TIMEOUT, fetch(console, address, parts)).await;
             fetched.map_err(|_| no_log(address, "no response in time"))??
         }
     };
@@ -42,9 +41,9 @@ pub(super) async fn show(reader: &Reader, parts: &Parts) -> Built {
 }
 
 /// Reads `/log` of another master on behalf of the caller, so that master's ACLs apply too.
-async fn fetch(master: &Master, address: &str, parts: &Parts) -> Result<Bytes, Box<Reply>> {
+async fn fetch(console: &Console, address: &str, parts: &Parts) -> Result<Bytes, Box<Reply>> {
     let mut headers = relay::only(&parts.headers, &[AUTHORIZATION]);
-    let name = format!("member-{}", master.member.id);
+    let name = format!("member-{}", console.member.id);
     for (header, value) in [
         (FORWARDED_BY, Some(name)),
         (PRINCIPAL, certified_principal(parts)),
@@ -52,7 +51,7 @@ async fn fetch(master: &Master, address: &str, parts: &Parts) -> Result<Bytes, B
         let value = value.and_then(|value| HeaderValue::from_str(&value).ok());
         headers.extend(value.map(|value| (header, value)));
     }
-    let relay = Relay::new(master.tls.link(Role::Master));
+    let relay = Relay::new(console.tls.link(Role::Master));
     let url = format!("http://{address}/log");
     let response = relay.send(&Method::GET, &url, headers, reply::full(""), None);
     let response = response.await.map_err(|cause| no_log(address, cause))?;

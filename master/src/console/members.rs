@@ -1,13 +1,12 @@
 //! The quorum as this member sees it, and the transfer of leadership.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::reply;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::TransferError;
-use caprock_tls::Role;
+use caprock_tls::{Role, Tls};
 use futures::future::join_all;
 use http::request::Parts;
 use http::{Request, StatusCode};
@@ -17,9 +16,7 @@ use tonic::transport::Endpoint;
 
 use super::{Built, Reader};
 use crate::audit::Requester;
-use crate::context::Master;
 use crate::events;
-use crate::grpc::AdminService;
 
 /// A member that does not answer within this time is shown as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -28,9 +25,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// or if this member is not ready, because their responses then distinguish an election from a lost
 /// quorum.
 pub(super) async fn show(reader: &Reader) -> Value {
-    let master = &reader.master;
-    let own = AdminService::new(Arc::clone(master)).status();
-    let own_id = master.member.id;
+    let console = &reader.console;
+    let own = console.admin.status();
+    let own_id = console.member.id;
     let problem = own.not_ready.as_deref().filter(|text| !text.is_empty());
     let probes = problem.is_some() || reader.parameter("probe").is_some();
     let answers = join_all(
@@ -38,7 +35,7 @@ pub(super) async fn show(reader: &Reader) -> Value {
             .iter()
             .map(async |member| match member.member_id {
                 id if id == own_id => Some(own.clone()),
-                _ if probes => probe(master, &member.address).await,
+                _ if probes => probe(&console.tls, &member.address).await,
                 _ => None,
             }),
     );
@@ -67,7 +64,7 @@ pub(super) async fn show(reader: &Reader) -> Value {
     });
     json!({
         "cluster_id": own.cluster_id,
-        "cluster": master.config.cluster,
+        "cluster": console.config.cluster,
         "may": reader.may.general(),
         "member": own_id,
         "leader": own.leader.as_ref().map(|leader| leader.member_id),
@@ -79,10 +76,10 @@ pub(super) async fn show(reader: &Reader) -> Value {
     })
 }
 
-async fn probe(master: &Master, address: &str) -> Option<QuorumStatusResponse> {
+async fn probe(tls: &Tls, address: &str) -> Option<QuorumStatusResponse> {
     let asking = Box::pin(async {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-        let channel = endpoint.connect_with_connector(master.tls.link(Role::Master));
+        let channel = endpoint.connect_with_connector(tls.link(Role::Master));
         let mut client = AdminClient::new(channel.await.ok()?);
         let answer = client.quorum_status(QuorumStatusRequest {}).await.ok()?;
         Some(answer.into_inner())
@@ -101,23 +98,23 @@ struct Transfer {
 pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built {
     let Transfer { to } = serde_json::from_slice(body)
         .map_err(|error| reply::bad_request(format!(r#"Expecting {{"to": MEMBER}}: {error}"#)))?;
-    let master = reader.master;
-    if to == master.member.id {
+    let console = reader.console;
+    if to == console.member.id {
         return Ok(json!({ "leader": to }));
     }
-    let members = master.store.status().members;
+    let members = console.store.status().members;
     if !members.iter().any(|member| member.id == to && member.voter) {
         let text = format!("Member {to} is not a voter of this cluster");
         return Err(Box::new(reply::bad_request(text)));
     }
     // This member cannot write to the log after the transfer.
     let request = Request::from_parts(parts.clone(), ());
-    let requester = Requester::of(&request, master.member.id);
+    let requester = Requester::of(&request, console.member.id);
     let text = format!("requested a transfer of leadership to {to}");
-    let note = Box::pin(events::note_member(&master.store, text));
+    let note = Box::pin(events::note_member(&console.store, text));
     let requester = requester.authenticated_as(reader.principal);
     requester.scope(note).await;
-    let transferred = crate::leader_health::hand_over(&master.leader_health, Some(to)).await;
+    let transferred = crate::leader_health::hand_over(&console.leader_health, Some(to)).await;
     let leader = transferred.map_err(|error| {
         let status = match error {
             TransferError::NotLeader { .. } | TransferError::Stopped => {

@@ -31,36 +31,68 @@ use caprock_http::{Reply, query, reply};
 use caprock_master_api::route::{self, ConsoleEndpoint};
 use caprock_model::Resources;
 use caprock_process::clock;
+use caprock_tls::Tls;
 use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
-use crate::admission::Kind;
-use crate::context::Master;
+use crate::acl::Acls;
+use crate::admission::{Admission, Kind};
+use crate::agent_versions::AgentVersions;
+use crate::auth::Authenticator;
+use crate::backups::Backups;
+use crate::config::MasterConfig;
+use crate::grpc::AdminService;
+use crate::jobs::{JobContext, JobsHandle};
+use crate::leader_health::LeaderHealth;
+use crate::machine::RegistryStore;
+use crate::member::MemberInfo;
+use crate::published::Published;
 use crate::reads::Snapshot;
 use permissions::Permissions;
 
 type Parameters = BTreeMap<String, String>;
 type Built = Result<Value, Box<Reply>>;
 
+/// The parts that the console shows, or acts on.
+#[derive(Debug)]
+pub(crate) struct Console {
+    pub config: Arc<MasterConfig>,
+    pub member: MemberInfo,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub tls: Tls,
+    pub authenticator: Arc<Authenticator>,
+    pub acls: Arc<Acls>,
+    pub admission: Arc<Admission>,
+    pub admin: Arc<AdminService>,
+    pub agent_versions: Arc<AgentVersions>,
+    pub backups: Arc<Backups>,
+    pub jobs: JobsHandle,
+    pub job_context: Arc<JobContext>,
+    pub leader_health: Arc<LeaderHealth>,
+}
+
 /// Answers a request of the console.
 pub async fn handle(
-    master: &Arc<Master>,
+    console: &Arc<Console>,
     endpoint: ConsoleEndpoint,
     principal: Option<String>,
     parts: &Parts,
     body: Bytes,
 ) -> Result<Reply, Box<Reply>> {
     let reader = Reader {
-        master: Arc::clone(master),
+        console: Arc::clone(console),
         principal,
-        may: Permissions::of(master, parts),
+        may: Permissions::of(&console.authenticator, &console.acls, parts),
         parameters: query::parse(parts.uri.query().unwrap_or_default()),
     };
     let mut value = match endpoint {
         ConsoleEndpoint::Assets => return Ok(asset(parts)),
-        ConsoleEndpoint::Session => session::handle(master, parts, &body)?,
+        ConsoleEndpoint::Session => {
+            session::handle(&console.authenticator, &console.published, parts, &body)?
+        }
         ConsoleEndpoint::Members => members::show(&reader).await,
         ConsoleEndpoint::TransferLeader => members::transfer(reader, parts, &body).await?,
         ConsoleEndpoint::Overview => {
@@ -97,7 +129,7 @@ pub fn asset(parts: &Parts) -> Reply {
 
 /// One read request and its caller.
 struct Reader {
-    master: Arc<Master>,
+    console: Arc<Console>,
     principal: Option<String>,
     may: Permissions,
     parameters: Parameters,
@@ -109,23 +141,23 @@ impl Reader {
     }
 
     fn allows_all(&self, action: Action) -> bool {
-        let acls = &self.master.acls.common;
+        let acls = &self.console.acls.common;
         acls.allows_all(action, self.principal.as_deref())
     }
 
     /// Returns the state that the caller may see, without the costly totals of resources.
     fn snapshot(&self) -> Snapshot {
-        let published = &self.master.published;
+        let published = &self.console.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
         let sees_all =
             self.allows_all(Action::ViewFrameworks) && self.allows_all(Action::ViewTasks);
-        let viewer = self.master.acls.viewer(self.principal.as_deref());
+        let viewer = self.console.acls.viewer(self.principal.as_deref());
         Snapshot::without_sums(registry, view, published.shown)
             .seen_by(viewer.filter(|_| !sees_all))
     }
 
     async fn build(self, build: impl FnOnce(&Self) -> Built + Send + 'static) -> Built {
-        let (admission, principal) = (&self.master.admission, self.principal.as_deref());
+        let (admission, principal) = (&self.console.admission, self.principal.as_deref());
         let permit = admission.request(Kind::Read, principal, 0).await?;
         let built = tokio::task::spawn_blocking(move || {
             let _permit = permit;

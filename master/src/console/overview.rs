@@ -23,7 +23,7 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
     let (mut total, mut allocated) = (Amounts::default(), Amounts::default());
     for agent in snapshot.reachable_agents() {
         total.add(Amounts::of(&agent.total));
-        allocated.add(Amounts::of(&agent.used));
+        allocated.add(Amounts::of(&agent.used.non_revocable()));
     }
     let mut recent_failures = 0;
     let task_states = (snapshot.frameworks().chain(snapshot.completed_frameworks()))
@@ -60,7 +60,10 @@ fn sample(snapshot: &Snapshot) -> Value {
     let step = busy.len().div_ceil(SAMPLED_AGENTS_MAX).max(1);
     let chosen = busy.iter().step_by(step);
     let chosen = chosen.filter(|agent| snapshot.is_attached(agent));
-    let chosen = chosen.map(|it| json!({"id": it.id.as_str(), "allocated": Amounts::of(&it.used)}));
+    let chosen = chosen.map(|it| {
+        let allocated = Amounts::of(&it.used.non_revocable());
+        json!({"id": it.id.as_str(), "allocated": allocated})
+    });
     json!({ "busy_agents": busy.len(), "agents": chosen.collect::<Value>() })
 }
 
@@ -81,8 +84,8 @@ fn overdue_certificates(registry: &Registry, now_ms: i64) -> usize {
 }
 
 fn backup(reader: &Reader) -> Value {
-    let (master, mut values) = (&reader.master, Values::default());
-    master.backups.gauges(&master.config.backups, &mut values);
+    let (console, mut values) = (&reader.console, Values::default());
+    console.backups.gauges(&console.config.backups, &mut values);
     let ms = |name: &str| {
         let seconds = values.named.get(&format!("caprock/snapshots/{name}_secs"));
         seconds.filter(|it| **it > 0.0).map(|it| it * 1000.0)

@@ -9,7 +9,7 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use crate::acl::Acls;
-use crate::context::Master;
+use crate::auth::Authenticator;
 
 /// The user that the form for a new job proposes, because every agent has it.
 const DEFAULT_USER: &str = "nobody";
@@ -40,13 +40,13 @@ pub(super) struct Permissions {
 }
 
 impl Permissions {
-    pub fn of(master: &Master, parts: &Parts) -> Self {
+    pub fn of(authenticator: &Authenticator, acls: &Arc<Acls>, parts: &Parts) -> Self {
         let caller = |realm| {
-            let principal = master.authenticator.authenticate(realm, parts);
+            let principal = authenticator.authenticate(realm, parts);
             principal.map_or(Caller::Rejected, Caller::Admitted)
         };
         Self {
-            acls: Arc::clone(&master.acls),
+            acls: Arc::clone(acls),
             read_only: caller(Realm::ReadOnly),
             read_write: caller(Realm::ReadWrite),
             jobs: caller(Realm::Jobs),

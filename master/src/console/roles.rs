@@ -11,15 +11,15 @@ use super::{Amounts, Built, Reader, not_found};
 use crate::reads::{RoleUse, Snapshot, role_uses};
 
 pub(super) fn show(reader: &Reader) -> Built {
-    let (master, principal) = (&reader.master, reader.principal.as_deref());
-    let snapshot = Snapshot::take(&master.published);
-    let mut rows = role_uses(&snapshot, master.config.roles.as_deref())
+    let (console, principal) = (&reader.console, reader.principal.as_deref());
+    let snapshot = Snapshot::take(&console.published);
+    let mut rows = role_uses(&snapshot, console.config.roles.as_deref())
         .into_iter()
-        .filter(|(role, _)| master.acls.common.may_view_role(principal, role.as_str()))
+        .filter(|(role, _)| console.acls.common.may_view_role(principal, role.as_str()))
         .map(|(role, used)| {
             let quota = snapshot.registry.quota(&role).map(AsRef::as_ref);
             RoleRow {
-                quota: quota.filter(|_| master.acls.may_get_quota(principal, role.as_str())),
+                quota: quota.filter(|_| console.acls.may_get_quota(principal, role.as_str())),
                 weight: snapshot.registry.weight(&role),
                 role,
                 used,

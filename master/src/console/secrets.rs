@@ -15,7 +15,7 @@ const JOBS_SHOWN_MAX: usize = 10;
 pub(super) async fn show(reader: Reader) -> Built {
     let specs = jobs::ask(&reader, |jobs| jobs.unfinished_specs()).await?;
     let build = move |reader: &Reader| {
-        let (acls, principal) = (&reader.master.acls, reader.principal.as_deref());
+        let (acls, principal) = (&reader.console.acls, reader.principal.as_deref());
         let mut users = BTreeMap::<&str, BTreeSet<(JobId, &str)>>::new();
         let mut used = BTreeSet::new();
         for (id, spec) in &specs {
@@ -26,7 +26,7 @@ pub(super) async fn show(reader: Reader) -> Built {
                 }
             }
         }
-        let registry = reader.master.published.registry_to_keep();
+        let registry = reader.console.published.registry_to_keep();
         let visible = registry.secrets().filter(|secret| {
             acls.may_use_secret(principal, &secret.name)
                 || acls.may_manage_secret(principal, &secret.name)

@@ -20,7 +20,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Built;
-use crate::context::Master;
+use crate::auth::Authenticator;
+use crate::published::Published;
 
 const LIFETIME_MS: i64 = 8 * 60 * 60 * 1000;
 const EXPIRES: &str = "expires_ms";
@@ -33,8 +34,12 @@ struct Login {
 
 /// Serves `GET`, which describes the caller and how to log in, and `POST`, which exchanges a
 /// password for a session.
-pub(super) fn handle(master: &Master, parts: &Parts, body: &[u8]) -> Built {
-    let authenticator = &master.authenticator;
+pub(super) fn handle(
+    authenticator: &Authenticator,
+    published: &Published,
+    parts: &Parts,
+    body: &[u8],
+) -> Built {
     if parts.method != Method::POST {
         return Ok(json!({
             "principal": authenticator.identify(parts),
@@ -49,19 +54,20 @@ pub(super) fn handle(master: &Master, parts: &Parts, body: &[u8]) -> Built {
         let text = "Wrong user name or password";
         return Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)));
     }
-    let key = key(master, &login.principal, &login.password);
+    let key = key(published, &login.principal, &login.password);
     let token = issue(&key, &login.principal, clock::wall().0);
     Ok(json!({ "token": token }))
 }
 
 /// Replaces a valid session by the password that it stands for, so that the leader and agents
 /// treat the request like any other with that password.
-pub fn resolve(master: &Master, headers: &mut HeaderMap) {
+pub fn resolve(authenticator: &Authenticator, published: &Published, headers: &mut HeaderMap) {
     let resolved = || {
         let token = credentials::token(headers, "bearer")?;
         let principal = claimed_principal(token)?;
-        let password = master.authenticator.password_of(&principal)?;
-        let is_valid = is_valid(&key(master, &principal, password), token, clock::wall().0);
+        let password = authenticator.password_of(&principal)?;
+        let key = key(published, &principal, password);
+        let is_valid = is_valid(&key, token, clock::wall().0);
         let pair = is_valid.then(|| STANDARD.encode(format!("{principal}:{password}")))?;
         HeaderValue::from_str(&format!("Basic {pair}")).ok()
     };
@@ -83,8 +89,8 @@ pub fn replace_challenge(reply: &mut Reply) {
     }
 }
 
-fn key(master: &Master, principal: &str, password: &str) -> Key {
-    let registry = master.published.registry();
+fn key(published: &Published, principal: &str, password: &str) -> Key {
+    let registry = published.registry();
     let authority = registry.pki().authorities().last();
     let salt = authority.map(|authority| STANDARD.encode(&authority.sealed_key));
     let parts = json!(["console session", principal, password, salt]);

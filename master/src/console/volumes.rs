@@ -25,7 +25,7 @@ pub(super) fn visible_on<'a>(
     reader: &'a Reader,
     agent: &'a Agent,
 ) -> impl Iterator<Item = &'a Resource> {
-    let (acls, principal) = (&reader.master.acls.common, reader.principal.as_deref());
+    let (acls, principal) = (&reader.console.acls.common, reader.principal.as_deref());
     let volumes = agent.total.iter().filter(|it| it.is_persistent_volume());
     volumes.filter(move |volume| acls.may_view_role(principal, role_of(volume)))
 }

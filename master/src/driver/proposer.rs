@@ -44,6 +44,7 @@ enum Job {
     Propose {
         leadership: LeadershipId,
         proposal: ProposalId,
+        revision: u32,
         entry: Bytes,
     },
     Forget,
@@ -68,11 +69,18 @@ impl Proposer {
         (Self { unsent, jobs }, results)
     }
 
-    /// Proposes an entry with the next `flush`.
-    pub fn propose(&mut self, leadership: LeadershipId, proposal: ProposalId, entry: Bytes) {
+    /// Proposes an entry with the next `flush`. It fails unless all members have this log revision.
+    pub fn propose(
+        &mut self,
+        leadership: LeadershipId,
+        proposal: ProposalId,
+        revision: u32,
+        entry: Bytes,
+    ) {
         self.unsent.push(Job::Propose {
             leadership,
             proposal,
+            revision,
             entry,
         });
     }
@@ -126,9 +134,10 @@ async fn run(
                 Job::Propose {
                     leadership,
                     proposal,
+                    revision,
                     entry,
                 } => {
-                    let ended = propose(store.clone(), leadership, proposal, entry);
+                    let ended = propose(store.clone(), leadership, proposal, revision, entry);
                     // Each proposal must reach the log on its first poll. Tokio's cooperative
                     // scheduling could otherwise make it yield, and later entries would overtake
                     // it.
@@ -144,10 +153,24 @@ async fn propose(
     store: RegistryStore,
     leadership: LeadershipId,
     proposal: ProposalId,
+    revision: u32,
     entry: Bytes,
 ) -> Ended {
     use caprock_raft_store::ProposeError;
 
+    if revision > 0 && store.common_revision() < revision {
+        tracing::warn!(
+            ?proposal,
+            revision,
+            "proposal needs a newer log revision; upgrade all masters"
+        );
+        return Ended {
+            serial: leadership.serial,
+            proposal,
+            result: Err(ProposalFailure::NotCommitted),
+            took: Duration::ZERO,
+        };
+    }
     let begun = Instant::now();
     let result = match store.propose_in_term(leadership.term, entry).await {
         Ok(proposed) => Ok(Applied {
@@ -193,14 +216,14 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    #[tokio::test]
-    async fn entries_are_logged_in_order_within_and_across_turns() {
-        let dir = tempfile::tempdir().unwrap();
+    /// Starts a single member that has log revision 5, and waits until it leads.
+    async fn leader(dir: &tempfile::TempDir) -> (RegistryStore, LeadershipId) {
         let options = Options {
             member_id: 1,
             address: "127.0.0.1:1".to_owned(),
             data_dir: dir.path().to_owned(),
             propose_timeout_ms: 60_000,
+            revision: 5,
             ..Options::default()
         };
         let published = Published::new(Shown {
@@ -213,16 +236,44 @@ mod tests {
         let mut leadership = store.leadership();
         let ready = timeout(TIMEOUT, leadership.wait_for(|it| it.own().is_some()));
         let (term, serial) = ready.await.unwrap().unwrap().own().unwrap();
+        (store, LeadershipId { serial, term })
+    }
 
+    fn empty_entry(store: &RegistryStore) -> Bytes {
+        let entry = Entry {
+            format: caprock_registry::FORMAT,
+            command: Some(Command::RecordUpdates(RecordUpdates::default())),
+            ..Entry::default()
+        };
+        crate::audit::encode(store, entry)
+    }
+
+    #[tokio::test]
+    async fn entry_that_needs_a_newer_revision_is_not_logged() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, leadership) = leader(&dir).await;
+        let (mut proposer, mut results) = Proposer::start(store.clone());
+        for (number, revision, is_logged) in [(0, 6, false), (1, 5, true)] {
+            proposer.propose(
+                leadership,
+                ProposalId(number),
+                revision,
+                empty_entry(&store),
+            );
+            proposer.flush();
+            let ended = timeout(TIMEOUT, results.recv()).await.unwrap().unwrap();
+            assert_eq!(ended[0].result.is_ok(), is_logged, "{ended:?}");
+        }
+        store.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn entries_are_logged_in_order_within_and_across_turns() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, leadership) = leader(&dir).await;
         let (mut proposer, mut results) = Proposer::start(store.clone());
         for number in 0..1_000 {
-            let entry = Entry {
-                format: caprock_registry::FORMAT,
-                command: Some(Command::RecordUpdates(RecordUpdates::default())),
-                ..Entry::default()
-            };
-            let entry = crate::audit::encode(&store, entry);
-            proposer.propose(LeadershipId { serial, term }, ProposalId(number), entry);
+            proposer.propose(leadership, ProposalId(number), 0, empty_entry(&store));
             if number >= 500 && number % 10 == 0 {
                 proposer.flush();
                 tokio::task::yield_now().await;

@@ -67,6 +67,26 @@ fn describe(id: JobId, name: &str, change: &Change) -> Notice {
             let notice = deployment("rolled_back", version, &words);
             notice.with("cause", cause).severity(Severity::Error)
         }
+        Change::Evicted {
+            tasks,
+            reason,
+            for_job,
+            by_agent,
+        } if for_job.is_some() || *by_agent => {
+            let noun = if *tasks == 1 { "task" } else { "tasks" };
+            let message = format!("{tasks} {noun} of job {id} ({name}) {reason}");
+            let notice = Notice::new("job", "evicted", message).with("cause", reason);
+            for_job
+                .iter()
+                .fold(notice.with("tasks", tasks), |notice, it| {
+                    notice.with("for_job", it)
+                })
+        }
+        Change::Evicted { tasks, reason, .. } => {
+            let message = format!("job {id} ({name}): {reason}");
+            let notice = Notice::new("job", "gang_stopped", message).with("cause", reason);
+            notice.with("tasks", tasks).severity(Severity::Warning)
+        }
         Change::Failed(cause) => {
             let message = format!("job {id} ({name}) failed: {cause}");
             let notice = Notice::new("job", "failed", message);

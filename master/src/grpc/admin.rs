@@ -18,35 +18,39 @@ use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
-use crate::admission::{Kind, Permit};
-use crate::context::Master;
-use crate::machine::Leading;
-use crate::{consistency, events, leader_health, secrets, snapshot_file};
+use crate::admission::{Admission, Kind, Permit};
+use crate::leader_health::{self, Health, LeaderHealth};
+use crate::machine::{Leading, RegistryStore};
+use crate::member::MemberInfo;
+use crate::published::Published;
+use crate::secrets::{self, SecretStore};
+use crate::{consistency, events, snapshot_file};
 
 /// The default for the maximum lag of a member that is promoted to voter.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Serves `caprock.admin.Admin`.
-#[derive(Debug, Clone)]
-pub struct AdminService {
-    master: Arc<Master>,
+#[derive(Debug)]
+pub(crate) struct AdminService {
+    pub member: MemberInfo,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub admission: Arc<Admission>,
+    pub health: Arc<Health>,
+    pub leader_health: Arc<LeaderHealth>,
+    pub secrets: Arc<SecretStore>,
 }
 
 impl AdminService {
-    /// Creates the service for this master.
-    pub fn new(master: Arc<Master>) -> Self {
-        Self { master }
-    }
-
     /// Returns the quorum as this member sees it.
     pub fn status(&self) -> QuorumStatusResponse {
-        let status = self.master.store.status();
-        let reading = self.master.health.reading(&self.master.store);
-        let not_ready = self.master.store.readiness().err();
+        let status = self.store.status();
+        let reading = self.health.reading(&self.store);
+        let not_ready = self.store.readiness().err();
         QuorumStatusResponse {
             member: Some(Member {
-                member_id: self.master.member.id,
-                address: self.master.member.address.clone(),
+                member_id: self.member.id,
+                address: self.member.address.clone(),
                 ..Member::default()
             }),
             cluster_id: status.cluster_id,
@@ -56,7 +60,7 @@ impl AdminService {
             applied_index: status.applied_index.0,
             members: self.with_contacts(status.members),
             has_quorum_lease: status.has_quorum_lease,
-            serving: self.master.store.is_serving(),
+            serving: self.store.is_serving(),
             version: CAPROCK_VERSION.to_owned(),
             last_log_index: status.last_log_index.0,
             committed_index: status.committed_index.0,
@@ -64,33 +68,33 @@ impl AdminService {
             failure: status.failure.unwrap_or_default(),
             fsync_p99_ms: Some(ms(reading.fsync)),
             loop_delay_p99_ms: Some(ms(reading.loop_delay)),
-            agent_sessions: Some(self.master.published.open().agent_streams as u64),
-            unreadable_secrets: secrets::count_unreadable(&self.master.secrets),
+            agent_sessions: Some(self.published.open().agent_streams as u64),
+            unreadable_secrets: secrets::count_unreadable(&self.secrets),
             epoch: status.epoch,
             not_ready: Some(not_ready.map(|it| it.to_string()).unwrap_or_default()),
-            failure_tolerance: self.master.store.failure_tolerance(),
+            failure_tolerance: self.store.failure_tolerance(),
         }
     }
 
     fn members(&self) -> Response<MembersResponse> {
-        let members = self.with_contacts(self.master.store.status().members);
+        let members = self.with_contacts(self.store.status().members);
         Response::new(MembersResponse { members })
     }
 
     fn with_contacts(&self, members: Vec<MemberStatus>) -> Vec<Member> {
-        let contacts = self.master.store.contacts();
+        let contacts = self.store.contacts();
         let contact = |id| {
             contacts
                 .get(&id)
                 .and_then(|ago| ago.as_millis().try_into().ok())
         };
-        let reports = self.master.store.replication();
-        let differing = events::differing_members(&self.master.published.registry_to_keep());
+        let reports = self.store.replication();
+        let differing = events::differing_members(&self.published.registry_to_keep());
         let members = members.into_iter().map(|status| Member {
             state_differs: differing.contains(&status.id),
             replication: reports.get(&status.id).map(replication),
             last_contact_ms: contact(status.id),
-            rolled_back: self.master.store.is_rolled_back(status.id),
+            rolled_back: self.store.is_rolled_back(status.id),
             ..member(status)
         });
         members.collect()
@@ -100,7 +104,7 @@ impl AdminService {
 impl AdminService {
     /// Waits for a slot of the requests that read the whole state.
     async fn turn_to_read(&self) -> Result<Permit, Status> {
-        match self.master.admission.request(Kind::Read, None, 0).await {
+        match self.admission.request(Kind::Read, None, 0).await {
             Ok(permit) => Ok(permit),
             Err(refused) => Err(Status::unavailable(
                 caprock_http::reply::into_text(*refused).await,
@@ -121,7 +125,7 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let stale = request.stale;
         let version = CAPROCK_VERSION.to_owned();
-        let store = &self.master.store;
+        let store = &self.store;
         let pieces = store.save_snapshot(stale, clock::wall().0, version).await;
         let pieces = pieces.map_err(|error| Status::unavailable(error.to_string()))?;
         // While members of an older release remain, the snapshot has only records that it knows,
@@ -129,7 +133,7 @@ impl Admin for AdminService {
         let is_mixed = store.common_revision() < caprock_registry::REVISION;
         let pieces = match request.accepts_unknown_records || is_mixed {
             true => pieces,
-            false => snapshot_file::with_cover(Arc::clone(&self.master.secrets), pieces),
+            false => snapshot_file::with_cover(Arc::clone(&self.secrets), pieces),
         };
         let pieces = pieces.map(|piece| match piece {
             Ok(bytes) => Ok(SnapshotPiece { bytes }),
@@ -144,9 +148,9 @@ impl Admin for AdminService {
         &self,
         _request: Request<WatchLeaderRequest>,
     ) -> Result<Response<Self::WatchLeaderStream>, Status> {
-        let master = Arc::clone(&self.master);
-        let leaderships = WatchStream::new(master.store.leadership());
-        let changes = leaderships.map(move |now| Ok(leader_change(&master, &now)));
+        let store = self.store.clone();
+        let leaderships = WatchStream::new(store.leadership());
+        let changes = leaderships.map(move |now| Ok(leader_change(&store, &now)));
         Ok(Response::new(Box::pin(changes)))
     }
 
@@ -163,10 +167,10 @@ impl Admin for AdminService {
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         let to = Some(request.into_inner().to_member_id).filter(|id| *id != 0);
         let new_leader =
-            leader_health::transfer(&self.master.leader_health, to, "an operator requested it")
+            leader_health::transfer(&self.leader_health, to, "an operator requested it")
                 .await
                 .map_err(|error| transfer_error(&error))?;
-        let status = self.master.store.status();
+        let status = self.store.status();
         let known = status
             .members
             .into_iter()
@@ -192,7 +196,7 @@ impl Admin for AdminService {
             0 => Some(self.turn_to_read().await?),
             _ => None,
         };
-        let digest = consistency::digest(&self.master.published, index);
+        let digest = consistency::digest(&self.published, index);
         digest.await.map(Response::new)
     }
 
@@ -202,12 +206,11 @@ impl Admin for AdminService {
     ) -> Result<Response<MembersResponse>, Status> {
         let AddMemberRequest { member_id, address } = request.into_inner();
         let change = format!("added {member_id} at {address}");
-        self.master
-            .store
+        self.store
             .add_learner(member_id, address)
             .await
             .map_err(|error| member_error(&error))?;
-        events::note_member(&self.master.store, change).await;
+        events::note_member(&self.store, change).await;
         Ok(self.members())
     }
 
@@ -225,12 +228,11 @@ impl Admin for AdminService {
         } else {
             lag_entries_max
         };
-        self.master
-            .store
+        self.store
             .promote(member_id, lag_max, force)
             .await
             .map_err(|error| member_error(&error))?;
-        events::note_member(&self.master.store, format!("promoted {member_id}")).await;
+        events::note_member(&self.store, format!("promoted {member_id}")).await;
         Ok(self.members())
     }
 
@@ -239,12 +241,11 @@ impl Admin for AdminService {
         request: Request<RemoveMemberRequest>,
     ) -> Result<Response<MembersResponse>, Status> {
         let RemoveMemberRequest { member_id, force } = request.into_inner();
-        self.master
-            .store
+        self.store
             .remove(member_id, force)
             .await
             .map_err(|error| member_error(&error))?;
-        events::note_member(&self.master.store, format!("removed {member_id}")).await;
+        events::note_member(&self.store, format!("removed {member_id}")).await;
         Ok(self.members())
     }
 }
@@ -253,12 +254,12 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn leader_change(master: &Master, leadership: &Leadership) -> LeaderChange {
+fn leader_change(store: &RegistryStore, leadership: &Leadership) -> LeaderChange {
     LeaderChange {
-        term: master.store.status().term,
+        term: store.status().term,
         leader: leadership.leader().cloned().map(leader),
         serving: leadership.leading_term().is_some(),
-        epoch: master.store.epoch(),
+        epoch: store.epoch(),
     }
 }
 

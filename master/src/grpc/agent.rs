@@ -16,24 +16,29 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::access;
+use crate::access::{self, Access};
 use crate::agent_versions::AgentVersions;
-use crate::context::Master;
+use crate::driver::DriverHandle;
+use crate::machine::RegistryStore;
+use crate::mesos_agents::takeover::Takeover;
+use crate::published::Published;
+use crate::requests::Requests;
 
 /// The number of orders that are queued for an agent before its stream is closed.
 const ORDER_BUFFER: usize = 4_096;
 
 /// Serves `caprock.session.AgentSession`.
 #[derive(Debug, Clone)]
-pub struct AgentService {
-    master: Arc<Master>,
-}
-
-impl AgentService {
-    /// Creates the service for this master.
-    pub fn new(master: Arc<Master>) -> Self {
-        Self { master }
-    }
+pub(crate) struct AgentService {
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub access: Arc<Access>,
+    pub agent_versions: Arc<AgentVersions>,
+    pub requests: Arc<Requests>,
+    pub takeover: Arc<Takeover>,
+    /// Whether the cluster's own CA issues the certificates.
+    pub manages_certificates: bool,
 }
 
 type Orders = Pin<Box<dyn Stream<Item = Result<FromMaster, Status>> + Send>>;
@@ -59,7 +64,7 @@ impl AgentSession for AgentService {
             is_mesos: false,
             version: AgentVersions::of_stream(request.metadata()),
         };
-        access::check_registration(&self.master.access, origin.peer.as_ref())?;
+        access::check_registration(&self.access, origin.peer.as_ref())?;
         self.accept(origin, request).await
     }
 }
@@ -76,13 +81,13 @@ impl MesosAgentSession for AgentService {
         let proof = proof
             .and_then(|proof| proof.to_bytes().ok())
             .unwrap_or_default();
-        access::check_mesos_agent(&self.master.access, &String::from_utf8_lossy(&proof))
+        access::check_mesos_agent(&self.access, &String::from_utf8_lossy(&proof))
             .map_err(|error| Status::permission_denied(error.to_string()))?;
-        if self.master.store.common_revision() < MIGRATION_REVISION {
+        if self.store.common_revision() < MIGRATION_REVISION {
             let text = "Mesos agents require that all masters run Caprock 0.3.0 or newer";
             return Err(Status::failed_precondition(text));
         }
-        if self.master.takeover.awaits_import() {
+        if self.takeover.awaits_import() {
             let text = "Mesos agents are accepted after `caprock migrate import`; to do without an \
                         import, restart the masters without --await-import";
             return Err(Status::failed_precondition(text));
@@ -107,15 +112,15 @@ impl AgentService {
         let Some(from_agent::Message::Hello(hello)) = first else {
             return Err(Status::invalid_argument("the first message must be Hello"));
         };
-        access::check_agent(&self.master.access, origin.peer.as_ref(), &hello.agent_id)?;
+        access::check_agent(&self.access, origin.peer.as_ref(), &hello.agent_id)?;
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
         let mut expander = crate::driver::Expander::new(&hello);
-        let opened = self.master.driver.agent_opened(hello, orders).await;
+        let opened = self.driver.agent_opened(hello, orders).await;
         let Some((session, ended)) = opened else {
             return Err(Status::unavailable("this master is stopping"));
         };
         tokio::spawn(read(
-            Arc::clone(&self.master),
+            Box::new(self.clone()),
             origin,
             session,
             ended,
@@ -129,7 +134,7 @@ impl AgentService {
 
 /// Forwards the agent's messages to the driver until either side closes the stream.
 async fn read(
-    master: Arc<Master>,
+    service: Box<AgentService>,
     origin: Origin,
     session: AgentSessionId,
     mut ended: oneshot::Receiver<()>,
@@ -146,20 +151,20 @@ async fn read(
         match received {
             Ok(Some(Some(mut message))) => {
                 // The driver closes the session when it is notified that the stream has ended.
-                if access::check_agent(&master.access, peer.as_ref(), agent_id(&message)).is_err()
+                if access::check_agent(&service.access, peer.as_ref(), agent_id(&message)).is_err()
                     || !is_of_kind(&message, origin.is_mesos)
                 {
                     break;
                 }
                 if let from_agent::Message::Attach(attach) = &mut *message {
-                    attach.certified_id = certified_id(&master, peer.as_ref());
-                    crate::secrets::disown_references(&master.published.registry(), attach);
+                    attach.certified_id = certified_id(&service, peer.as_ref());
+                    crate::secrets::disown_references(&service.published.registry(), attach);
                 }
                 if let Some(version) = &origin.version {
-                    note_version(&master, &message, version);
+                    note_version(&service, &message, version);
                 }
-                count(&master, &message);
-                if !master.driver.agent_message(session, message).await {
+                count(&service.requests, &message);
+                if !service.driver.agent_message(session, message).await {
                     return;
                 }
             }
@@ -172,7 +177,7 @@ async fn read(
             }
         }
     }
-    master.driver.agent_closed(session).await;
+    service.driver.agent_closed(session).await;
 }
 
 /// Returns whether a message fits its stream. Each kind of agent authenticates in its own way, so
@@ -188,13 +193,15 @@ fn is_of_kind(message: &from_agent::Message, is_mesos: bool) -> bool {
     }
 }
 
-fn note_version(master: &Master, message: &from_agent::Message, version: &Arc<str>) {
+fn note_version(service: &AgentService, message: &from_agent::Message, version: &Arc<str>) {
     match message {
-        from_agent::Message::Attach(attach) => master.agent_versions.note(&attach.address, version),
+        from_agent::Message::Attach(attach) => {
+            service.agent_versions.note(&attach.address, version);
+        }
         from_agent::Message::Confirm(confirm) => {
-            let registry = master.published.registry();
+            let registry = service.published.registry();
             if let Some(agent) = registry.agent(&confirm.agent_id.as_str().into()) {
-                master.agent_versions.note(&agent.address, version);
+                service.agent_versions.note(&agent.address, version);
             }
         }
         _ => {}
@@ -203,9 +210,9 @@ fn note_version(master: &Master, message: &from_agent::Message, version: &Arc<st
 
 /// Returns the ID that a certificate from this cluster's CA assigns to a new agent. External
 /// certificates name hosts, which may run several agents.
-fn certified_id(master: &Master, peer: Option<&Peer>) -> String {
+fn certified_id(service: &AgentService, peer: Option<&Peer>) -> String {
     let identity = peer.and_then(Peer::identity);
-    let identity = identity.filter(|_| master.pki.keystore.are_managed());
+    let identity = identity.filter(|_| service.manages_certificates);
     identity.map_or_else(String::new, |identity| identity.id().to_owned())
 }
 
@@ -219,7 +226,7 @@ fn agent_id(message: &from_agent::Message) -> &str {
 }
 
 /// Counts a message under the name of Mesos' metric (Mesos: src/master/metrics.cpp).
-fn count(master: &Master, message: &from_agent::Message) {
+fn count(requests: &Requests, message: &from_agent::Message) {
     let metric = match message {
         from_agent::Message::Attach(attach) if attach.agent_id.is_empty() => {
             "master/messages_register_slave"
@@ -234,7 +241,7 @@ fn count(master: &Master, message: &from_agent::Message) {
         from_agent::Message::OperationUpdate(_) => "master/messages_operation_status_update",
         _ => return,
     };
-    master.requests.received(metric);
+    requests.received(metric);
 }
 
 #[cfg(test)]

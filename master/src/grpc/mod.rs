@@ -4,6 +4,6 @@ mod admin;
 mod agent;
 mod certificates;
 
-pub use admin::AdminService;
-pub use agent::AgentService;
+pub(crate) use admin::AdminService;
+pub(crate) use agent::AgentService;
 pub use certificates::CertificateService;

@@ -1,8 +1,8 @@
-//! Converts the leader's reply to a request into an HTTP response.
+//! Builds HTTP responses from the leader's replies, and marks those that show the state.
 
 use caprock_http::{Reply, reply};
 use caprock_leader::Reply as LeaderReply;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 
 /// Builds the response to any call but SUBSCRIBE, whose handler opens the stream.
 pub fn reply(from_leader: LeaderReply) -> Reply {
@@ -23,4 +23,11 @@ pub fn reply(from_leader: LeaderReply) -> Reply {
             reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
         }
     }
+}
+
+/// Adds the headers that identify the state that a response shows.
+pub fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
+    let headers = reply.headers_mut();
+    headers.insert("caprock-applied-index", HeaderValue::from(applied_index));
+    headers.insert("caprock-age-ms", HeaderValue::from(age_ms));
 }

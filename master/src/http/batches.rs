@@ -21,7 +21,6 @@ use tonic::{Request, Response, Status};
 
 use super::Server;
 use crate::audit::Requester;
-use crate::context::Master;
 
 /// A request extension with which a handler reports that its call is in the leader's queue.
 #[derive(Debug, Clone)]
@@ -45,14 +44,14 @@ impl QueueNotice {
 
 /// The service that receives batches.
 #[derive(Debug, Clone)]
-pub struct ForwardingService {
-    master: Arc<Master>,
+pub(crate) struct ForwardingService {
+    server: Arc<Server>,
 }
 
 impl ForwardingService {
-    /// Creates the gRPC server for this master.
-    pub fn server(master: Arc<Master>) -> ForwardingServer<Self> {
-        ForwardingServer::new(Self { master }).max_decoding_message_size(BATCH_BYTES_MAX)
+    /// Creates the gRPC server, which passes each call to this HTTP server.
+    pub fn server(server: Arc<Server>) -> ForwardingServer<Self> {
+        ForwardingServer::new(Self { server }).max_decoding_message_size(BATCH_BYTES_MAX)
     }
 
     async fn respond(self, notice: QueueNotice, call: ForwardedCall, peer: Peer) -> CallResponse {
@@ -60,10 +59,9 @@ impl ForwardingService {
         let mut reply = match self.request(call, peer) {
             Ok(mut request) => {
                 request.extensions_mut().insert(notice);
-                let requester = Requester::of(&request, self.master.member.id);
-                let server = Server::new(self.master);
+                let requester = Requester::of(&request, self.server.member.id);
                 requester
-                    .scope(server.handle(request.map(Either::Right)))
+                    .scope(self.server.handle(request.map(Either::Right)))
                     .await
             }
             Err(rejected) => *rejected,
@@ -89,7 +87,7 @@ impl ForwardingService {
         peer: Peer,
     ) -> Result<http::Request<Full<Bytes>>, Box<Reply>> {
         let invalid = |why: &str| Box::new(reply::bad_request(format!("Invalid batch: {why}")));
-        let limit = self.master.config.limits.max_request_header;
+        let limit = self.server.config.limits.max_request_header;
         let length = |header: &Header| header.name.len() + header.value.len();
         if call.path.len() + call.headers.iter().map(length).sum::<usize>() > limit {
             let text = format!("Headers are larger than {limit} bytes (--max-request-header)");

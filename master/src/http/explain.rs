@@ -19,7 +19,8 @@ use http::request::Parts;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acls, Viewer};
-use crate::context::Master;
+use crate::driver::DriverHandle;
+use crate::published::Published;
 
 /// The body of `POST /simulate`.
 #[derive(Debug, Default, Deserialize)]
@@ -36,22 +37,25 @@ struct Experiment {
 
 /// Answers a request to one of the two endpoints.
 pub(super) async fn handle(
-    master: &Arc<Master>,
+    published: &Arc<Published>,
+    acls: &Arc<Acls>,
+    driver: &DriverHandle,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
     body: Bytes,
 ) -> Reply {
-    let Some(cluster) = master.driver.cluster_view().await else {
+    let Some(cluster) = driver.cluster_view().await else {
         return reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
     };
-    let (master, headers) = (Arc::clone(master), parts.headers.clone());
+    let (published, acls) = (Arc::clone(published), Arc::clone(acls));
+    let headers = parts.headers.clone();
     let parameters = query::parse(parts.uri.query().unwrap_or_default());
     let built = tokio::task::spawn_blocking(move || {
-        let registry = master.published.registry();
+        let registry = published.registry();
         let visible = Visible {
-            viewer: master.acls.viewer(principal.as_deref()),
-            acls: &master.acls,
+            viewer: acls.viewer(principal.as_deref()),
+            acls: &acls,
             principal: principal.as_deref(),
             registry: &registry,
         };

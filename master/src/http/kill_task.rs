@@ -5,13 +5,15 @@ use caprock_http::{Reply, reply};
 use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::mesos::v1::{DurationInfo, KillPolicy};
+use caprock_registry::Registry;
 use http::StatusCode;
 use serde::Deserialize;
 
 use super::answer;
-use crate::context::Master;
-use crate::driver::Answer;
+use crate::acl::Acls;
+use crate::driver::{Answer, DriverHandle};
 use crate::events::Notice;
+use crate::published::Published;
 
 const EXAMPLE: &str = r#"{"framework_id": "...", "task_id": "...", "grace_period_ms": 5000}"#;
 
@@ -24,12 +26,19 @@ struct Request {
     grace_period_ms: Option<u32>,
 }
 
-pub(super) async fn handle(master: &Master, principal: Option<String>, body: &[u8]) -> Reply {
+pub(super) async fn handle(
+    published: &Published,
+    acls: &Acls,
+    driver: &DriverHandle,
+    principal: Option<String>,
+    body: &[u8],
+) -> Reply {
     let request: Request = match serde_json::from_slice(body) {
         Ok(request) => request,
         Err(error) => return reply::bad_request(format!("Expecting {EXAMPLE}: {error}")),
     };
-    let event = match admit(master, principal.as_deref(), &request) {
+    let admitted = admit(&published.registry(), acls, principal.as_deref(), &request);
+    let event = match admitted {
         Ok(event) => event,
         Err((status, text)) => return reply::text(status, text),
     };
@@ -42,7 +51,7 @@ pub(super) async fn handle(master: &Master, principal: Option<String>, body: &[u
             }),
         }),
     };
-    match master.driver.kill_task(principal, kill, event).await {
+    match driver.kill_task(principal, kill, event).await {
         Answer::Reply(verdict) => answer::reply(verdict),
         Answer::Stream(_) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
     }
@@ -50,11 +59,11 @@ pub(super) async fn handle(master: &Master, principal: Option<String>, body: &[u
 
 /// Checks that the caller may kill the task and that it can be killed. Returns the kill's event.
 fn admit(
-    master: &Master,
+    registry: &Registry,
+    acls: &Acls,
     principal: Option<&str>,
     request: &Request,
 ) -> Result<AuditRecord, (StatusCode, String)> {
-    let registry = master.published.registry();
     let id = TaskId::from(request.task_id.as_str());
     let framework = registry.framework(&FrameworkId::from(request.framework_id.as_str()));
     let found = framework.and_then(|framework| {
@@ -65,7 +74,7 @@ fn admit(
             task.or_else(|| completed.find(|it| it.id == id))?,
         ))
     });
-    let acls = &master.acls.common;
+    let acls = &acls.common;
     let forbidden = || {
         let text = format!("Not authorized to kill task {id}: it needs kill_nested_containers");
         Err((StatusCode::FORBIDDEN, text))

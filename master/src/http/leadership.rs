@@ -1,6 +1,5 @@
 //! Decides what this member does with a request that only the leader may answer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::{Reply, reply};
@@ -13,10 +12,9 @@ use http::header::{HeaderValue, LOCATION};
 use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 
-use crate::config::FollowerMode;
+use crate::config::{FollowerMode, MasterConfig};
 use crate::console::session::is_from_console;
-use crate::context::Master;
-use crate::machine::Leading;
+use crate::machine::{Leading, RegistryStore};
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
 const NOT_RECOVERED: &str = "Master has not finished recovery";
@@ -57,32 +55,32 @@ impl Proof {
 
 /// Decides on a request to this path.
 pub async fn decide(
-    master: &Arc<Master>,
+    store: &RegistryStore,
+    config: &MasterConfig,
     headers: &HeaderMap,
     path_and_query: &str,
     proof: Proof,
 ) -> Decision {
     let forwarded = headers.contains_key(FORWARDED_BY);
-    if master.store.leads() && proves(master, proof).await {
+    if store.leads() && proves(store, proof).await {
         return Decision::Handle;
     }
-    match (master.config.follower_mode, forwarded) {
-        (_, true) => answer_forwarded(master, proof).await,
+    match (config.follower_mode, forwarded) {
+        (_, true) => answer_forwarded(store, config, proof).await,
         (FollowerMode::Gateway, false) => Decision::Forward,
         (FollowerMode::Redirect, false) if is_from_console(headers) => Decision::Forward,
         (FollowerMode::Redirect, false) => {
-            let reply = redirect(&master.store.current_leadership(), Some(path_and_query));
+            let reply = redirect(&store.current_leadership(), Some(path_and_query));
             Decision::Reply(Box::new(reply))
         }
     }
 }
 
 /// Waits for the proof that this member leads. Returns false if it does not come in time.
-pub async fn proves(master: &Master, proof: Proof) -> bool {
+pub async fn proves(store: &RegistryStore, proof: Proof) -> bool {
     let deadline = Instant::now() + LEASE_WAIT;
-    let store = &master.store;
-    while !(store.has_quorum_lease() && (proof == Proof::Lease || is_confirmed(master).await)) {
-        if !master.store.leads() || Instant::now() >= deadline {
+    while !(store.has_quorum_lease() && (proof == Proof::Lease || is_confirmed(store).await)) {
+        if !store.leads() || Instant::now() >= deadline {
             return false;
         }
         tokio::time::sleep(LEASE_POLL).await;
@@ -90,16 +88,16 @@ pub async fn proves(master: &Master, proof: Proof) -> bool {
     true
 }
 
-async fn is_confirmed(master: &Master) -> bool {
+async fn is_confirmed(store: &RegistryStore) -> bool {
     // A member that was elected again during the round may not have caught up yet.
-    master.store.ensure_linearizable().await.is_ok() && master.store.leads()
+    store.ensure_linearizable().await.is_ok() && store.leads()
 }
 
 /// Decides on a request that another member forwarded. If this member was just elected, the request
 /// waits until it serves. Otherwise the response says that it is not the leader, and the sender
 /// looks for the leader again.
-async fn answer_forwarded(master: &Arc<Master>, proof: Proof) -> Decision {
-    if settles_as_leader(master).await && proves(master, proof).await {
+async fn answer_forwarded(store: &RegistryStore, config: &MasterConfig, proof: Proof) -> Decision {
+    if settles_as_leader(store, config).await && proves(store, proof).await {
         return Decision::Handle;
     }
     Decision::Reply(not_leader())
@@ -114,9 +112,9 @@ pub fn not_leader() -> Box<Reply> {
     Box::new(reply)
 }
 
-async fn settles_as_leader(master: &Master) -> bool {
-    let mut leadership = master.store.leadership();
-    let timeout = Duration::from_millis(master.config.raft_timers().max_ms);
+async fn settles_as_leader(store: &RegistryStore, config: &MasterConfig) -> bool {
+    let mut leadership = store.leadership();
+    let timeout = Duration::from_millis(config.raft_timers().max_ms);
     let settled = leadership.wait_for(|now| !now.is_preparing());
     match tokio::time::timeout(timeout, settled).await {
         Ok(Ok(settled)) => settled.leading_term().is_some(),

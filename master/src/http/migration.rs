@@ -1,5 +1,7 @@
 //! The endpoints behind `caprock migrate`, and the kinds and versions of agents.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_leader::MigrationStep;
@@ -12,12 +14,25 @@ use http::request::Parts;
 use prost::Message;
 use serde_json::{Map, Value, json};
 
-use crate::context::Master;
-use crate::driver::Answer;
+use crate::agent_versions::AgentVersions;
+use crate::driver::{Answer, DriverHandle};
+use crate::machine::RegistryStore;
+use crate::mesos_agents::takeover::Takeover;
+use crate::published::Published;
+
+/// The parts that these endpoints use.
+#[derive(Debug)]
+pub(crate) struct Migration {
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub agent_versions: Arc<AgentVersions>,
+    pub takeover: Arc<Takeover>,
+}
 
 /// Answers one request.
 pub async fn handle(
-    master: &Master,
+    migration: &Migration,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
@@ -33,16 +48,16 @@ pub async fn handle(
         },
         Endpoint::MigrationFinish => MigrationStep::Finish,
         Endpoint::AgentVersions => {
-            return reply::json(&parts.headers, None, versions(master).to_string());
+            return reply::json(&parts.headers, None, versions(migration).to_string());
         }
-        _ => return reply::json(&parts.headers, None, json!(progress(master)).to_string()),
+        _ => return reply::json(&parts.headers, None, json!(progress(migration)).to_string()),
     };
-    if master.store.common_revision() < MIGRATION_REVISION {
+    if migration.store.common_revision() < MIGRATION_REVISION {
         let text = "A migration requires that all masters run Caprock 0.3.0 or newer";
         return reply::text(StatusCode::CONFLICT, text);
     }
     if let MigrationStep::Import(import) = &mut step
-        && master.store.common_revision() < LOST_AGENTS_IMPORT_REVISION
+        && migration.store.common_revision() < LOST_AGENTS_IMPORT_REVISION
     {
         if !(import.unreachable_agents.is_empty() && import.gone_agents.is_empty()) {
             let text = "Cannot import unreachable and gone agents while a master runs Caprock \
@@ -51,27 +66,27 @@ pub async fn handle(
         }
         import.incomplete = false;
     }
-    match master.driver.migrate(principal, step).await {
+    match migration.driver.migrate(principal, step).await {
         Answer::Reply(answer) => super::answer::reply(answer),
         Answer::Stream(_) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
     }
 }
 
-fn progress(master: &Master) -> Progress {
-    let registry = master.published.registry();
-    let migration = registry.migration();
+fn progress(migration: &Migration) -> Progress {
+    let registry = migration.published.registry();
+    let recorded = registry.migration();
     let imported = registry.agents().filter(|agent| agent.is_imported());
     let (unreachable, imported): (Vec<_>, Vec<_>) =
         imported.partition(|agent| agent.was_imported_as_unreachable());
     let frameworks = registry.frameworks();
     let awaited = frameworks.filter(|it| !it.subscribed && it.deadline.is_none());
     Progress {
-        phase: migration.phase().as_str_name().to_lowercase(),
-        source: migration.source.clone(),
+        phase: recorded.phase().as_str_name().to_lowercase(),
+        source: recorded.source.clone(),
         awaited_agents: imported.iter().map(|it| it.id.to_string()).collect(),
         unreachable_agents: unreachable.iter().map(|it| it.id.to_string()).collect(),
-        awaits_import: master.takeover.awaits_import(),
-        mesos_masters: master.takeover.mesos_masters().addresses,
+        awaits_import: migration.takeover.awaits_import(),
+        mesos_masters: migration.takeover.mesos_masters().addresses,
         awaited_frameworks: awaited
             .map(|framework| AwaitedFramework {
                 id: framework.id.to_string(),
@@ -84,18 +99,21 @@ fn progress(master: &Master) -> Progress {
 
 /// Returns the kind and version of each agent. The log records only the Mesos API version of a
 /// Caprock agent, so its Caprock version is known only while it is connected.
-fn versions(master: &Master) -> Value {
-    let registry = master.published.registry();
+fn versions(migration: &Migration) -> Value {
+    let registry = migration.published.registry();
     let rows = registry.agents().map(|agent| {
         let mut row = match agent.is_mesos() {
             true => json!({"kind": "mesos", "version": &*agent.version}),
             false => {
-                json!({"kind": "caprock", "version": master.agent_versions.at(&agent.address)})
+                json!({"kind": "caprock", "version": migration.agent_versions.at(&agent.address)})
             }
         };
         row["hostname"] = agent.info.hostname.as_str().into();
         row["reachable"] = agent.is_reachable().into();
-        row["limits_memory"] = master.agent_versions.limits_memory(&agent.address).into();
+        row["limits_memory"] = migration
+            .agent_versions
+            .limits_memory(&agent.address)
+            .into();
         (agent.id.to_string(), row)
     });
     Value::Object(rows.collect::<Map<_, _>>())

@@ -16,7 +16,10 @@ mod scheduler;
 mod scheduler_stream;
 mod server;
 mod services;
-mod state_read;
 
-pub use batches::ForwardingService;
-pub use server::Server;
+pub(crate) use batches::ForwardingService;
+pub(crate) use migration::Migration;
+pub(crate) use operator::OperatorApi;
+pub(crate) use own_routes::OwnRoutes;
+pub(crate) use scheduler::SchedulerApi;
+pub(crate) use server::Server;

@@ -4,22 +4,41 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_http::tally::Tally;
 use caprock_http::{Reply, reply};
 use caprock_master_api::route::Endpoint;
 use futures::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
 
-use super::{explain, kill_task, migration};
-use crate::admission::Kind;
+use super::migration::{self, Migration};
+use super::{explain, kill_task};
+use crate::acl::Acls;
+use crate::admission::{Admission, Kind};
 use crate::audit::Requester;
-use crate::context::Master;
+use crate::driver::DriverHandle;
 use crate::idempotency::Claim;
-use crate::{jobs, secrets};
+use crate::jobs::{self, JobContext};
+use crate::published::Published;
+use crate::secrets::{self, SecretStore};
+
+/// The parts that these routes use.
+#[derive(Debug)]
+pub(crate) struct OwnRoutes {
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub acls: Arc<Acls>,
+    pub admission: Arc<Admission>,
+    pub job_context: Arc<JobContext>,
+    pub migration: Arc<Migration>,
+    pub secrets: Arc<SecretStore>,
+    /// The idempotency keys of the requests in progress.
+    pub open_keys: Tally<String>,
+}
 
 /// Answers a request whose body has been read.
 pub(super) async fn handle(
-    master: &Arc<Master>,
+    routes: &Arc<OwnRoutes>,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
@@ -29,31 +48,31 @@ pub(super) async fn handle(
         Kind::of_route(endpoint, &parts.method),
         principal.as_deref(),
     );
-    let permit = master.admission.request(kind, name, body.len()).await?;
+    let permit = routes.admission.request(kind, name, body.len()).await?;
     let claim = Claim::of(
-        &master.open_keys,
-        &master.published,
+        &routes.open_keys,
+        &routes.published,
         endpoint,
         name,
         (parts, &body),
     )?
     .map(Arc::new);
     if let Some(claim) = &claim
-        && let Some(first) = replay(master, claim, parts).await
+        && let Some(first) = replay(routes, claim, parts).await
     {
         return Ok(first);
     }
     let requester = Requester::current().with_claim(claim.clone());
-    let (master, parts) = (Arc::clone(master), parts.clone());
+    let (routes, parts) = (Arc::clone(routes), parts.clone());
     // The task outlives a client that disconnects. Otherwise the slot and the key would be released
     // while the work continues.
     let task = tokio::spawn(requester.scope(async move {
-        let answer = dispatch(&master, endpoint, principal, &parts, body).await;
+        let answer = dispatch(&routes, endpoint, principal, &parts, body).await;
         drop(permit);
         // An earlier attempt whose outcome was unknown may have been committed in the meantime.
         let has_failed = !answer.status().is_success();
         match claim {
-            Some(claim) if has_failed => replay(&master, &claim, &parts).await.unwrap_or(answer),
+            Some(claim) if has_failed => replay(&routes, &claim, &parts).await.unwrap_or(answer),
             _ => answer,
         }
     }));
@@ -64,11 +83,11 @@ pub(super) async fn handle(
 }
 
 /// Returns the response to a key that has been used, or `None` if it is new.
-async fn replay(master: &Master, claim: &Claim, parts: &Parts) -> Option<Reply> {
-    let first = claim.first_attempt(&master.published)?;
+async fn replay(routes: &OwnRoutes, claim: &Claim, parts: &Parts) -> Option<Reply> {
+    let first = claim.first_attempt(&routes.published)?;
     let is_same = match claim.secret() {
         Some(value) => {
-            secrets::has_fingerprint(&master.secrets, value, &first.request_digest).await
+            secrets::has_fingerprint(&routes.secrets, value, &first.request_digest).await
         }
         None => Ok(claim.repeats(&first)),
     };
@@ -82,26 +101,27 @@ async fn replay(master: &Master, claim: &Claim, parts: &Parts) -> Option<Reply> 
 }
 
 async fn dispatch(
-    master: &Arc<Master>,
+    routes: &OwnRoutes,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
     body: Bytes,
 ) -> Reply {
+    let (published, acls, driver) = (&routes.published, &routes.acls, &routes.driver);
     let answer = match endpoint {
-        Endpoint::KillTask => kill_task::handle(master, principal, &body).boxed(),
+        Endpoint::KillTask => kill_task::handle(published, acls, driver, principal, &body).boxed(),
         Endpoint::Explain | Endpoint::Simulate => {
-            explain::handle(master, endpoint, principal, parts, body).boxed()
+            explain::handle(published, acls, driver, endpoint, principal, parts, body).boxed()
         }
         Endpoint::Secrets => {
-            secrets::http::handle(&master.secrets, principal.as_deref(), parts, &body)
+            secrets::http::handle(&routes.secrets, principal.as_deref(), parts, &body)
                 .map(|answer| answer.unwrap_or_else(|refused| *refused))
                 .boxed()
         }
         Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan => {
-            jobs::http::handle(&master.job_context, endpoint, principal, parts, body).boxed()
+            jobs::http::handle(&routes.job_context, endpoint, principal, parts, body).boxed()
         }
-        _ => migration::handle(master, endpoint, principal, parts, body).boxed(),
+        _ => migration::handle(&routes.migration, endpoint, principal, parts, body).boxed(),
     };
     answer.await
 }

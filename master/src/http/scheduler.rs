@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_gateway::tracked;
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
-use caprock_http::tally::Place;
+use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, body, call as request_call, reply};
 use caprock_leader::{Caller, SubscribeError};
 use caprock_master_api::headers::{
@@ -29,14 +29,35 @@ use prost::Message;
 use super::batches::QueueNotice;
 use super::leadership::{self, Proof};
 use super::{answer, scheduler_stream};
-use crate::access;
-use crate::context::Master;
-use crate::driver::{Answer, EventStream};
-use crate::machine::Leading;
+use crate::access::{self, Access};
+use crate::acl::Acls;
+use crate::admission::Admission;
+use crate::config::MasterConfig;
+use crate::driver::{Answer, DriverHandle, EventStream};
+use crate::framework_metrics::FrameworkMetrics;
+use crate::machine::{Leading, RegistryStore};
+use crate::published::Published;
+use crate::requests::Requests;
+
+/// The parts that the scheduler API uses.
+#[derive(Debug)]
+pub(crate) struct SchedulerApi {
+    pub config: Arc<MasterConfig>,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub access: Arc<Access>,
+    pub acls: Arc<Acls>,
+    pub admission: Arc<Admission>,
+    pub framework_metrics: Arc<FrameworkMetrics>,
+    pub requests: Arc<Requests>,
+    /// The calls in flight, by principal and framework ID.
+    pub open_calls: Tally<(Option<String>, String)>,
+}
 
 /// Handles one request.
 pub async fn handle<B>(
-    master: &Arc<Master>,
+    api: &SchedulerApi,
     principal: Option<String>,
     parts: &Parts,
     body: B,
@@ -46,7 +67,7 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let headers = &parts.headers;
-    let limits = &master.config.limits;
+    let limits = &api.config.limits;
     let (call, from_body) = match read(headers, body, limits).await {
         Ok(read) => read,
         Err(refused) => return *refused,
@@ -55,7 +76,7 @@ where
         Ok(caller) => caller,
         Err(refused) => return *refused,
     };
-    pass_to_leader(master, caller, parts, call)
+    pass_to_leader(api, caller, parts, call)
         .await
         .unwrap_or_else(|refused| *refused)
 }
@@ -122,7 +143,7 @@ fn caller(
 }
 
 async fn pass_to_leader(
-    master: &Arc<Master>,
+    api: &SchedulerApi,
     mut caller: Caller,
     parts: &Parts,
     call: Call,
@@ -137,30 +158,30 @@ async fn pass_to_leader(
     };
     let pipeline = parts.extensions.get::<Pipeline>();
     if let Some(pipeline) = pipeline
-        && relies_on_earlier_calls(master, &call)
+        && relies_on_earlier_calls(api, &call)
     {
         pipeline.settled().await;
     }
-    let place = admit(master, &caller, &call)?;
+    let place = admit(api, &caller, &call)?;
     let principal = caller.principal.as_deref();
-    let turn = master
+    let turn = api
         .admission
-        .call(&master.published.registry(), principal, &call);
+        .call(&api.published.registry(), principal, &call);
     let permit = turn.await?;
     // A deposed leader would report tasks that it does not know as lost.
     let is_read = matches!(
         kind,
         call::Type::Reconcile | call::Type::ReconcileOperations
     );
-    if is_read && !leadership::proves(master, Proof::Quorum).await {
+    if is_read && !leadership::proves(&api.store, Proof::Quorum).await {
         return Err(leadership::not_leader());
     }
     if let Some(metric) = metric_of(kind) {
-        master.requests.received(metric);
+        api.requests.received(metric);
     }
-    master.framework_metrics.count_call(&call);
-    access::check_framework_update(&master.access, &call, caller.principal.as_deref())?;
-    deny(master, &call, &mut caller);
+    api.framework_metrics.count_call(&call);
+    access::check_framework_update(&api.access, &call, caller.principal.as_deref())?;
+    deny(api, &call, &mut caller);
     let call = match call {
         Call {
             subscribe: Some(subscribe),
@@ -168,17 +189,17 @@ async fn pass_to_leader(
             ..
         } if kind == call::Type::Subscribe => {
             let framework_id = framework_id.map(|id| id.value).filter(|id| !id.is_empty());
-            let driver = &master.driver;
+            let driver = &api.driver;
             return Ok(
                 match driver.subscribe(caller, framework_id, subscribe).await {
                     Answer::Reply(verdict) => answer::reply(verdict),
-                    Answer::Stream(events) => streaming(master, parts, events, media),
+                    Answer::Stream(events) => streaming(api, parts, events, media),
                 },
             );
         }
         call => call,
     };
-    let queued = master.driver.submit(caller, call).await;
+    let queued = api.driver.submit(caller, call).await;
     // The slot is held for as long as the leader works on the call, whatever the client does.
     let task = tokio::spawn(async move {
         let _held = (place, permit);
@@ -202,11 +223,11 @@ async fn pass_to_leader(
 
 /// Returns whether earlier calls must be committed first. The leader processes calls in order, but
 /// a task ID can be reused only after the acknowledgement of its terminal update is committed.
-fn relies_on_earlier_calls(master: &Master, call: &Call) -> bool {
+fn relies_on_earlier_calls(api: &SchedulerApi, call: &Call) -> bool {
     match (call.r#type(), &call.accept, &call.framework_id) {
         (call::Type::Acknowledge | call::Type::Revive, ..) => false,
         (call::Type::Accept, Some(accept), Some(id)) => {
-            let (registry, framework) = (master.published.registry(), FrameworkId::from(id));
+            let (registry, framework) = (api.published.registry(), FrameworkId::from(id));
             let is_new = |task: &TaskInfo| {
                 registry
                     .task(&framework, &TaskId::from(&task.task_id))
@@ -226,15 +247,15 @@ fn relies_on_earlier_calls(master: &Master, call: &Call) -> bool {
 
 /// Counts a call against the limits until it is answered. A known framework may always resubscribe.
 fn admit(
-    master: &Master,
+    api: &SchedulerApi,
     caller: &Caller,
     call: &Call,
 ) -> Result<Place<(Option<String>, String)>, Box<Reply>> {
     let too_many = |text| Box::new(reply::too_many(text));
     let id = call.framework_id.as_ref().map_or("", |id| &id.value);
     if call.r#type() == call::Type::Subscribe
-        && master.published.open().scheduler_streams >= master.config.max_scheduler_streams
-        && master
+        && api.published.open().scheduler_streams >= api.config.max_scheduler_streams
+        && api
             .published
             .registry()
             .framework(&FrameworkId::from(id))
@@ -243,54 +264,51 @@ fn admit(
         return Err(too_many("Too many frameworks (--max-scheduler-streams)"));
     }
     let key = (caller.principal.clone(), id.to_owned());
-    let place = master
-        .open_calls
-        .take(key, master.config.max_calls_per_framework);
+    let place = api.open_calls.take(key, api.config.max_calls_per_framework);
     place.ok_or_else(|| too_many("Too many concurrent calls (--max-calls-per-framework)"))
 }
 
 /// Records which parts of a call the ACLs deny. A framework acts as the principal that it
 /// subscribed with.
-fn deny(master: &Master, call: &Call, caller: &mut Caller) {
+fn deny(api: &SchedulerApi, call: &Call, caller: &mut Caller) {
     if let Some(subscribe) = &call.subscribe {
         let info = &subscribe.framework_info;
         let principal = info.principal.as_deref().or(caller.principal.as_deref());
         let denied = roles_of(info)
             .into_iter()
-            .find(|role| !master.acls.may_register(principal, role.as_str()));
+            .find(|role| !api.acls.may_register(principal, role.as_str()));
         caller.denied_subscription =
             denied.map(|role| format!("Not authorized to use role '{role}'"));
     }
     let (Some(accept), Some(id)) = (&call.accept, &call.framework_id) else {
         return;
     };
-    let registry = master.published.registry();
+    let registry = api.published.registry();
     let Some(framework) = registry.framework(&FrameworkId::from(id)) else {
         return;
     };
     let own = framework.info.principal.as_deref();
     let principal = own.or(caller.principal.as_deref());
-    let acls = master.acls.operations(principal);
+    let acls = api.acls.operations(principal);
     let operations = accept.operations.iter().enumerate();
     let denied = operations
         .filter_map(|(place, operation)| Some((place, acls.refusal(operation)?)))
         .collect();
     let user = &framework.info.user;
-    let tasks = master
-        .acls
-        .denied_tasks(principal, user, &accept.operations);
+    let tasks = api.acls.denied_tasks(principal, user, &accept.operations);
     caller.denied_operations = denied;
-    caller.denied_tasks = master
+    caller.denied_tasks = api
         .acls
         .tasks_with_denied_secrets(principal, &accept.operations);
     caller.denied_tasks.extend(tasks);
 }
 
 /// Builds the response with a scheduler's event stream, and the headers that gateways need.
-fn streaming(master: &Arc<Master>, parts: &Parts, events: EventStream, media: MediaType) -> Reply {
+fn streaming(api: &SchedulerApi, parts: &Parts, events: EventStream, media: MediaType) -> Reply {
     let stream_id = HeaderValue::from_str(&events.stream_id).expect("a UUID is visible ASCII");
     let error = events.error;
-    let mut reply = scheduler_stream::open(master, parts, events, media);
+    let mut reply =
+        scheduler_stream::open(&api.config, &api.framework_metrics, parts, events, media);
     let headers = reply.headers_mut();
     headers.insert(STREAM_ID, stream_id);
     if let Some(error) = error {
@@ -298,7 +316,7 @@ fn streaming(master: &Arc<Master>, parts: &Parts, events: EventStream, media: Me
         headers.insert(SUBSCRIBE_ERROR, HeaderValue::from_static(code));
     }
     // A deposed leader sends no term, and the driver closes the stream.
-    if let Some(term) = master.store.current_leadership().leading_term() {
+    if let Some(term) = api.store.current_leadership().leading_term() {
         headers.insert(TERM, HeaderValue::from(term));
     }
     reply

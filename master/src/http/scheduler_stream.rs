@@ -10,34 +10,46 @@ use caprock_model::scheduler_view::is_baseline;
 use caprock_proto::MediaType;
 use http::request::Parts;
 
-use crate::context::Master;
+use crate::config::MasterConfig;
 use crate::driver::EventStream;
+use crate::framework_metrics::FrameworkMetrics;
 
 /// Returns the response whose body carries these events.
-pub fn open(master: &Arc<Master>, parts: &Parts, events: EventStream, media: MediaType) -> Reply {
-    let account = master.config.limits.account_of(&parts.extensions);
-    let limit = master.config.scheduler_event_buffer;
+pub fn open(
+    config: &MasterConfig,
+    metrics: &Arc<FrameworkMetrics>,
+    parts: &Parts,
+    events: EventStream,
+    media: MediaType,
+) -> Reply {
+    let account = config.limits.account_of(&parts.extensions);
+    let limit = config.scheduler_event_buffer;
     let (outbox, reply) = Outbox::open(account, media.as_str(), limit);
-    let master = Arc::clone(master);
+    let metrics = Arc::clone(metrics);
     tokio::spawn(async move {
         tokio::select! {
             biased;
             () = outbox.closed() => {}
-            () = pass_on(&master, events, media, &outbox) => {}
+            () = pass_on(&metrics, events, media, &outbox) => {}
         }
     });
     reply
 }
 
 /// Runs until either side ends the stream. Dropping `stream` notifies the driver.
-async fn pass_on(master: &Master, mut stream: EventStream, media: MediaType, outbox: &Outbox) {
+async fn pass_on(
+    metrics: &FrameworkMetrics,
+    mut stream: EventStream,
+    media: MediaType,
+    outbox: &Outbox,
+) {
     let mut framework = None;
     while let Some(event) = stream.events.recv().await {
         if let Some(subscribed) = &event.subscribed {
             framework = Some(FrameworkId::from(&subscribed.framework_id));
         }
         if let Some(framework) = framework.as_ref().filter(|_| !is_baseline(&event)) {
-            master.framework_metrics.count_event(framework, &event);
+            metrics.count_event(framework, &event);
         }
         let mut record = Vec::new();
         caprock_proto::encode(media, &*event, &mut record);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_auth::policy;
+use caprock_gateway::Gateway;
+use caprock_http::logging_level::LoggingLevel;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, reply};
 use caprock_master_api::headers::FORWARDED_BY;
@@ -13,15 +15,28 @@ use caprock_master_api::table::ROUTES;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request};
+use http::{Method, Request};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 
 use super::leadership::{self, Decision, Proof};
-use super::{legacy, operator, own_routes, scheduler};
-use crate::admission::Kind;
-use crate::context::Master;
-use crate::{audit, console};
+use super::legacy;
+use super::operator::{self, OperatorApi};
+use super::own_routes::{self, OwnRoutes};
+use super::scheduler::{self, SchedulerApi};
+use crate::acl::Acls;
+use crate::admission::{Admission, Kind};
+use crate::agent_proxy::AgentProxy;
+use crate::audit;
+use crate::auth::Authenticator;
+use crate::config::MasterConfig;
+use crate::console::{self, Console};
+use crate::discovery::Discovery;
+use crate::events::http::Timeline;
+use crate::machine::RegistryStore;
+use crate::member::MemberInfo;
+use crate::published::Published;
+use crate::requests::Requests;
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
@@ -29,18 +44,29 @@ const LOCAL: &str = "local";
 /// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
 pub type RequestBody = Either<Incoming, Full<Bytes>>;
 
-/// Answers HTTP requests.
-#[derive(Debug, Clone)]
-pub struct Server {
-    master: Arc<Master>,
+/// Routes each HTTP request to the part that answers it.
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub config: Arc<MasterConfig>,
+    pub member: MemberInfo,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub gateway: Gateway,
+    pub authenticator: Arc<Authenticator>,
+    pub acls: Arc<Acls>,
+    pub admission: Arc<Admission>,
+    pub requests: Arc<Requests>,
+    pub logging_level: Arc<LoggingLevel>,
+    pub agent_proxy: Arc<AgentProxy>,
+    pub console: Arc<Console>,
+    pub discovery: Arc<Discovery>,
+    pub operator_api: Arc<OperatorApi>,
+    pub own_routes: Arc<OwnRoutes>,
+    pub scheduler_api: Arc<SchedulerApi>,
+    pub timeline: Arc<Timeline>,
 }
 
 impl Server {
-    /// Creates the HTTP server for this master.
-    pub fn new(master: Arc<Master>) -> Self {
-        Self { master }
-    }
-
     /// Answers one request. The future is boxed so that the compiler does not check all handlers
     /// again in each caller.
     pub fn handle(&self, request: Request<RequestBody>) -> BoxFuture<'_, Reply> {
@@ -48,10 +74,10 @@ impl Server {
     }
 
     async fn answer_and_count(&self, request: Request<RequestBody>) -> Reply {
-        let in_flight = self.master.requests.begin();
+        let in_flight = self.requests.begin();
         let (mut parts, body) = request.into_parts();
         let is_from_console = console::session::is_from_console(&parts.headers);
-        console::session::resolve(&self.master, &mut parts.headers);
+        console::session::resolve(&self.authenticator, &self.published, &mut parts.headers);
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)
@@ -61,15 +87,14 @@ impl Server {
         if is_from_console {
             console::session::replace_challenge(&mut answer);
         }
-        self.master.requests.answered(answer.status());
-        if self.master.logging_level.get() > 0 {
+        self.requests.answered(answer.status());
+        if self.logging_level.get() > 0 {
             tracing::info!(%method, path, status = answer.status().as_u16(), "request");
         }
         answer
     }
 
     async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
-        let master = &self.master;
         let first = route::find(parts.uri.path())?;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
@@ -80,18 +105,18 @@ impl Server {
         {
             pipeline.settled().await;
         }
-        let principal = master
-            .authenticator
-            .authenticate(route.rule.realm, &parts)?;
+        let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
         if route.leader_only && !wants_local_copy(&parts) {
             let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
             let held = route.endpoint == Endpoint::SchedulerApi
                 && !parts.headers.contains_key(FORWARDED_BY)
-                && master.gateway.holds_stream_of(&parts.headers);
+                && self.gateway.holds_stream_of(&parts.headers);
             let proof = Proof::needed_for(route.endpoint, &parts.method);
             let decision = match held {
                 true => Decision::Forward,
-                false => leadership::decide(master, &parts.headers, path, proof).await,
+                false => {
+                    leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
+                }
             };
             match decision {
                 Decision::Handle => {}
@@ -100,7 +125,7 @@ impl Server {
             }
         }
         let route = of_method?;
-        let acls = &master.acls.common;
+        let acls = &self.acls.common;
         route
             .rule
             .authorize(acls, principal.as_deref(), route.path)?;
@@ -113,11 +138,11 @@ impl Server {
         parts: Parts,
         body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
-        let limits = &self.master.config.limits;
+        let limits = &self.config.limits;
         let bytes = body::read(&parts.headers, body, limits).await?;
         Ok(match route.endpoint {
-            Endpoint::SchedulerApi => self.master.gateway.forward_scheduler(parts, bytes).await,
-            _ => self.master.gateway.forward(parts, bytes).await,
+            Endpoint::SchedulerApi => self.gateway.forward_scheduler(parts, bytes).await,
+            _ => self.gateway.forward(parts, bytes).await,
         })
     }
 
@@ -128,13 +153,12 @@ impl Server {
         parts: &Parts,
         body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
-        let master = &self.master;
-        let limits = &master.config.limits;
+        let limits = &self.config.limits;
         if let Some(kind) = Kind::of_view(route.endpoint) {
             // The body is read first, so that a slow sender holds no slot.
             let body = body::read(&parts.headers, body, limits).await?;
             let name = principal.as_deref();
-            let _permit = master.admission.request(kind, name, body.len()).await?;
+            let _permit = self.admission.request(kind, name, body.len()).await?;
             return self
                 .view(route.endpoint, principal, parts, body)
                 .boxed()
@@ -143,25 +167,29 @@ impl Server {
         // Without the boxes, every request would copy the state of the largest handler.
         Ok(match route.endpoint {
             Endpoint::SchedulerApi => {
-                scheduler::handle(master, principal, parts, body)
+                scheduler::handle(&self.scheduler_api, principal, parts, body)
                     .boxed()
                     .await
             }
-            Endpoint::OperatorApi => operator::handle(master, parts, body).boxed().await,
+            Endpoint::OperatorApi => {
+                operator::handle(&self.operator_api, parts, body)
+                    .boxed()
+                    .await
+            }
             Endpoint::AgentProxy => {
-                crate::agent_proxy::handle(&master.agent_proxy, principal.as_deref(), parts, body)
+                crate::agent_proxy::handle(&self.agent_proxy, principal.as_deref(), parts, body)
                     .boxed()
                     .await
             }
             Endpoint::Ui => console::asset(parts),
             Endpoint::Console(endpoint) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                console::handle(master, endpoint, principal, parts, body)
+                console::handle(&self.console, endpoint, principal, parts, body)
                     .boxed()
                     .await?
             }
             Endpoint::Clients => {
-                let clients = master.admission.clients(&master.published.registry());
+                let clients = self.admission.clients(&self.published.registry());
                 reply::json(&parts.headers, None, serde_json::json!(clients).to_string())
             }
             endpoint @ (Endpoint::KillTask
@@ -176,13 +204,13 @@ impl Server {
             | Endpoint::MigrationImport
             | Endpoint::MigrationFinish) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                own_routes::handle(master, endpoint, principal, parts, body)
+                own_routes::handle(&self.own_routes, endpoint, principal, parts, body)
                     .boxed()
                     .await?
             }
             endpoint => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                legacy::handle(master, endpoint, principal, parts, body)
+                legacy::handle(&self.operator_api, endpoint, principal, parts, body)
                     .boxed()
                     .await
             }
@@ -197,22 +225,30 @@ impl Server {
         parts: &Parts,
         body: Bytes,
     ) -> Result<Reply, Box<Reply>> {
-        let master = &self.master;
         Ok(match endpoint {
-            Endpoint::Services => super::services::handle(master, principal, parts).await,
-            Endpoint::Events => crate::events::http::handle(&master.timeline, principal, parts),
+            Endpoint::Services => {
+                super::services::handle(
+                    &self.discovery,
+                    &self.published,
+                    &self.acls,
+                    principal,
+                    parts,
+                )
+                .await
+            }
+            Endpoint::Events => crate::events::http::handle(&self.timeline, principal, parts),
             Endpoint::Audit => {
-                audit::http::handle(&master.acls, &master.published, principal.as_deref(), parts)
+                audit::http::handle(&self.acls, &self.published, principal.as_deref(), parts)
             }
             Endpoint::Log => crate::own_log::handle(parts),
             Endpoint::AgentProblems => crate::agent_problems::handle(
-                &master.acls,
-                &master.published,
+                &self.acls,
+                &self.published,
                 principal.as_deref(),
                 parts,
             ),
             Endpoint::Console(endpoint) => {
-                console::handle(master, endpoint, principal, parts, body)
+                console::handle(&self.console, endpoint, principal, parts, body)
                     .boxed()
                     .await?
             }
@@ -224,13 +260,6 @@ impl Server {
 fn wants_local_copy(parts: &Parts) -> bool {
     let query = parts.uri.query().unwrap_or_default();
     parts.method == Method::GET && caprock_http::query::parse(query).contains_key(LOCAL)
-}
-
-/// Adds the headers that identify the state that a response shows.
-pub(super) fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
-    let headers: &mut HeaderMap = reply.headers_mut();
-    headers.insert("caprock-applied-index", HeaderValue::from(applied_index));
-    headers.insert("caprock-age-ms", HeaderValue::from(age_ms));
 }
 
 #[cfg(test)]

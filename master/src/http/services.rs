@@ -11,15 +11,23 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
+use super::answer::mark_state;
 use crate::acl::Acls;
-use crate::context::Master;
+use crate::discovery::Discovery;
+use crate::published::Published;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
 const PARAMETERS: [&str; 3] = ["all", "format", "port"];
 
 /// Answers from this member's own state.
-pub async fn handle(master: &Master, principal: Option<String>, parts: &Parts) -> Reply {
-    let Some(catalog) = master.discovery.catalog().await else {
+pub async fn handle(
+    discovery: &Discovery,
+    published: &Published,
+    acls: &Arc<Acls>,
+    principal: Option<String>,
+    parts: &Parts,
+) -> Reply {
+    let Some(catalog) = discovery.catalog().await else {
         return reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
     };
     let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
@@ -28,13 +36,13 @@ pub async fn handle(master: &Master, principal: Option<String>, parts: &Parts) -
         name: name.trim_matches('/').to_owned(),
         parameters: query::parse(parts.uri.query().unwrap_or_default()),
         headers: parts.headers.clone(),
-        acls: Arc::clone(&master.acls),
+        acls: Arc::clone(acls),
         principal,
     };
     let applied = catalog.registry().applied();
     match tokio::task::spawn_blocking(move || request.answer(&catalog)).await {
         Ok(mut answer) => {
-            super::server::mark_state(&mut answer, applied, master.published.age_ms());
+            mark_state(&mut answer, applied, published.age_ms());
             answer
         }
         Err(error) => {

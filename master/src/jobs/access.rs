@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use caprock_auth::acl::Action;
 use caprock_http::{Reply, reply};
+use caprock_jobs::view::Queue;
 use caprock_jobs::{Jobs, Spec};
 use http::StatusCode;
 
@@ -29,6 +30,8 @@ pub enum Forbidden {
     ImageUser,
     #[error("Not authorized to use the secret '{0}': ask for the ACL action 'use_secrets'")]
     Secret(String),
+    #[error("Not authorized to use priority {0}: ask for the ACL action 'use_priorities'")]
+    Priority(i32),
     #[error("Not authorized to use role '{0}': ask for the ACL action 'register_frameworks'")]
     Role(String),
     #[error("Not authorized to create volumes in role '{0}': ask for the ACL action '{1}'")]
@@ -59,6 +62,15 @@ impl JobAccess {
         }
     }
 
+    /// Returns the queue with the usage of the caller, and of the users whose jobs the caller sees.
+    pub fn visible_queue(&self, jobs: &Jobs) -> Queue {
+        let (mut queue, principal) = (jobs.queue(), self.principal.as_deref());
+        queue.usage.retain(|user, _| {
+            principal == Some(user.as_str()) || self.acls.common.may_view_task(principal, user)
+        });
+        queue
+    }
+
     /// Checks that the caller may run and change the jobs of this user.
     pub fn check_user(&self, user: &str) -> Result<(), Forbidden> {
         if matches!(user, "root" | "0") && !self.root_submissions {
@@ -70,9 +82,9 @@ impl JobAccess {
         }
     }
 
-    /// Checks that the caller may use the job's secrets, role and volumes, and may take over
-    /// anything that the job would replace. The runner has no principal, so the leader does not
-    /// check the runner's calls.
+    /// Checks that the caller may use the job's secrets, priority, role and volumes, and may take
+    /// over anything that the job would replace. The runner has no principal, so the leader does
+    /// not check the runner's calls.
     pub fn check_spec(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
         let principal = self.principal.as_deref();
         let denies =
@@ -87,6 +99,9 @@ impl JobAccess {
         let mut secrets = spec.secret_names().map(|(_, name)| name);
         if let Some(name) = secrets.find(|name| denies(Action::UseSecrets, name)) {
             return Err(Forbidden::Secret(name.to_owned()));
+        }
+        if spec.priority > 0 && denies(Action::UsePriorities, &spec.priority.to_string()) {
+            return Err(Forbidden::Priority(spec.priority));
         }
         let role = jobs.role_of(spec);
         if role != jobs.default_role() && denies(Action::RegisterFrameworks, role) {

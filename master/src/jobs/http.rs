@@ -255,6 +255,7 @@ impl Request<'_> {
     }
 
     async fn queue(&self, body: &Bytes) -> Answered {
+        let access = self.access();
         if self.parts.method == Method::PUT {
             let rules: Rules = serde_json::from_slice(body).map_err(|error| {
                 let example = r#"{"order": "sjf", "backfill": true}"#;
@@ -263,12 +264,12 @@ impl Request<'_> {
             self.check_revision()?;
             let text = format!("set the policy {}", json!(rules));
             let set = self.change(move |jobs, _| {
-                jobs.set_rules(rules);
-                Ok((vec![text], json!(jobs.queue())))
+                jobs.set_rules(rules).map_err(|it| refused(&it))?;
+                Ok((vec![text], json!(access.visible_queue(jobs))))
             });
             return set.await;
         }
-        let queue = self.ask(|jobs, _| jobs.queue()).await?;
+        let queue = self.ask(move |jobs, _| access.visible_queue(jobs)).await?;
         Ok(self.json(&queue))
     }
 

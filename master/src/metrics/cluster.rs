@@ -83,12 +83,11 @@ fn tasks(snapshot: Option<&Snapshot>, values: &mut Values) {
 fn resources(snapshot: Option<&Snapshot>, values: &mut Values) {
     let mut total = Resources::default();
     let mut used = Resources::default();
-    for agent in snapshot
-        .iter()
-        .flat_map(|snapshot| snapshot.reachable_agents())
-    {
-        total += &agent.total;
-        used += &agent.used;
+    if let Some(snapshot) = snapshot {
+        for agent in snapshot.reachable_agents() {
+            total += snapshot.view.total_of(agent);
+            used += &agent.used;
+        }
     }
     for (name, value) in usage(&total, &used) {
         values.set(format!("master/{name}"), value);

@@ -3,12 +3,12 @@
 use caprock_process::metrics::Values;
 use caprock_raft_store::{Replication, ReplicationState};
 
-use crate::context::Master;
+use crate::machine::RegistryStore;
 
 /// Adds the gauges. They are 0 on a follower.
-pub(super) fn gauges(master: &Master, values: &mut Values) {
+pub(super) fn gauges(store: &RegistryStore, values: &mut Values) {
     use ReplicationState::{CatchingUp, Snapshot, Stalled};
-    let reports: Vec<Replication> = master.store.replication().into_values().collect();
+    let reports: Vec<Replication> = store.replication().into_values().collect();
     let catching_up = reports
         .iter()
         .filter(|it| matches!(it.state, CatchingUp | Snapshot));

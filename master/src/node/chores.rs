@@ -5,16 +5,10 @@ use std::sync::Arc;
 use caprock_process::supervise;
 use tokio::task::JoinSet;
 
+use super::parts::Master;
 use super::settings::limits;
-use crate::backups::{self, BackupTask};
-use crate::consistency::{self, Checker};
-use crate::context::Master;
-use crate::discovery;
-use crate::freshness::{self, Freshness};
-use crate::leader_health;
-use crate::pki;
-use crate::secrets;
-use crate::{alarm_checks, events};
+use crate::{alarm_checks, backups, consistency, discovery, events, freshness};
+use crate::{leader_health, pki, secrets};
 
 /// Starts the tasks that stop before this member transfers leadership.
 pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
@@ -31,30 +25,23 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
             leader_health::monitor(context, limits)
         },
     ));
-    let backups = Arc::new(BackupTask {
-        config: Arc::clone(&master.config),
-        member: master.member.clone(),
-        store: master.store.clone(),
-        published: Arc::clone(&master.published),
-        pki: Arc::clone(&master.pki),
-        secrets: Arc::clone(&master.secrets),
-        backups: Arc::clone(&master.backups),
-    });
-    chores.spawn(restarting("scheduled snapshots", &backups, backups::run));
+    chores.spawn(restarting(
+        "scheduled snapshots",
+        &master.backup_task,
+        backups::run,
+    ));
     chores.spawn(restarting("events", master, |master| async move {
         let elections = events::elections::run(&master.store, &master.member);
-        tokio::join!(elections, alarm_checks::run(Arc::clone(&master)));
+        tokio::join!(
+            elections,
+            alarm_checks::run(Arc::clone(&master.alarm_checks))
+        );
     }));
-    let checker = Arc::new(Checker {
-        config: Arc::clone(&master.config),
-        member: master.member.clone(),
-        store: master.store.clone(),
-        published: Arc::clone(&master.published),
-        tls: master.tls.clone(),
-        leader_health: Arc::clone(&master.leader_health),
-        verdicts: Arc::clone(&master.verdicts),
-    });
-    chores.spawn(restarting("digest comparison", &checker, consistency::run));
+    chores.spawn(restarting(
+        "digest comparison",
+        &master.checker,
+        consistency::run,
+    ));
     chores.spawn(restarting("certificates", &master.pki, pki::keep));
     chores.spawn(restarting(
         "keys of secrets",
@@ -72,12 +59,11 @@ pub(super) fn start_discovery(master: &Master, dns: discovery::dns::Sockets) -> 
         &master.discovery,
         discovery::run,
     ));
-    let freshness = Arc::new(Freshness {
-        config: Arc::clone(&master.config),
-        store: master.store.clone(),
-        published: Arc::clone(&master.published),
-    });
-    tasks.spawn(restarting("age of the state", &freshness, freshness::run));
+    tasks.spawn(restarting(
+        "age of the state",
+        &master.freshness,
+        freshness::run,
+    ));
     tasks
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_gateway::Gateway;
 use caprock_gateway::relay::Relay;
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::tally::Tally;
@@ -14,19 +15,27 @@ use crate::access::Access;
 use crate::acl::Acls;
 use crate::admission::Admission;
 use crate::agent_proxy::AgentProxy;
+use crate::agent_versions::AgentVersions;
+use crate::alarm_checks::AlarmChecks;
 use crate::auth::Authenticator;
+use crate::backups::{BackupTask, Backups};
 use crate::config::MasterConfig;
-use crate::context::Master;
+use crate::consistency::{Checker, Verdicts};
+use crate::console::Console;
 use crate::discovery::Discovery;
 use crate::driver::{Driver, DriverHandle};
 use crate::events::http::Timeline;
 use crate::framework_metrics::FrameworkMetrics;
+use crate::freshness::Freshness;
+use crate::grpc::{AdminService, AgentService};
+use crate::http::{Migration, OperatorApi, OwnRoutes, SchedulerApi, Server};
 use crate::jobs::{self, JobContext, JobsHandle};
-use crate::leader_health::LeaderHealth;
+use crate::leader_health::{Health, LeaderHealth};
 use crate::machine::{RegistryMachine, RegistryStore};
 use crate::member::MemberInfo;
 use crate::mesos_agents::takeover::Takeover;
 use crate::mesos_agents::{self, Host};
+use crate::metrics::MetricSources;
 use crate::pki::{Keystore, Pki};
 use crate::published::Published;
 use crate::raft_threads::RaftThreads;
@@ -35,12 +44,48 @@ use crate::requests::Requests;
 use crate::secrets::{Keyring, SecretStore};
 use crate::subscribers::Subscribers;
 
-/// The background components that run alongside the server.
+/// Creates a shared part. A field without a value gets a clone of the variable with its name.
+macro_rules! part {
+    ($part:ident: $($field:ident $(= $value:expr)?),+) => {
+        Arc::new($part { $($field: part!(@ $field $($value)?)),+ })
+    };
+    (@ $field:ident) => { $field.clone() };
+    (@ $field:ident $value:expr) => { $value };
+}
+
+/// The parts that exist once, and that the caller runs or drops.
 pub(super) struct Parts {
     pub raft_threads: RaftThreads,
     pub master: Arc<Master>,
     pub driver: Driver,
     pub job_requests: jobs::Requests,
+}
+
+/// The shared parts that are started, served or stopped.
+pub(super) struct Master {
+    pub config: Arc<MasterConfig>,
+    pub member: MemberInfo,
+    pub store: RegistryStore,
+    pub tls: Tls,
+    pub driver: DriverHandle,
+    pub gateway: Gateway,
+    pub access: Arc<Access>,
+    pub admin: Arc<AdminService>,
+    pub agent_service: Arc<AgentService>,
+    pub alarm_checks: Arc<AlarmChecks>,
+    pub answers: Arc<Answers>,
+    pub backup_task: Arc<BackupTask>,
+    pub checker: Arc<Checker>,
+    pub discovery: Arc<Discovery>,
+    pub freshness: Arc<Freshness>,
+    pub health: Arc<Health>,
+    pub job_context: Arc<JobContext>,
+    pub leader_health: Arc<LeaderHealth>,
+    pub mesos_host: Arc<Host>,
+    pub pki: Arc<Pki>,
+    pub secrets: Arc<SecretStore>,
+    pub server: Arc<Server>,
+    pub takeover: Arc<Takeover>,
 }
 
 pub(super) async fn assemble(
@@ -52,7 +97,7 @@ pub(super) async fn assemble(
     keystore: Keystore,
 ) -> anyhow::Result<Parts> {
     let (config, authenticator, acls) = (Arc::new(config), Arc::new(authenticator), Arc::new(acls));
-    let admission = Admission::new(&config)?;
+    let admission = Arc::new(Admission::new(&config)?);
     let member = MemberInfo::new(&config, config.listen);
     let keyring = Keyring::load(&config.data_dir, keystore.external_keys())?;
     let published = Arc::new(Published::new(shown(&config)));
@@ -78,121 +123,94 @@ pub(super) async fn assemble(
     });
     let gateway = gateway(&config, &store, &tls);
     let (jobs, job_requests) = JobsHandle::new();
-    let (agent_versions, health) = (Arc::default(), Arc::default());
+    let started_at = clock::now();
     let is_enabled = config.publish_per_framework_metrics;
     let framework_metrics = Arc::new(FrameworkMetrics::new(is_enabled, Arc::clone(&published)));
-    let access = Arc::new(Access {
-        config: Arc::clone(&config),
-        tls: tls.clone(),
-        published: Arc::clone(&published),
-        authenticator: Arc::clone(&authenticator),
-        acls: Arc::clone(&acls),
-    });
-    let agent_proxy = Arc::new(AgentProxy {
-        config: Arc::clone(&config),
-        tls: tls.clone(),
-        published: Arc::clone(&published),
-        acls: Arc::clone(&acls),
-        caprock_relay: Relay::new(tls.link(Peer::Agent)),
-        mesos_relay: Relay::new(mesos_agents::connector(&tls, &config)),
-    });
+    let takeover = Arc::new(Takeover::new(config.await_import));
     let discovery = Discovery::new(Arc::clone(&config), store.clone(), Arc::clone(&published));
-    let job_context = Arc::new(JobContext {
-        config: Arc::clone(&config),
-        store: store.clone(),
-        published: Arc::clone(&published),
-        tls: tls.clone(),
-        acls: Arc::clone(&acls),
-        driver: driver.clone(),
-        jobs: jobs.clone(),
-        agent_proxy: Arc::clone(&agent_proxy),
-        agent_versions: Arc::clone(&agent_versions),
-        framework_metrics: Arc::clone(&framework_metrics),
-    });
-    let leader_health = Arc::new(LeaderHealth {
-        config: Arc::clone(&config),
-        member: member.clone(),
-        store: store.clone(),
-        published: Arc::clone(&published),
-        tls: tls.clone(),
-        health: Arc::clone(&health),
-    });
-    let pki = Arc::new(Pki {
-        config: Arc::clone(&config),
-        store: store.clone(),
-        published: Arc::clone(&published),
-        authenticator: Arc::clone(&authenticator),
-        keystore,
-    });
-    let secrets = Arc::new(SecretStore {
-        config: Arc::clone(&config),
-        store: store.clone(),
-        published: Arc::clone(&published),
-        tls: tls.clone(),
-        acls: Arc::clone(&acls),
-        access: Arc::clone(&access),
-        jobs: jobs.clone(),
-        keyring,
-    });
-    let timeline = Arc::new(Timeline {
-        member: member.clone(),
-        store: store.clone(),
-        published: Arc::clone(&published),
-        acls: Arc::clone(&acls),
-    });
-    let master = Arc::new(Master {
-        takeover: Arc::new(Takeover::new(config.await_import)),
-        config,
-        member,
-        started_at: clock::now(),
-        store,
-        tls,
-        published,
-        driver,
-        jobs,
-        gateway,
-        authenticator,
-        acls,
-        access,
-        admission,
-        agent_proxy,
-        discovery: Arc::new(discovery),
-        job_context,
-        leader_health,
-        pki,
-        secrets,
-        timeline,
-        agent_versions,
-        backups: Arc::default(),
-        framework_metrics,
-        health,
-        verdicts: Arc::default(),
-        answers: Answers::default(),
-        logging_level: LoggingLevel::default(),
-        operator_streams: Subscribers::default(),
-        requests: Requests::default(),
-        open_calls: Tally::default(),
-        open_keys: Tally::default(),
-    });
+    let discovery = Arc::new(discovery);
+    let agent_versions = Arc::new(AgentVersions::default());
+    let answers = Arc::new(Answers::default());
+    let backups = Arc::new(Backups::default());
+    let health = Arc::new(Health::default());
+    let logging_level = Arc::new(LoggingLevel::default());
+    let requests = Arc::new(Requests::default());
+    let verdicts = Arc::new(Verdicts::default());
+
+    // These parts are used by others.
+    let access = part! { Access: config, tls, published, authenticator, acls };
+    let agent_proxy = part! {
+        AgentProxy: config, tls, published, acls,
+        caprock_relay = Relay::new(tls.link(Peer::Agent)),
+        mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
+    };
+    let job_context = part! {
+        JobContext: config, store, published, tls, acls, driver, jobs, agent_proxy, agent_versions,
+        framework_metrics
+    };
+    let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
+    let pki = part! { Pki: config, store, published, authenticator, keystore = keystore };
+    let secrets = part! {
+        SecretStore: config, store, published, tls, acls, access, jobs, keyring = keyring
+    };
+    let metrics = part! {
+        MetricSources: config, started_at, store, tls, published, driver, jobs, gateway, admission,
+        backups, framework_metrics, health, takeover, requests
+    };
+
+    // These parts answer requests.
+    let admin = part! {
+        AdminService: member, store, published, admission, health, leader_health, secrets
+    };
+    let agent_service = part! {
+        AgentService: store, published, driver, access, agent_versions, requests, takeover,
+        manages_certificates = pki.keystore.are_managed()
+    };
+    let mesos_host = part! {
+        Host: config, member, store, published, tls, authenticator, access, driver, takeover
+    };
+    let console = part! {
+        Console: config, member, store, published, tls, authenticator, acls, admission, admin,
+        agent_versions, backups, jobs, job_context, leader_health
+    };
+    let scheduler_api = part! {
+        SchedulerApi: config, store, published, driver, access, acls, admission, framework_metrics,
+        requests, open_calls = Tally::default()
+    };
+    let operator_api = part! {
+        OperatorApi: config, member, started_at, store, published, driver, access, acls, admission,
+        metrics, answers, logging_level, streams = Subscribers::default()
+    };
+    let migration = part! { Migration: store, published, driver, agent_versions, takeover };
+    let own_routes = part! {
+        OwnRoutes: published, driver, acls, admission, job_context, migration, secrets,
+        open_keys = Tally::default()
+    };
+    let timeline = part! { Timeline: member, store, published, acls };
+    let server = part! {
+        Server: config, member, store, published, gateway, authenticator, acls, admission, requests,
+        logging_level, agent_proxy, console, discovery, operator_api, own_routes, scheduler_api,
+        timeline
+    };
+
+    // These parts run in the background.
+    let alarm_checks = part! {
+        AlarmChecks: config, member, started_at, store, published, jobs, backups, secrets, takeover,
+        verdicts
+    };
+    let backup_task = part! { BackupTask: config, member, store, published, pki, secrets, backups };
+    let checker = part! { Checker: config, member, store, published, tls, leader_health, verdicts };
+    let freshness = part! { Freshness: config, store, published };
+
+    let master = part! {
+        Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
+        alarm_checks, answers, backup_task, checker, discovery, freshness, health, job_context,
+        leader_health, mesos_host, pki, secrets, server, takeover
+    };
     Ok(Parts {
         raft_threads,
         master,
         driver: event_loop,
         job_requests,
-    })
-}
-
-/// Returns the parts that the sessions of Mesos agents use.
-pub(super) fn host_of_mesos_agents(master: &Master) -> Arc<Host> {
-    Arc::new(Host {
-        config: Arc::clone(&master.config),
-        member: master.member.clone(),
-        store: master.store.clone(),
-        published: Arc::clone(&master.published),
-        tls: master.tls.clone(),
-        authenticator: Arc::clone(&master.authenticator),
-        access: Arc::clone(&master.access),
-        driver: master.driver.clone(),
-        takeover: Arc::clone(&master.takeover),
     })
 }

@@ -30,7 +30,7 @@ pub fn agent(snapshot: &Snapshot, agent: &Agent) -> get_agents::Agent {
         pid: Some(pid(agent)),
         registered_time: Some(agent.registered_at.to_proto()),
         reregistered_time: snapshot.reregistered_at(agent).map(|at| at.to_proto()),
-        total_resources: agent.total.to_protos_for_endpoints(),
+        total_resources: snapshot.view.total_of(agent).to_protos_for_endpoints(),
         allocated_resources: agent.used.to_protos_for_endpoints(),
         offered_resources: snapshot.offered_on(&agent.id).to_protos_for_endpoints(),
         capabilities: agent.capabilities.to_protos(),

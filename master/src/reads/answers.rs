@@ -14,6 +14,8 @@ use crate::published::Published;
 
 /// The number of distinct requests whose responses are cached.
 const KEPT: usize = 4;
+/// The size of the responses that stay cached besides the newest one.
+const KEPT_BYTES: usize = 16 << 20;
 /// How long a response stays cached after it was built.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
@@ -78,6 +80,8 @@ impl Answers {
         if let Some(answer) = last.as_ref().filter(usable) {
             return Ok(answer.clone());
         }
+        *last = None;
+        self.shrink();
         let taken_at = Instant::now();
         let snapshot = Snapshot::take(published);
         let (registry, view) = (
@@ -111,6 +115,20 @@ impl Answers {
         }
         slots.push(Arc::clone(&slot));
         slot
+    }
+
+    /// Evicts the responses that exceed `KEPT_BYTES`, before another one is built.
+    fn shrink(&self) {
+        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut room = KEPT_BYTES;
+        // A locked slot is being written.
+        for mut last in slots.iter().rev().filter_map(|it| it.last.try_lock().ok()) {
+            let bytes = last.as_ref().map_or(0, |last| last.content.size());
+            match room.checked_sub(bytes) {
+                Some(rest) => room = rest,
+                None => *last = None,
+            }
+        }
     }
 
     /// Evicts old responses periodically. This never returns.
@@ -183,6 +201,18 @@ mod tests {
         assert_eq!(written(&answers, &published, &["a", "b", "c", "d", "e"]), 5);
         assert_eq!(written(&answers, &published, &["e", "d", "c", "b"]), 0);
         assert_eq!(written(&answers, &published, &["a"]), 1);
+    }
+
+    #[test]
+    fn only_the_newest_of_several_large_responses_stays_cached() {
+        let (answers, published) = (Answers::default(), published());
+        for call in ["old", "new"] {
+            let write = |_| Ok::<_, ()>(vec![0; KEPT_BYTES + 1]);
+            let answer = answers.get(&published, Instant::now(), question(call), write);
+            answer.unwrap();
+        }
+        assert_eq!(written(&answers, &published, &["new"]), 0);
+        assert_eq!(written(&answers, &published, &["old"]), 1);
     }
 
     #[test]

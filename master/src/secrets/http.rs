@@ -126,6 +126,8 @@ impl Request<'_> {
             && let Err(full) =
                 crate::state_size::space(&secrets.config, &secrets.published).admit(value.len())
         {
+            let term = secrets.store.status().term;
+            secrets.published.state_refusals.add(term, 1);
             let text = format!("No space for a new secret: {full}");
             return Err(refuse(StatusCode::CONFLICT, text));
         }

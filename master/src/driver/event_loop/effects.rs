@@ -22,6 +22,7 @@ impl Driver {
                     term: self.known_term(),
                 };
                 let registry = self.published.registry();
+                let revision = caprock_registry::needed_revision(&entry);
                 // A new leader disconnects every framework. The election event already covers that.
                 let command = match entry.command {
                     Some(entry::Command::DisconnectFramework(_)) if self.is_new_leader => {
@@ -29,7 +30,8 @@ impl Driver {
                     }
                     _ => events::encode(&self.store, &registry, *entry),
                 };
-                self.proposer.propose(leadership, proposal, command);
+                self.proposer
+                    .propose(leadership, proposal, revision, command);
             }
             Effect::Reply { request, reply } => self.sessions.reply(request, reply),
             Effect::Event { session, event } => self.deliver(session, event),

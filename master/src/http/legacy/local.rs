@@ -12,33 +12,33 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
-use crate::context::Master;
 use crate::http::leadership;
+use crate::http::operator::OperatorApi;
 use crate::machine::Leading;
-use crate::metrics;
+use crate::metrics::{self, MetricSources};
 
 pub(super) fn version() -> Value {
     Value::Object(version::fields())
 }
 
-pub(super) fn flags(master: &Master) -> Value {
-    json!({"flags": master.config.flags()})
+pub(super) fn flags(api: &OperatorApi) -> Value {
+    json!({"flags": api.config.flags()})
 }
 
 /// Responds with 200 if this member is in contact with a leader and caught up, and otherwise with
 /// 503 and the reason.
-pub(super) fn ready(master: &Master) -> Reply {
-    match master.store.readiness() {
+pub(super) fn ready(api: &OperatorApi) -> Reply {
+    match api.store.readiness() {
         Ok(()) => reply::text(StatusCode::OK, "ready\n"),
         Err(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
 /// Redirects to the leader, which may be this member, with 307.
-pub(super) fn redirect(master: &Master) -> Reply {
-    match master.store.current_leadership() {
+pub(super) fn redirect(api: &OperatorApi) -> Reply {
+    match api.store.current_leadership() {
         Leadership::Leading { .. } => {
-            let own = format!("{}:{}", master.member.hostname, master.member.port);
+            let own = format!("{}:{}", api.member.hostname, api.member.port);
             leadership::redirect_to(&own, None)
         }
         other => leadership::redirect(&other, None),
@@ -46,7 +46,7 @@ pub(super) fn redirect(master: &Master) -> Reply {
 }
 
 pub(super) async fn metrics_snapshot(
-    master: &Arc<Master>,
+    sources: &Arc<MetricSources>,
     parts: &Parts,
     parameters: &Parameters,
 ) -> Reply {
@@ -55,16 +55,16 @@ pub(super) async fn metrics_snapshot(
     {
         return reply::bad_request(format!("Invalid timeout '{timeout}': {error}"));
     }
-    let master = Arc::clone(master);
-    match tokio::task::spawn_blocking(move || metrics::snapshot(&master)).await {
+    let sources = Arc::clone(sources);
+    match tokio::task::spawn_blocking(move || metrics::snapshot(&sources)).await {
         Ok(values) => json_reply(parts, parameters, &json!(values.named)),
         Err(error) => failed(&error),
     }
 }
 
-pub(super) async fn metrics(master: &Arc<Master>, parts: &Parts) -> Reply {
-    let master = Arc::clone(master);
-    match tokio::task::spawn_blocking(move || metrics::by_kind(&master)).await {
+pub(super) async fn metrics(sources: &Arc<MetricSources>, parts: &Parts) -> Reply {
+    let sources = Arc::clone(sources);
+    match tokio::task::spawn_blocking(move || metrics::by_kind(&sources)).await {
         Ok(metrics) => prometheus::answer(&parts.headers, &metrics),
         Err(error) => failed(&error),
     }
@@ -75,12 +75,12 @@ fn failed(error: &dyn std::error::Error) -> Reply {
     reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-pub(super) fn logging_toggle(master: &Master, parameters: &Parameters) -> Reply {
+pub(super) fn logging_toggle(api: &OperatorApi, parameters: &Parameters) -> Reply {
     let lasting = |text: &str| {
         let parsed = parse_duration(text)?;
         Ok::<_, DurationError>(Duration::from_millis(u64::try_from(parsed.0).unwrap_or(0)))
     };
-    master.logging_level.toggle(parameters, lasting)
+    api.logging_level.toggle(parameters, lasting)
 }
 
 /// Rejects a request for a file. A master serves no files, so every path is unknown.

@@ -13,22 +13,22 @@ use http::Method;
 use http::request::Parts;
 
 use super::{Parameters, json as json_reply, resources};
-use crate::context::Master;
+use crate::http::operator::OperatorApi;
 use crate::http::operator::agents::may_read;
 use crate::http::operator::asker::Asker;
 use crate::http::operator::change::submit;
 use crate::reads;
 
 pub(super) async fn schedule(
-    master: &Master,
+    api: &OperatorApi,
     asker: Asker<'_>,
     parts: &Parts,
     parameters: &Parameters,
     body: Bytes,
 ) -> Reply {
     if parts.method != Method::POST {
-        let shown = may_read(master, asker.principal, Action::GetMaintenanceSchedules);
-        let schedule = reads::maintenance_schedule(&master.published, shown);
+        let shown = may_read(&api.acls, asker.principal, Action::GetMaintenanceSchedules);
+        let schedule = reads::maintenance_schedule(&api.published, shown);
         return json_reply(parts, parameters, &resources::message(&schedule));
     }
     match decode::<Schedule>(MediaType::Json, body) {
@@ -37,40 +37,40 @@ pub(super) async fn schedule(
                 OperatorChange::UpdateMaintenanceSchedule(call::UpdateMaintenanceSchedule {
                     schedule,
                 });
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         Err(error) => reply::bad_request(error.to_string()),
     }
 }
 
 pub(super) fn status(
-    master: &Master,
+    api: &OperatorApi,
     principal: Option<&str>,
     parts: &Parts,
     parameters: &Parameters,
 ) -> Reply {
-    let shown = may_read(master, principal, Action::GetMaintenanceStatuses);
-    let status = reads::maintenance_status(&master.published, shown);
+    let shown = may_read(&api.acls, principal, Action::GetMaintenanceStatuses);
+    let status = reads::maintenance_status(&api.published, shown);
     json_reply(parts, parameters, &resources::message(&status))
 }
 
 /// Handles `/machine/down`, whose body is a list of machines.
-pub(super) async fn down(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply {
+pub(super) async fn down(api: &OperatorApi, asker: Asker<'_>, body: &Bytes) -> Reply {
     match machines(body) {
         Ok(machines) => {
             let change = OperatorChange::StartMaintenance(call::StartMaintenance { machines });
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         Err(error) => reply::bad_request(error.to_string()),
     }
 }
 
 /// Handles `/machine/up`, whose body is a list of machines.
-pub(super) async fn up(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply {
+pub(super) async fn up(api: &OperatorApi, asker: Asker<'_>, body: &Bytes) -> Reply {
     match machines(body) {
         Ok(machines) => {
             let change = OperatorChange::StopMaintenance(call::StopMaintenance { machines });
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         Err(error) => reply::bad_request(error.to_string()),
     }

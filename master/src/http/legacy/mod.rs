@@ -27,10 +27,10 @@ use http::StatusCode;
 use http::request::Parts;
 use serde_json::Value;
 
+use super::operator::OperatorApi;
 use super::operator::asker::Asker;
 use super::operator::change::submit;
-use super::state_read::answer;
-use crate::context::Master;
+use super::operator::state_read::answer;
 use crate::reads::{Question, Snapshot};
 
 /// Decoded query parameters.
@@ -38,7 +38,7 @@ type Parameters = BTreeMap<String, String>;
 
 /// Answers a request to one of these endpoints.
 pub async fn handle(
-    master: &Arc<Master>,
+    api: &Arc<OperatorApi>,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
@@ -51,41 +51,43 @@ pub async fn handle(
     };
     match endpoint {
         Endpoint::Health => reply::empty(StatusCode::OK),
-        Endpoint::Ready => local::ready(master),
-        Endpoint::Redirect => local::redirect(master),
+        Endpoint::Ready => local::ready(api),
+        Endpoint::Redirect => local::redirect(api),
         Endpoint::Version => json(parts, &parameters, &local::version()),
-        Endpoint::Flags => json(parts, &parameters, &local::flags(master)),
-        Endpoint::MetricsSnapshot => local::metrics_snapshot(master, parts, &parameters).await,
-        Endpoint::Metrics => local::metrics(master, parts).await,
+        Endpoint::Flags => json(parts, &parameters, &local::flags(api)),
+        Endpoint::MetricsSnapshot => {
+            local::metrics_snapshot(&api.metrics, parts, &parameters).await
+        }
+        Endpoint::Metrics => local::metrics(&api.metrics, parts).await,
         Endpoint::SystemStats => json(parts, &parameters, &host::stats()),
-        Endpoint::LoggingToggle => local::logging_toggle(master, &parameters),
+        Endpoint::LoggingToggle => local::logging_toggle(api, &parameters),
         Endpoint::FilesDebug => json(parts, &parameters, &serde_json::json!({})),
         Endpoint::FilesBrowse | Endpoint::FilesDownload | Endpoint::FilesRead => {
             local::files(&parameters)
         }
-        Endpoint::Teardown => teardown_form(master, asker, &body).await,
+        Endpoint::Teardown => teardown_form(api, asker, &body).await,
         Endpoint::Reserve
         | Endpoint::Unreserve
         | Endpoint::CreateVolumes
         | Endpoint::DestroyVolumes => {
-            Box::pin(operations::handle(master, asker, endpoint, &body)).await
+            Box::pin(operations::handle(api, asker, endpoint, &body)).await
         }
-        Endpoint::Weights => quota::weights(master, asker, parts, &parameters, &body).await,
-        Endpoint::Quota => quota::quota(master, asker, parts, &parameters, body).await,
+        Endpoint::Weights => quota::weights(api, asker, parts, &parameters, &body).await,
+        Endpoint::Quota => quota::quota(api, asker, parts, &parameters, body).await,
         Endpoint::MaintenanceSchedule => {
-            maintenance::schedule(master, asker, parts, &parameters, body).await
+            maintenance::schedule(api, asker, parts, &parameters, body).await
         }
         Endpoint::MaintenanceStatus => {
-            maintenance::status(master, principal.as_deref(), parts, &parameters)
+            maintenance::status(api, principal.as_deref(), parts, &parameters)
         }
-        Endpoint::MachineDown => maintenance::down(master, asker, &body).await,
-        Endpoint::MachineUp => maintenance::up(master, asker, &body).await,
+        Endpoint::MachineDown => maintenance::down(api, asker, &body).await,
+        Endpoint::MachineUp => maintenance::up(api, asker, &body).await,
         Endpoint::State
         | Endpoint::StateSummary
         | Endpoint::Slaves
         | Endpoint::Frameworks
         | Endpoint::Tasks
-        | Endpoint::Roles => state_read(master, endpoint, principal, parts, parameters).await,
+        | Endpoint::Roles => state_read(api, endpoint, principal, parts, parameters).await,
         Endpoint::Ui
         | Endpoint::Console(_)
         | Endpoint::SchedulerApi
@@ -118,7 +120,7 @@ fn json(parts: &Parts, parameters: &Parameters, value: &Value) -> Reply {
 
 /// Builds a response from one snapshot of the state, on a separate thread.
 async fn state_read(
-    master: &Arc<Master>,
+    api: &Arc<OperatorApi>,
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
@@ -131,7 +133,7 @@ async fn state_read(
     };
     let jsonp = parameters.get("jsonp").cloned();
     let content_type = jsonp.as_ref().map_or(accept::JSON, |_| reply::JAVASCRIPT);
-    let reader = Arc::clone(master);
+    let reader = Arc::clone(api);
     let write = move |snapshot: Snapshot| {
         let snapshot = snapshot.seen_by(reader.acls.viewer(principal.as_deref()));
         let text = write(
@@ -146,40 +148,40 @@ async fn state_read(
             None => text,
         })
     };
-    answer(master, question, content_type, write).await
+    answer(api, question, content_type, write).await
 }
 
 fn write(
-    master: &Master,
+    api: &OperatorApi,
     endpoint: Endpoint,
     snapshot: &Snapshot,
     principal: Option<&str>,
     parameters: &Parameters,
 ) -> anyhow::Result<Vec<u8>> {
-    let common = &master.acls.common;
+    let common = &api.acls.common;
     Ok(match endpoint {
-        Endpoint::StateSummary => summary::state_summary(master, snapshot),
+        Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot),
         Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id")),
         Endpoint::Frameworks => frameworks::frameworks(snapshot, parameters.get("framework_id")),
         Endpoint::Tasks => tasks::page(snapshot, parameters)?,
         Endpoint::Roles => {
             let may_see = |role: &str| common.may_view_role(principal, role);
-            let whitelist = master.config.roles.as_deref();
+            let whitelist = api.config.roles.as_deref();
             roles::roles(snapshot, whitelist, may_see)
                 .to_string()
                 .into()
         }
-        _ => state::state(master, snapshot, common.may_view_flags(principal)),
+        _ => state::state(api, snapshot, common.may_view_flags(principal)),
     })
 }
 
-async fn teardown_form(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply {
+async fn teardown_form(api: &OperatorApi, asker: Asker<'_>, body: &Bytes) -> Reply {
     let form = query::parse(&String::from_utf8_lossy(body));
     match form.get("frameworkId") {
         Some(framework_id) => {
             let framework_id = framework_id.as_str().into();
             let change = OperatorChange::Teardown(call::Teardown { framework_id });
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         None => reply::bad_request("Missing 'frameworkId' query parameter in the request body"),
     }

@@ -13,19 +13,19 @@ use caprock_proto::mesos::v1::{AgentId, Resource};
 use caprock_proto::{MediaType, decode};
 use serde_json::Value;
 
-use crate::context::Master;
+use crate::http::operator::OperatorApi;
 use crate::http::operator::asker::Asker;
 use crate::http::operator::change::submit;
 
 pub(super) async fn handle(
-    master: &Master,
+    api: &OperatorApi,
     asker: Asker<'_>,
     endpoint: Endpoint,
     body: &Bytes,
 ) -> Reply {
     let form = query::parse(&String::from_utf8_lossy(body));
     match call_of(endpoint, &form) {
-        Ok(change) => submit(master, asker, Box::new(change)).await,
+        Ok(change) => submit(api, asker, Box::new(change)).await,
         Err(error) => reply::bad_request(error.to_string()),
     }
 }

@@ -13,25 +13,25 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply, resources};
-use crate::context::Master;
+use crate::http::operator::OperatorApi;
 use crate::http::operator::asker::Asker;
 use crate::http::operator::change::submit;
 use crate::reads;
 
 /// Handles `GET /quota`, `POST /quota` and `DELETE /quota/<role>`.
 pub(super) async fn quota(
-    master: &Master,
+    api: &OperatorApi,
     asker: Asker<'_>,
     parts: &Parts,
     parameters: &Parameters,
     body: Bytes,
 ) -> Reply {
     match parts.method {
-        Method::POST => set(master, asker, body).await,
-        Method::DELETE => remove(master, asker, parts.uri.path()).await,
+        Method::POST => set(api, asker, body).await,
+        Method::DELETE => remove(api, asker, parts.uri.path()).await,
         _ => {
-            let may_get = |role: &str| master.acls.may_get_quota(asker.principal, role);
-            let status = reads::quota_status(&master.published.registry(), may_get);
+            let may_get = |role: &str| api.acls.may_get_quota(asker.principal, role);
+            let status = reads::quota_status(&api.published.registry(), may_get);
             let value = json!({
                 "infos": resources::messages(&status.infos),
                 "configs": resources::messages(&status.configs),
@@ -41,12 +41,12 @@ pub(super) async fn quota(
     }
 }
 
-async fn set(master: &Master, asker: Asker<'_>, body: Bytes) -> Reply {
+async fn set(api: &OperatorApi, asker: Asker<'_>, body: Bytes) -> Reply {
     let shown = String::from_utf8_lossy(&body).into_owned();
     match decode::<QuotaRequest>(MediaType::Json, body) {
         Ok(quota_request) => {
             let change = OperatorChange::SetQuota(call::SetQuota { quota_request });
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         Err(error) => reply::bad_request(format!(
             "Failed to parse set quota request JSON '{shown}': {error}"
@@ -54,14 +54,14 @@ async fn set(master: &Master, asker: Asker<'_>, body: Bytes) -> Reply {
     }
 }
 
-async fn remove(master: &Master, asker: Asker<'_>, full_path: &str) -> Reply {
+async fn remove(api: &OperatorApi, asker: Asker<'_>, full_path: &str) -> Reply {
     let Some(role) = role_of(full_path) else {
         return reply::bad_request(format!(
             "Failed to parse remove quota request for path '{full_path}': the role is missing"
         ));
     };
     let change = OperatorChange::RemoveQuota(call::RemoveQuota { role });
-    submit(master, asker, Box::new(change)).await
+    submit(api, asker, Box::new(change)).await
 }
 
 /// Returns the role that follows `/quota/`. It may itself contain slashes.
@@ -76,21 +76,21 @@ fn role_of(full_path: &str) -> Option<String> {
 
 /// Handles `GET /weights` and `PUT /weights`.
 pub(super) async fn weights(
-    master: &Master,
+    api: &OperatorApi,
     asker: Asker<'_>,
     parts: &Parts,
     parameters: &Parameters,
     body: &Bytes,
 ) -> Reply {
     if parts.method != Method::PUT {
-        let may_view = |role: &str| master.acls.common.may_view_role(asker.principal, role);
-        let infos = reads::weight_infos(&master.published.registry(), may_view);
+        let may_view = |role: &str| api.acls.common.may_view_role(asker.principal, role);
+        let infos = reads::weight_infos(&api.published.registry(), may_view);
         return json_reply(parts, parameters, &resources::messages(&infos));
     }
     match parse_weights(body) {
         Ok(update_weights) => {
             let change = OperatorChange::UpdateWeights(update_weights);
-            submit(master, asker, Box::new(change)).await
+            submit(api, asker, Box::new(change)).await
         }
         Err(error) => reply::bad_request(error.to_string()),
     }

@@ -22,7 +22,11 @@ pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
                     full(o, role.as_str(), of);
                 }
             });
-            full(o, "unreserved_resources_full", &agent.total.unreserved());
+            full(
+                o,
+                "unreserved_resources_full",
+                &snapshot.view.total_of(agent).unreserved(),
+            );
             full(o, "used_resources_full", &agent.used);
             let offered = snapshot.offered_on(&agent.id);
             full(o, "offered_resources_full", &offered);
@@ -59,7 +63,8 @@ pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, agent: &Agent) {
     let reregistered = snapshot.reregistered_at(agent);
     let reregistered = reregistered.map(|at| at.seconds_f64());
     o.optional("reregistered_time", reregistered);
-    o.object("resources", |o| resources::write(o, &agent.total));
+    let total = snapshot.view.total_of(agent);
+    o.object("resources", |o| resources::write(o, &total));
     o.object("used_resources", |o| resources::write(o, &agent.used));
     o.object("offered_resources", |o| {
         resources::write(o, &snapshot.offered_on(&agent.id));
@@ -70,7 +75,7 @@ pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, agent: &Agent) {
         }
     });
     o.object("unreserved_resources", |o| {
-        resources::write(o, &agent.total.unreserved());
+        resources::write(o, &total.unreserved());
     });
     o.field("active", snapshot.is_active(agent));
     o.field("deactivated", agent.deactivated);

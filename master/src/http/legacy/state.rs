@@ -4,19 +4,19 @@ use caprock_process::version;
 
 use super::json::{self, Object};
 use super::{frameworks, slaves};
-use crate::context::Master;
+use crate::http::operator::OperatorApi;
 use crate::reads::Snapshot;
 
 /// Writes the `/state` document.
-pub fn state(master: &Master, snapshot: &Snapshot, shows_flags: bool) -> Vec<u8> {
+pub fn state(api: &OperatorApi, snapshot: &Snapshot, shows_flags: bool) -> Vec<u8> {
     json::object(|o| {
         for (name, value) in version::fields() {
             o.field(&name, value);
         }
-        about_master(o, master, snapshot);
+        about_master(o, api, snapshot);
         if shows_flags {
-            o.field("flags", master.config.flags());
-            o.optional("cluster", master.config.cluster.as_ref());
+            o.field("flags", api.config.flags());
+            o.optional("cluster", api.config.cluster.as_ref());
         }
         o.list("slaves", snapshot.reachable_agents(), |o, agent| {
             slaves::fields(o, snapshot, agent);
@@ -36,9 +36,9 @@ pub fn state(master: &Master, snapshot: &Snapshot, shows_flags: bool) -> Vec<u8>
     })
 }
 
-fn about_master(o: &mut Object<'_>, master: &Master, snapshot: &Snapshot) {
-    let (member, view) = (&master.member, &snapshot.view);
-    o.field("start_time", master.started_at.seconds_f64());
+fn about_master(o: &mut Object<'_>, api: &OperatorApi, snapshot: &Snapshot) {
+    let (member, view) = (&api.member, &snapshot.view);
+    o.field("start_time", api.started_at.seconds_f64());
     if view.term != 0 {
         o.field("elected_time", view.elected_at.seconds_f64());
         o.field("id", &view.master.id);
@@ -64,7 +64,7 @@ fn about_master(o: &mut Object<'_>, master: &Master, snapshot: &Snapshot) {
     o.field("activated_slaves", active);
     o.field("deactivated_slaves", inactive);
     o.field("unreachable_slaves", unreachable);
-    o.optional("domain", master.config.domain.as_ref());
+    o.optional("domain", api.config.domain.as_ref());
     o.optional("cluster_id", snapshot.registry.cluster_id());
 }
 

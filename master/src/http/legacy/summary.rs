@@ -6,7 +6,8 @@ use caprock_proto::mesos::v1::TaskState;
 
 use super::json::{self, Object};
 use super::{frameworks, slaves};
-use crate::context::Master;
+use crate::config::MasterConfig;
+use crate::member::MemberInfo;
 use crate::reads::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
 
 /// States that are counted; Mesos has no counters for the others.
@@ -41,7 +42,7 @@ impl Count<'_> {
 }
 
 /// Writes the `/state-summary` document.
-pub fn state_summary(master: &Master, snapshot: &Snapshot) -> Vec<u8> {
+pub fn state_summary(config: &MasterConfig, member: &MemberInfo, snapshot: &Snapshot) -> Vec<u8> {
     let mut by_agent: BTreeMap<&str, Count<'_>> = BTreeMap::new();
     let mut by_framework: BTreeMap<&str, Count<'_>> = BTreeMap::new();
     let tasks = live_tasks(snapshot).chain(unreachable_tasks(snapshot));
@@ -57,8 +58,8 @@ pub fn state_summary(master: &Master, snapshot: &Snapshot) -> Vec<u8> {
     }
     let none = Count::default();
     json::object(|o| {
-        o.field("hostname", &master.member.hostname);
-        o.optional("cluster", master.config.cluster.as_ref());
+        o.field("hostname", &member.hostname);
+        o.optional("cluster", config.cluster.as_ref());
         o.list("slaves", snapshot.reachable_agents(), |o, agent| {
             slaves::fields(o, snapshot, agent);
             let count = by_agent.get(agent.id.as_str()).unwrap_or(&none);

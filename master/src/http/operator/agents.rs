@@ -5,19 +5,19 @@ use caprock_http::Reply;
 use caprock_proto::mesos::v1::master::response;
 
 use super::{Context, answer as respond, of_type};
-use crate::context::Master;
+use crate::acl::Acls;
 use crate::reads;
 
 /// Returns whether the principal may read the schedule, or the status.
-pub fn may_read(master: &Master, principal: Option<&str>, action: Action) -> bool {
-    master.acls.common.allows(action, principal, None)
+pub fn may_read(acls: &Acls, principal: Option<&str>, action: Action) -> bool {
+    acls.common.allows(action, principal, None)
 }
 
 /// Handles GET_MAINTENANCE_SCHEDULE. A principal that may see no machines gets an empty schedule.
 pub(super) fn schedule(context: &Context<'_>) -> Reply {
-    let (master, principal) = (context.master, context.principal.as_deref());
-    let shown = may_read(master, principal, Action::GetMaintenanceSchedules);
-    let schedule = reads::maintenance_schedule(&master.published, shown);
+    let (api, principal) = (context.api, context.principal.as_deref());
+    let shown = may_read(&api.acls, principal, Action::GetMaintenanceSchedules);
+    let schedule = reads::maintenance_schedule(&api.published, shown);
     let mut found = of_type(response::Type::GetMaintenanceSchedule);
     found.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
     respond(context, &found)
@@ -25,9 +25,9 @@ pub(super) fn schedule(context: &Context<'_>) -> Reply {
 
 /// Handles GET_MAINTENANCE_STATUS.
 pub(super) fn status(context: &Context<'_>) -> Reply {
-    let (master, principal) = (context.master, context.principal.as_deref());
-    let shown = may_read(master, principal, Action::GetMaintenanceStatuses);
-    let status = reads::maintenance_status(&master.published, shown);
+    let (api, principal) = (context.api, context.principal.as_deref());
+    let shown = may_read(&api.acls, principal, Action::GetMaintenanceStatuses);
+    let status = reads::maintenance_status(&api.published, shown);
     let mut found = of_type(response::Type::GetMaintenanceStatus);
     found.get_maintenance_status = Some(response::GetMaintenanceStatus { status });
     respond(context, &found)

@@ -8,21 +8,21 @@ use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::call;
 use http::StatusCode;
 
+use super::OperatorApi;
 use super::asker::Asker;
 use crate::admission::Kind;
-use crate::context::Master;
 use crate::driver::Answer;
 use crate::http::answer;
 
 /// Authorizes a change and submits it to the leader. It is boxed, because each future that held it
 /// would copy several kilobytes.
-pub async fn submit(master: &Master, asker: Asker<'_>, change: Box<OperatorChange>) -> Reply {
+pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorChange>) -> Reply {
     if let OperatorChange::GrowVolume(call::GrowVolume { agent_id: None, .. })
     | OperatorChange::ShrinkVolume(call::ShrinkVolume { agent_id: None, .. }) = *change
     {
         return reply::bad_request("Expecting 'agent_id' to be present");
     }
-    let registry = master.published.registry_to_keep();
+    let registry = api.published.registry_to_keep();
     let torn_down = match &*change {
         OperatorChange::Teardown(call) => Some(FrameworkId::from(&call.framework_id)),
         _ => None,
@@ -38,14 +38,12 @@ pub async fn submit(master: &Master, asker: Asker<'_>, change: Box<OperatorChang
             false => unknown(id),
         };
     }
-    if !master.acls.may_change(asker.principal, &change, &registry) {
+    if !api.acls.may_change(asker.principal, &change, &registry) {
         return reply::empty(StatusCode::FORBIDDEN);
     }
     drop(registry);
     let bytes = change.payload_len();
-    let admitted = master
-        .admission
-        .request(Kind::Urgent, asker.principal, bytes);
+    let admitted = api.admission.request(Kind::Urgent, asker.principal, bytes);
     let _permit = match admitted.await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
@@ -53,7 +51,7 @@ pub async fn submit(master: &Master, asker: Asker<'_>, change: Box<OperatorChang
     let owned = |text: Option<&str>| text.map(str::to_owned);
     let (principal, key) = (owned(asker.principal), owned(asker.key));
     match (
-        master.driver.operator(principal, key, change).await,
+        api.driver.operator(principal, key, change).await,
         &torn_down,
     ) {
         (Answer::Reply(Verdict::NotFound(_)), Some(id)) => unknown(id),

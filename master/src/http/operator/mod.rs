@@ -9,27 +9,56 @@ mod node;
 mod operations;
 mod roles;
 mod state;
+pub(super) mod state_read;
 mod stream;
 mod validate;
 
 use std::sync::Arc;
 
+use caprock_http::logging_level::LoggingLevel;
 use caprock_http::{Reply, call as request_call, reply};
 use caprock_master_api::headers::idempotency_key;
+use caprock_model::Millis;
 use caprock_proto::MediaType;
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::{Call, Response, call, response};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode};
 
-use crate::acl::Viewer;
-use crate::context::Master;
-use crate::{access, reads};
+use crate::access::{self, Access};
+use crate::acl::{Acls, Viewer};
+use crate::admission::Admission;
+use crate::config::MasterConfig;
+use crate::driver::DriverHandle;
+use crate::machine::RegistryStore;
+use crate::member::MemberInfo;
+use crate::metrics::MetricSources;
+use crate::published::Published;
+use crate::reads::{self, Answers};
+use crate::subscribers::Subscribers;
 use asker::Asker;
+
+/// The parts that the operator API and the older endpoints use.
+#[derive(Debug)]
+pub(crate) struct OperatorApi {
+    pub config: Arc<MasterConfig>,
+    pub member: MemberInfo,
+    pub started_at: Millis,
+    pub store: RegistryStore,
+    pub published: Arc<Published>,
+    pub driver: DriverHandle,
+    pub access: Arc<Access>,
+    pub acls: Arc<Acls>,
+    pub admission: Arc<Admission>,
+    pub metrics: Arc<MetricSources>,
+    pub answers: Arc<Answers>,
+    pub logging_level: Arc<LoggingLevel>,
+    pub streams: Subscribers,
+}
 
 /// The context in which a call is handled.
 struct Context<'a> {
-    master: &'a Arc<Master>,
+    api: &'a Arc<OperatorApi>,
     principal: Option<String>,
     /// The idempotency key, which is the same for all retries of the call.
     key: Option<&'a str>,
@@ -47,17 +76,17 @@ impl Context<'_> {
     }
 
     fn viewer(&self) -> Option<Viewer> {
-        self.master.acls.viewer(self.principal.as_deref())
+        self.api.acls.viewer(self.principal.as_deref())
     }
 }
 
 /// Answers one request.
-pub async fn handle<B>(master: &Arc<Master>, parts: &Parts, body: B) -> Reply
+pub async fn handle<B>(api: &Arc<OperatorApi>, parts: &Parts, body: B) -> Reply
 where
     B: http_body::Body<Data = bytes::Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let (headers, limits) = (&parts.headers, &master.config.limits);
+    let (headers, limits) = (&parts.headers, &api.config.limits);
     let call = match request_call::read::<Call, _>(headers, body, limits).await {
         Ok(call) => Box::new(call),
         Err(refused) => return *refused,
@@ -69,7 +98,7 @@ where
         Ok(media) => media,
         Err(refused) => return *refused,
     };
-    let principal = match access::check_call(&master.access, parts, call.r#type().as_str_name()) {
+    let principal = match access::check_call(&api.access, parts, call.r#type().as_str_name()) {
         Ok(principal) => principal,
         Err(refused) => return *refused,
     };
@@ -78,7 +107,7 @@ where
         Err(refused) => return *refused,
     };
     let context = Context {
-        master,
+        api,
         principal,
         key,
         headers,
@@ -90,7 +119,7 @@ where
 
 async fn dispatch(context: &Context<'_>, mut call: Box<Call>) -> Reply {
     if let Some(change) = OperatorChange::take_from(&mut call).map(Box::new) {
-        return Box::pin(change::submit(context.master, context.asker(), change)).await;
+        return Box::pin(change::submit(context.api, context.asker(), change)).await;
     }
     match call.r#type() {
         call::Type::GetHealth => node::health(context),

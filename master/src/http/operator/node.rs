@@ -19,7 +19,7 @@ pub(super) fn health(context: &Context<'_>) -> Reply {
 }
 
 pub(super) fn flags(context: &Context<'_>) -> Reply {
-    let flags = context.master.config.flags().into_iter();
+    let flags = context.api.config.flags().into_iter();
     let mut shown = of_type(response::Type::GetFlags);
     let flags = flags
         .map(|(name, value)| Flag {
@@ -41,8 +41,8 @@ pub(super) fn version(context: &Context<'_>) -> Reply {
 
 /// Handles GET_METRICS. All values are available immediately, so the call's timeout is not needed.
 pub(super) async fn metrics(context: &Context<'_>) -> Reply {
-    let master = Arc::clone(context.master);
-    let Ok(values) = tokio::task::spawn_blocking(move || gauges::snapshot(&master)).await else {
+    let sources = Arc::clone(&context.api.metrics);
+    let Ok(values) = tokio::task::spawn_blocking(move || gauges::snapshot(&sources)).await else {
         return reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
     };
     let values = values.named.into_iter();
@@ -59,7 +59,7 @@ pub(super) async fn metrics(context: &Context<'_>) -> Reply {
 
 pub(super) fn logging_level(context: &Context<'_>) -> Reply {
     let mut level = of_type(response::Type::GetLoggingLevel);
-    let value = context.master.logging_level.get();
+    let value = context.api.logging_level.get();
     level.get_logging_level = Some(response::GetLoggingLevel { level: value });
     answer(context, &level)
 }
@@ -75,7 +75,7 @@ pub(super) fn set_logging_level(
         return reply::bad_request("Expecting 'duration' not to be negative");
     };
     context
-        .master
+        .api
         .logging_level
         .set(level, Duration::from_nanos(nanoseconds));
     reply::empty(StatusCode::OK)
@@ -89,11 +89,11 @@ pub(super) fn read_log(context: &Context<'_>, wanted: call::ReadLog) -> Reply {
 }
 
 pub(super) fn master(context: &Context<'_>) -> Reply {
-    let view = context.master.published.view();
+    let view = context.api.published.view();
     let mut master = of_type(response::Type::GetMaster);
     master.get_master = Some(response::GetMaster {
         master_info: Some((*view.master).clone()),
-        start_time: Some(context.master.started_at.seconds_f64()),
+        start_time: Some(context.api.started_at.seconds_f64()),
         elected_time: Some(view.elected_at.seconds_f64()),
     });
     answer(context, &master)

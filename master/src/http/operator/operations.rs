@@ -7,17 +7,17 @@ use caprock_proto::mesos::v1::master::response;
 use http::StatusCode;
 
 use super::{Context, of_type};
-use crate::http::server::mark_state;
+use crate::http::answer::mark_state;
 use crate::reads::{self, Snapshot};
 
 /// Handles GET_OPERATIONS.
 pub(super) async fn read(context: &Context<'_>) -> Reply {
-    let master = Arc::clone(context.master);
+    let api = Arc::clone(context.api);
     let (headers, media) = (context.headers.clone(), context.media);
     let principal = context.principal.clone();
     let built = tokio::task::spawn_blocking(move || {
-        let snapshot = Snapshot::take(&master.published);
-        let may_view = |role: &str| master.acls.common.may_view_role(principal.as_deref(), role);
+        let snapshot = Snapshot::take(&api.published);
+        let may_view = |role: &str| api.acls.common.may_view_role(principal.as_deref(), role);
         let mut shown = of_type(response::Type::GetOperations);
         shown.get_operations = Some(reads::operations(&snapshot, may_view));
         let bytes = reads::write_response(media, &shown);
@@ -25,7 +25,7 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
         mark_state(
             &mut reply,
             snapshot.registry.applied(),
-            master.published.age_ms(),
+            api.published.age_ms(),
         );
         reply
     });

@@ -6,18 +6,17 @@ use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::{Response, call, response};
 use http::StatusCode;
 
-use super::{Context, of_type};
-use crate::context::Master;
-use crate::http::server::mark_state;
+use super::{Context, OperatorApi, of_type};
+use crate::http::answer::mark_state;
 use crate::reads::{self, Snapshot};
 
 /// Builds the response from one snapshot, on a separate thread.
 pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
-    let master = Arc::clone(context.master);
+    let api = Arc::clone(context.api);
     let (headers, media) = (context.headers.clone(), context.media);
     let principal = context.principal.clone();
     let built = tokio::task::spawn_blocking(move || {
-        let published = &master.published;
+        let published = &api.published;
         let snapshot = match kind {
             call::Type::GetRoles => Snapshot::take(published),
             _ => {
@@ -25,7 +24,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
                 Snapshot::without_sums(registry, view, published.shown)
             }
         };
-        let answer = build(&master, &snapshot, principal.as_deref(), kind);
+        let answer = build(&api, &snapshot, principal.as_deref(), kind);
         let bytes = reads::write_response(media, &answer);
         let mut reply = reply::ok(&headers, media.as_str(), bytes);
         mark_state(&mut reply, snapshot.registry.applied(), published.age_ms());
@@ -38,16 +37,16 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
 }
 
 fn build(
-    master: &Master,
+    api: &OperatorApi,
     snapshot: &Snapshot,
     principal: Option<&str>,
     kind: call::Type,
 ) -> Response {
-    let (acls, registry) = (&master.acls, &snapshot.registry);
+    let (acls, registry) = (&api.acls, &snapshot.registry);
     let may_view = |role: &str| acls.common.may_view_role(principal, role);
     match kind {
         call::Type::GetRoles => {
-            let mut roles = reads::roles(snapshot, master.config.roles.as_deref());
+            let mut roles = reads::roles(snapshot, api.config.roles.as_deref());
             roles.roles.retain(|role| may_view(&role.name));
             Response {
                 get_roles: Some(roles),

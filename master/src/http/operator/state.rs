@@ -3,8 +3,7 @@
 use caprock_http::{Reply, accept};
 use caprock_proto::mesos::v1::master::{Response, call, response};
 
-use super::{Context, of_type};
-use crate::http::state_read;
+use super::{Context, of_type, state_read};
 use crate::reads::{self, Question, Snapshot};
 
 /// Handles GET_STATE, and the calls that return a part of it.
@@ -19,7 +18,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         let answer = build(&snapshot.seen_by(viewer), kind);
         Ok(reads::write_response(media, &answer))
     };
-    state_read::answer(context.master, question, media.as_str(), write).await
+    state_read::answer(context.api, question, media.as_str(), write).await
 }
 
 fn build(snapshot: &Snapshot, kind: call::Type) -> Response {

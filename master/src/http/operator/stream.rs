@@ -11,11 +11,10 @@ use caprock_proto::mesos::v1::master::{Event, event};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::{Context, events};
+use super::{Context, OperatorApi, events};
 use crate::acl::Viewer;
 use crate::admission::{Kind, Permit};
 use crate::change::Change;
-use crate::context::Master;
 use crate::reads::{self, Snapshot};
 
 /// The heartbeat interval, which is also fixed in Mesos.
@@ -25,19 +24,19 @@ const EVENT_BUFFER: usize = 8_192;
 
 /// Opens a stream.
 pub(super) async fn open(context: &Context<'_>) -> Reply {
-    let master = Arc::clone(context.master);
+    let api = Arc::clone(context.api);
     let principal = context.principal.as_deref();
-    let permit = match master.admission.request(Kind::Read, principal, 0).await {
+    let permit = match api.admission.request(Kind::Read, principal, 0).await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
     };
-    let limit = master.config.max_operator_event_stream_subscribers;
-    let dismissed = master.operator_streams.admit(limit);
+    let limit = api.config.max_operator_event_stream_subscribers;
+    let dismissed = api.streams.admit(limit);
     let viewer = context.viewer();
-    let account = master.config.limits.account_of(context.extensions);
+    let account = api.config.limits.account_of(context.extensions);
     let (outbox, opened) = Outbox::open(account, context.media.as_str(), EVENT_BUFFER);
     // Subscribe before taking the snapshot, so that no change is missed.
-    let changes = master.published.watch_changes();
+    let changes = api.published.watch_changes();
     let media = context.media;
     tokio::spawn(async move {
         let to_reader = ToReader {
@@ -46,7 +45,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
             viewer,
         };
         tokio::select! {
-            _ = run(&master, &to_reader, changes, permit) => {}
+            _ = run(&api, &to_reader, changes, permit) => {}
             _ = dismissed => {}
         }
         tracing::debug!("operator event stream closed");
@@ -82,12 +81,12 @@ impl ToReader {
 
 /// Runs until the reader disconnects or is too slow, or this member loses leadership.
 async fn run(
-    master: &Arc<Master>,
+    api: &Arc<OperatorApi>,
     to_reader: &ToReader,
     mut changes: Receiver<Arc<Change>>,
     permit: Permit,
 ) -> Option<()> {
-    let begun_at = subscribed(master, to_reader, permit).await?;
+    let begun_at = subscribed(api, to_reader, permit).await?;
     let heartbeat_event = Event {
         r#type: Some(event::Type::Heartbeat as i32),
         ..Event::default()
@@ -96,7 +95,7 @@ async fn run(
 
     let mut heartbeat = tokio::time::interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut leadership = master.store.leadership();
+    let mut leadership = api.store.leadership();
     loop {
         tokio::select! {
             () = to_reader.outbox.closed() => return None,
@@ -108,9 +107,9 @@ async fn run(
             change = changes.recv() => match change {
                 Ok(change) if change.index <= begun_at => {}
                 Ok(change) => {
-                    let view = master.published.view();
+                    let view = api.published.view();
                     let viewer = to_reader.viewer.as_ref();
-                    let events = events::of(&change, &view, master.published.shown);
+                    let events = events::of(&change, &view, api.published.shown);
                     let shown = |event: &Event| {
                         viewer.is_none_or(|viewer| events::is_shown(event, &change, viewer))
                     };
@@ -129,11 +128,11 @@ async fn run(
 }
 
 /// Sends the first event, and returns the log index of the state in it.
-async fn subscribed(master: &Arc<Master>, to_reader: &ToReader, permit: Permit) -> Option<u64> {
-    let master = Arc::clone(master);
+async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit) -> Option<u64> {
+    let api = Arc::clone(api);
     let (media, viewer) = (to_reader.media, to_reader.viewer.clone());
     let built = tokio::task::spawn_blocking(move || {
-        let snapshot = Snapshot::take(&master.published).seen_by(viewer);
+        let snapshot = Snapshot::take(&api.published).seen_by(viewer);
         (
             snapshot.registry.applied(),
             subscribed_record(&snapshot, media),

@@ -7,14 +7,14 @@ use std::time::Instant;
 use caprock_http::{Reply, reply};
 use http::StatusCode;
 
-use super::server::mark_state;
+use super::OperatorApi;
 use crate::admission::Kind;
-use crate::context::Master;
+use crate::http::answer::mark_state;
 use crate::reads::{Question, Snapshot};
 
 /// Responds with the result of `write` for a snapshot, or with its error.
 pub async fn answer<W>(
-    master: &Arc<Master>,
+    api: &Arc<OperatorApi>,
     question: Question,
     content_type: &'static str,
     write: W,
@@ -22,9 +22,9 @@ pub async fn answer<W>(
 where
     W: FnOnce(Snapshot) -> anyhow::Result<Vec<u8>> + Send + 'static,
 {
-    let (reader, asked_at) = (Arc::clone(master), Instant::now());
+    let (reader, asked_at) = (Arc::clone(api), Instant::now());
     let principal = question.principal.as_deref();
-    let permit = match master.admission.request(Kind::Read, principal, 0).await {
+    let permit = match api.admission.request(Kind::Read, principal, 0).await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
     };
@@ -36,7 +36,7 @@ where
     match tokio::task::spawn_blocking(read).await {
         Ok(Ok(answer)) => {
             let mut reply = answer.content.reply(content_type);
-            mark_state(&mut reply, answer.applied, master.published.age_ms());
+            mark_state(&mut reply, answer.applied, api.published.age_ms());
             reply
         }
         Ok(Err(refusal)) => reply::bad_request(refusal.to_string()),
