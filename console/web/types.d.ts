@@ -247,6 +247,9 @@ interface JobDetail extends Job {
     name: string;
     role?: string;
     gpus?: number;
+    priority?: number;
+    preemptible?: boolean;
+    gang?: boolean;
     command: string;
     image?: string;
     cpus: number;
@@ -344,6 +347,7 @@ interface Plan {
   changes: { field: string; old: unknown; new: unknown }[];
   starts: { tasks: number }[];
   stops: { tasks: number }[];
+  evicts?: { job: number; tasks: number }[];
   unplaced: number;
   reason?: string;
   notes: string[];

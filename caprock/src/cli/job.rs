@@ -182,6 +182,8 @@ pub enum Policy {
     Fcfs,
     /// Shortest job first
     Sjf,
+    /// The user with the least recent usage first
+    Fair,
 }
 
 impl From<Policy> for Order {
@@ -189,6 +191,7 @@ impl From<Policy> for Order {
         match policy {
             Policy::Fcfs => Self::Fcfs,
             Policy::Sjf => Self::Sjf,
+            Policy::Fair => Self::Fair,
         }
     }
 }
@@ -269,6 +272,12 @@ pub struct SubmitFlags {
     /// Priority; higher values go first
     #[arg(long, requires = "command", allow_negative_numbers = true)]
     pub priority: Option<i32>,
+    /// Start all tasks together or not at all, and retry them together
+    #[arg(long, requires = "command")]
+    pub gang: bool,
+    /// Let the tasks borrow idle resources, and be evicted for a higher priority or a guarantee
+    #[arg(long, requires = "command")]
+    pub preemptible: bool,
     /// Maximum number of tasks that run concurrently
     #[arg(long, requires = "command", value_name = "N")]
     pub max_running: Option<u32>,

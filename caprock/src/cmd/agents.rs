@@ -170,15 +170,19 @@ pub fn state(agent: &response::get_agents::Agent, problems: &Problems) -> &'stat
 
 /// Sums the scalar resources across roles, and formats them like `cpus 4, mem 1024`.
 pub fn summary(resources: &[Resource]) -> String {
-    let mut sums: Vec<(&str, f64)> = Vec::new();
+    let mut sums: Vec<(String, f64)> = Vec::new();
     for resource in resources
         .iter()
         .filter(|r| r.r#type() == value::Type::Scalar)
     {
         let amount = resource.scalar.as_ref().map_or(0.0, |s| s.value);
-        match sums.iter_mut().find(|(name, _)| *name == resource.name) {
+        let name = match resource.revocable {
+            Some(_) => format!("revocable {}", resource.name),
+            None => resource.name.clone(),
+        };
+        match sums.iter_mut().find(|(other, _)| *other == name) {
             Some((_, sum)) => *sum += amount,
-            None => sums.push((&resource.name, amount)),
+            None => sums.push((name, amount)),
         }
     }
     let parts: Vec<String> = sums

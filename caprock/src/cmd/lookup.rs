@@ -218,6 +218,7 @@ impl State {
         };
         let tasks = self.tasks.iter();
         let tasks = tasks.filter(|task| is_eligible(task) && is_of_framework(task));
+        let tasks = tasks.filter(|task| !self.names_main_task_of(task, word));
         let mut found = matching(word, tasks);
         if found.iter().any(|task| !is_terminal(task.state())) {
             found.retain(|task| !is_terminal(task.state()));
@@ -227,6 +228,22 @@ impl State {
         let mut seen = std::collections::BTreeSet::new();
         found.retain(|task| seen.insert(task.describe()));
         only(kind, word, &found)
+    }
+
+    /// Returns whether a task is a sidecar, and `word` is a prefix of its main task's ID. That ID
+    /// is also the executor's, and the beginning of the sidecar's.
+    fn names_main_task_of(&self, task: &Task, word: &str) -> bool {
+        let Some(main) = task.executor_id.as_ref().map(|id| id.value.as_str()) else {
+            return false;
+        };
+        let is_main = |it: &Task| it.id() == main && it.framework_id == task.framework_id;
+        main.starts_with(word)
+            && task.name() != word
+            && task
+                .id()
+                .strip_prefix(main)
+                .is_some_and(|rest| rest.starts_with('.'))
+            && self.tasks.iter().any(is_main)
     }
 
     /// Returns the host name of an agent, or its id if it is not reachable.
@@ -277,6 +294,34 @@ mod tests {
         }
         assert!(matches!(id("db"), Err(NoMatch::Ambiguous { .. })));
         assert!(matches!(id("10"), Err(NoMatch::Unknown { .. })));
+    }
+
+    #[test]
+    fn prefix_selects_the_main_task_instead_of_its_sidecars() {
+        let task = |id: &str, name: &str, state: TaskState| Task {
+            task_id: id.into(),
+            executor_id: Some("web.0.abc".into()),
+            name: name.to_owned(),
+            state: state.into(),
+            ..Task::default()
+        };
+        for main in [TaskState::TaskRunning, TaskState::TaskFinished] {
+            let state = State {
+                agents: Vec::new(),
+                frameworks: Vec::new(),
+                tasks: vec![
+                    task("web.0.abc.proxy", "web.proxy", TaskState::TaskRunning),
+                    task("web.0.abc", "web", main),
+                ],
+            };
+            let id = |word| state.task("task", word, None, |_| true).map(Named::id);
+            assert_eq!(id("web.0").unwrap(), "web.0.abc");
+            assert_eq!(id("web.0.abc.p").unwrap(), "web.0.abc.proxy");
+            assert_eq!(id("web.proxy").unwrap(), "web.0.abc.proxy");
+            let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
+            let running = state.task("running task", "web.0.abc", None, is_running);
+            assert_eq!(running.is_ok(), main == TaskState::TaskRunning);
+        }
     }
 
     #[test]

@@ -253,19 +253,25 @@ async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Fi
 
 fn capacity(agents: &[AgentState]) -> String {
     let part = |name: &str| {
-        let (mut allocated, mut total) = (0.0, 0.0);
+        let (mut allocated, mut borrowed, mut total) = (0.0, 0.0, 0.0);
         for agent in agents {
-            for (sum, resources) in [
-                (&mut allocated, &agent.allocated_resources),
-                (&mut total, &agent.total_resources),
+            for (sum, resources, is_revocable) in [
+                (&mut allocated, &agent.allocated_resources, false),
+                (&mut borrowed, &agent.allocated_resources, true),
+                (&mut total, &agent.total_resources, false),
             ] {
                 let named = resources.iter().filter(|resource| resource.name == name);
                 *sum += named
+                    .filter(|it| it.revocable.is_some() == is_revocable)
                     .filter_map(|it| Some(it.scalar.as_ref()?.value))
                     .sum::<f64>();
             }
         }
-        format!("{name} {} of {}", number(allocated), number(total))
+        let text = format!("{name} {} of {}", number(allocated), number(total));
+        match borrowed > 0.0 {
+            true => format!("{text} (and {} revocable)", number(borrowed)),
+            false => text,
+        }
     };
     format!(
         "allocated: {}",

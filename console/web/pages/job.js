@@ -186,6 +186,8 @@ function details(job, source) {
       facts([
         ["ID", `#${job.id}`],
         ["Kind", job.kind],
+        ["Preemptible", spec.preemptible && `by priorities above ${spec.priority ?? 0}`],
+        ["Gang", spec.gang && "the tasks start and stop together"],
         ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],
         ["Role", spec.role && link(spec.role, ["roles", spec.role])],
         ["User", job.user],

@@ -45,6 +45,13 @@ fn describe(plan: &Plan) -> Vec<String> {
     for (verb, agents) in [("starts", &plan.starts), ("stops", &plan.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));
     }
+    for victim in &plan.evicts {
+        lines.push(format!(
+            "  evicts {} of job {}",
+            tasks(victim.tasks),
+            victim.job
+        ));
+    }
     if plan.unplaced > 0 {
         lines.push(format!(
             "  {} cannot start now: {}",

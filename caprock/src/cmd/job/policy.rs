@@ -39,17 +39,22 @@ pub fn run(
     let order = match queue.rules.order {
         Order::Fcfs => "fcfs: first come, first served",
         Order::Sjf => "sjf: shortest job first",
+        Order::Fair => "fair: the user with the least recent usage first",
     };
     let backfill = match queue.rules.backfill {
         true => "on",
         false => "off",
     };
-    let facts = [
+    let mut facts = vec![
         Fact::new("policy", order),
         Fact::new("backfill", backfill),
         Fact::new("tasks that wait", &queue.waiting),
         Fact::new("tasks that run", &queue.running),
     ];
+    for (user, share) in &queue.usage {
+        let usage = format!("{user}: {:.1} % of the cluster", 100.0 * share);
+        facts.push(Fact::new("recent usage", &usage));
+    }
     output::print(Format::Table, &facts, "facts")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -149,6 +149,20 @@ fn facts(detail: &Detail) -> Vec<Fact> {
         facts.push(Fact::new("reason", first_paragraph(&job.reason)));
     }
     facts.push(Fact::new("kind", &job.kind));
+    if spec.priority != 0 || spec.preemptible {
+        let consent = if spec.preemptible {
+            ", preemptible"
+        } else {
+            ""
+        };
+        facts.push(Fact::new(
+            "priority",
+            &format!("{}{consent}", spec.priority),
+        ));
+    }
+    if spec.gang {
+        facts.push(Fact::new("gang", "the tasks start and stop together"));
+    }
     if let Some(next) = job.next_start {
         facts.push(Fact::new("next start", &output::utc(next.0)));
     }

@@ -121,6 +121,8 @@ fn from_flags(flags: &SubmitFlags, command: &str, user: &str) -> anyhow::Result<
     spec.schedule.clone_from(&flags.schedule);
     spec.time_zone.clone_from(&flags.time_zone);
     spec.overlap = flags.overlap;
+    spec.preemptible = flags.preemptible;
+    spec.gang = flags.gang;
     put(&mut spec.max_running, flags.max_running);
     spec.constraints.clone_from(&flags.constraints);
     spec.fetch = flags.fetch.iter().cloned().map(Into::into).collect();

@@ -21,7 +21,7 @@ function placement(verb, agents) {
 }
 
 /** @param {Plan} plan */
-function describe({ name, action, changes, starts, stops, unplaced, reason, notes }) {
+function describe({ name, action, changes, starts, stops, evicts, unplaced, reason, notes }) {
   const columns = [
     { title: "Field", cell: (/** @type {Plan["changes"][0]} */ change) => change.field },
     { title: "Old", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.old) },
@@ -37,6 +37,7 @@ function describe({ name, action, changes, starts, stops, unplaced, reason, note
       placement("Stops", stops),
     ),
     action === "update" && changes.length > 0 && h("div.card", null, table(columns, changes)),
+    evicts?.map((it) => notice("warning", `Evicts ${plural(it.tasks, "task")} of job ${it.job}.`)),
     unplaced > 0 && notice("warning", `${plural(unplaced, "task")} cannot start now: ${reason}`),
     notes.map((note) => notice("info", note)),
   ];
