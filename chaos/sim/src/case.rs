@@ -36,6 +36,8 @@ pub struct Case {
     pub job_requests: Vec<Planned<Request>>,
     /// The number of entries between a member's snapshots.
     pub snapshot_every: usize,
+    /// Whether agents lend revocable resources.
+    pub lends: bool,
 }
 
 /// The parts of a seed's scenario to keep.
@@ -52,6 +54,13 @@ pub struct Cut {
 
 impl Case {
     pub fn of(seed: u64) -> Self {
+        let mut case = Self::without_lending(seed);
+        crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
+        case
+    }
+
+    /// Returns the scenario of a seed without guarantees or revocable resources.
+    pub fn without_lending(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
         let pace = if rng.chance(75) {
             Pace::Dense
@@ -75,6 +84,7 @@ impl Case {
             operations: Vec::new(),
             job_requests: Vec::new(),
             snapshot_every,
+            lends: false,
         };
         case.faults = fault::plan(&case, &mut Rng::new(seed, 2));
         case.operations = operator::plan(&case, &mut Rng::new(seed, 3));

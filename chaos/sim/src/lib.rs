@@ -29,6 +29,7 @@ pub mod event;
 pub mod fault;
 pub mod framework;
 pub mod jobs;
+pub mod lending;
 pub mod member;
 #[cfg(feature = "fault-injection")]
 pub mod mutants;

@@ -5,9 +5,10 @@ use caprock_jobs::Spec;
 use caprock_model::faults::{self, Fault};
 
 use crate::case::Case;
-use crate::jobs::Request;
+use crate::jobs::{Request, TOO_MANY_PORTS};
 use crate::oracle::property;
 use crate::run::run_case;
+use crate::sizes::Sizing;
 
 /// The maximum number of seeds to try per fault.
 pub const SEEDS: u64 = 500;
@@ -34,7 +35,7 @@ pub struct Caught {
 pub fn all() -> Vec<Mutant> {
     use property::*;
 
-    let faults: [(Fault, &'static [&'static str]); 23] = [
+    let faults: [(Fault, &'static [&'static str]); _] = [
         (Fault::LoseLaunches, &[LAUNCHES]),
         (Fault::LaunchAgain, &[ONCE]),
         (Fault::OfferWhatIsUsed, &[RESOURCES]),
@@ -56,8 +57,14 @@ pub fn all() -> Vec<Mutant> {
         (Fault::KeepCertificates, &[CERTIFICATES]),
         (Fault::ForgetVolumes, &[VOLUMES]),
         (Fault::OfferUnhealthy, &[CONDITIONS]),
-        (Fault::KeepHugeStatuses, &[SIZES]),
-        (Fault::IgnoreStateQuota, &[SIZES]),
+    ];
+    let size_faults = [
+        (Fault::KeepHugeStatuses, ""),
+        (Fault::KeepHugeInfos, "a framework has"),
+        (Fault::IgnoreStateQuota, "the state has"),
+        (Fault::IgnoreStateQuota, "was admitted"),
+        (Fault::WithholdReserve, "the ordinary task"),
+        (Fault::WithholdReserve, "the job"),
     ];
     let job_faults = [
         (Fault::ForgetJobs, "the runner has the jobs"),
@@ -72,15 +79,31 @@ pub fn all() -> Vec<Mutant> {
         (Fault::KeepSurplus, "the instances are"),
         (Fault::KeepOffers, "holds the offer"),
         (Fault::ForgetClaims, "has its data on"),
+        (Fault::ForgetUsage, "is not in the log"),
+        (Fault::IgnoreUsage, "has no usage"),
+        (Fault::SplitGangs, "tasks of the gang"),
+        (Fault::EvictAnyone, "without consent"),
+        (Fault::EvictInVain, "without benefit"),
+        (Fault::ReclaimBeyondGuarantee, "without precedence"),
     ];
+    let eviction_faults = [
+        (Fault::EvictOwners, "without consent"),
+        (Fault::EvictAllBorrowers, "without benefit"),
+        (Fault::KeepBorrowers, "the owners lack resources"),
+        (Fault::DelayOwners, "no victim is left"),
+    ];
+    let eviction_faults =
+        eviction_faults.map(|(fault, text)| (fault, &[EVICTIONS] as &[&str], text));
     let faults = faults.map(|(fault, caught_by)| (fault, caught_by, ""));
     let job_faults = job_faults.map(|(fault, text)| (fault, &[JOBS] as &[&str], text));
+    let size_faults = size_faults.map(|(fault, text)| (fault, &[SIZES] as &[&str], text));
     let mutant = |(fault, caught_by, text)| Mutant {
         fault,
         caught_by,
         text,
     };
-    faults.into_iter().chain(job_faults).map(mutant).collect()
+    let all = faults.into_iter().chain(size_faults).chain(job_faults);
+    all.chain(eviction_faults).map(mutant).collect()
 }
 
 /// Returns whether a case has the requests that a fault of the job runner needs. Skipping the other
@@ -88,13 +111,16 @@ pub fn all() -> Vec<Mutant> {
 fn may_expose(fault: Fault, case: &Case) -> bool {
     let submissions = case.job_requests.iter().filter_map(|it| match &it.what {
         Request::Submit(specs) => specs.first(),
-        Request::Cancel(_) | Request::Promote(_) | Request::CancelAll => None,
+        Request::Cancel(_) | Request::Promote(_) | Request::SetPolicy(_) | Request::CancelAll => {
+            None
+        }
     });
     let specs: Vec<&Spec> = submissions.collect();
     let mut updates = specs.iter().enumerate().filter_map(|(at, old)| {
         let new = specs[at + 1..].iter().find(|it| it.name == old.name)?;
         (old.command != "fail").then_some((old, new))
     });
+    let is_contended = specs.iter().any(|spec| spec.ports > 0);
     match fault {
         Fault::KeepSurplus => updates.any(|(old, new)| new.count < old.count),
         Fault::IgnoreParallel => updates.any(|(old, new)| {
@@ -102,7 +128,31 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
             let is_limited = service.is_some_and(|it| it.parallel < old.count.min(new.count));
             new.is_stateful() && is_limited && new.command != old.command
         }),
-        _ => !specs.is_empty(),
+        Fault::ForgetUsage | Fault::IgnoreUsage => is_contended,
+        Fault::EvictAnyone => specs.iter().any(|spec| spec.priority > 0),
+        Fault::EvictInVain => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),
+        Fault::ReclaimBeyondGuarantee => case.lends && is_contended,
+        Fault::SplitGangs => specs.iter().any(|spec| spec.gang),
+        _ => !specs.is_empty() && !is_contended,
+    }
+}
+
+/// Returns the seed to try first. It only saves time: if the seed no longer exposes the fault, the
+/// search continues with the next ones. `caprock-sim mutants` prints the current values.
+fn likely_seed(mutant: Mutant) -> u64 {
+    match (mutant.fault, mutant.text) {
+        (Fault::GiveUpUpdates | Fault::ForgetOperations, _) => 5,
+        (Fault::ObeyTheDeposed, _) => 8,
+        (Fault::SubmitAgain, _) => 15,
+        (Fault::LoseLaunches, _) => 19,
+        (Fault::EvictAllBorrowers, _) => 35,
+        (Fault::ForgetClaims | Fault::KeepSurplus, _) => 45,
+        (Fault::RemoveNever, _) => 51,
+        (Fault::WithholdReserve, "the ordinary task") => 58,
+        (Fault::IgnoreStateQuota, "was admitted") => 69,
+        (Fault::IgnoreUsage, _) => 74,
+        (Fault::ReclaimBeyondGuarantee, _) => 93,
+        _ => 0,
     }
 }
 
@@ -110,9 +160,15 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
 pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     faults::set(Some(mutant.fault));
     let mut first = None;
-    for seed in 0..seeds {
+    for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = Case::of(seed);
         if mutant.caught_by == [property::JOBS] && !may_expose(mutant.fault, &case) {
+            continue;
+        }
+        if mutant.caught_by == [property::EVICTIONS] && !case.lends {
+            continue;
+        }
+        if mutant.caught_by == [property::SIZES] && Sizing::of(seed) == Sizing::Default {
             continue;
         }
         if let Err(violation) = run_case(case)

@@ -22,6 +22,7 @@ use crate::world::World;
 pub enum Operation {
     SetQuota { role: &'static str, cpus: u64 },
     RemoveQuota { role: &'static str },
+    SetGuarantee { cpus: u64, mem: u64 },
     SetWeight { role: &'static str, weight: u64 },
     Reserve { agent: usize, role: &'static str },
     Unreserve { agent: usize, role: &'static str },
@@ -135,7 +136,7 @@ fn persistent_volume() -> Vec<Resource> {
     resources
 }
 
-fn quota(role: &str, cpus: Option<u64>) -> Call {
+fn quota(role: &str, cpus: Option<u64>, guarantees: &[(&str, u64)]) -> Call {
     let scalar = |value: u64| value::Scalar {
         value: value as f64,
     };
@@ -143,7 +144,10 @@ fn quota(role: &str, cpus: Option<u64>) -> Call {
     let config = QuotaConfig {
         role: role.to_owned(),
         limits: limits.into_iter().collect(),
-        ..QuotaConfig::default()
+        guarantees: guarantees
+            .iter()
+            .map(|(name, it)| ((*name).to_owned(), scalar(*it)))
+            .collect(),
     };
     Call {
         r#type: Some(call::Type::UpdateQuota as i32),
@@ -169,8 +173,13 @@ impl World {
 
         let none = Call::default();
         match operation {
-            O::SetQuota { role, cpus } => Some(quota(role, Some(cpus))),
-            O::RemoveQuota { role } => Some(quota(role, None)),
+            O::SetQuota { role, cpus } => Some(quota(role, Some(cpus), &[])),
+            O::RemoveQuota { role } => Some(quota(role, None, &[])),
+            O::SetGuarantee { cpus, mem } => Some(quota(
+                crate::lending::OWNER,
+                None,
+                &[("cpus", cpus), ("mem", mem)],
+            )),
             O::SetWeight { role, weight } => {
                 let weight_infos = vec![WeightInfo {
                     role: Some(role.to_owned()),

@@ -76,6 +76,7 @@ pub struct Summary {
     pub steps: u64,
     pub virtual_ms: u64,
     pub tasks_started: u64,
+    pub evictions: u64,
     pub failures: Vec<Failure>,
 }
 
@@ -139,6 +140,7 @@ impl Summary {
                 self.steps += stats.steps;
                 self.virtual_ms += stats.virtual_ms.unsigned_abs();
                 self.tasks_started += stats.tasks_started;
+                self.evictions += stats.evictions;
             }
             Err(violation) => self.failures.push(Failure { seed, violation }),
         }

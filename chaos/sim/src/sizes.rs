@@ -1,16 +1,20 @@
-//! Oversized input. In a fifth of the seeds the masters have low size limits, the first scheduler
-//! launches tasks around them, and custom executors report oversized statuses. Agents keep their
-//! default limits, so they pass on what the leader must shorten, like older agents.
+//! Oversized input. In a fifth of the seeds the masters have low size limits. The first scheduler's
+//! tasks and description, the statuses of custom executors and some jobs are just within them or
+//! beyond. Agents keep their default limits, so they pass on what the leader must shorten, like
+//! older agents.
 
 use caprock_leader::{Config, ProposalFailure};
-use caprock_model::sizes::{self, LARGE_BYTES, SizeLimits};
+use caprock_model::sizes::{self, LARGE_BYTES, SizeLimits, StateSpace};
 use caprock_proto::caprock::registry::{Entry, entry::Command};
-use caprock_proto::mesos::v1::{Label, Labels, TaskInfo, TaskStatus};
+use caprock_proto::mesos::v1::{FrameworkInfo, Label, Labels, TaskInfo, TaskStatus};
 
 use crate::case::Case;
 use crate::world::World;
 
 const TASK_BYTES: usize = LARGE_BYTES + 4_096;
+const INFO_BYTES: usize = 4_096;
+/// The size above which a job is rejected, whatever the flags.
+const JOB_BYTES_MAX: usize = 256 * 1024;
 /// The log refuses larger launches, although each of their tasks is within the limit.
 const LAUNCH_BYTES_MAX: usize = 5 * TASK_BYTES / 2;
 
@@ -34,14 +38,18 @@ impl Sizing {
         }
     }
 
-    fn apply_to(self, mut config: Config) -> Config {
+    fn apply_to(self, mut config: Config, has_jobs: bool) -> Config {
         let state = match self {
             Self::Default => return config,
+            // The large tasks of jobs may fill three quarters. Either way, the rest of the quota
+            // must hold the tasks that cross the threshold, and all ordinary work.
+            Self::LargeTasks if has_jobs => 16 * TASK_BYTES,
             Self::LargeTasks => 8 * TASK_BYTES,
             Self::TightQuota => 2 * TASK_BYTES,
         };
         config.sizes = SizeLimits {
             task: TASK_BYTES,
+            info: INFO_BYTES,
             status: 4_096,
             message: 8_192,
             state,
@@ -49,6 +57,19 @@ impl Sizing {
         };
         config.history.bytes = 2 * TASK_BYTES as u64;
         config
+    }
+
+    /// Returns the number of bytes that pad the command of the batch job with this number. A
+    /// submission has at most four jobs, and therefore at most one that is large but valid.
+    /// More than two such jobs could fill a tight quota so far that none of them can start.
+    pub fn padding_of_job(self, number: usize) -> usize {
+        match self {
+            Self::Default => 0,
+            _ if number == 6 => JOB_BYTES_MAX,
+            _ if number != 0 && number != 4 => 0,
+            Self::LargeTasks => LARGE_BYTES,
+            Self::TightQuota => LARGE_BYTES / 4,
+        }
     }
 
     /// Returns the failure for a launch that the log cannot take.
@@ -71,13 +92,22 @@ fn labels(size: usize) -> Option<Labels> {
 impl Case {
     /// Returns the settings of a member's leader.
     pub fn leader(&self, member: usize) -> Config {
-        Sizing::of(self.seed).apply_to(self.pace.leader(member))
+        let has_jobs = !self.job_requests.is_empty();
+        Sizing::of(self.seed).apply_to(self.pace.leader(member), has_jobs)
     }
 }
 
 impl World {
     pub fn sizing(&self) -> Sizing {
         Sizing::of(self.case.seed)
+    }
+
+    /// Returns the size and the quota of a member's state.
+    pub fn state_space(&self, member: usize) -> StateSpace {
+        StateSpace {
+            used: self.members[member].registry.state_bytes(),
+            quota: self.case.leader(member).sizes.state,
+        }
     }
 
     /// Makes most tasks of the first scheduler large.
@@ -94,6 +124,13 @@ impl World {
             _ => task.data = Some(vec![0; sizes[1]].into()),
         }
         task
+    }
+
+    /// Makes the first scheduler's description large or too large.
+    pub fn inflate_framework(&mut self, scheduler: usize, info: &mut FrameworkInfo) {
+        if self.sizing() != Sizing::Default && scheduler == 0 {
+            info.labels = labels([INFO_BYTES - 500, INFO_BYTES][self.rngs.sizes.index(2)]);
+        }
     }
 
     /// Returns the bulk of an executor's next status.

@@ -47,6 +47,8 @@ pub struct Stats {
     pub virtual_ms: i64,
     pub entries: usize,
     pub tasks_started: u64,
+    /// Containers that agents have evicted.
+    pub evictions: u64,
     pub elections: u64,
 }
 
@@ -128,6 +130,7 @@ impl World {
             stats: Stats::default(),
             case,
         }
+        .with_lending()
     }
 
     /// Runs the fault phase, the quiet phase and the final checks.

@@ -3,6 +3,7 @@
 //! `CAPROCK_SEEDS` sets the number of seeds per test, and `CAPROCK_SEED` runs a single one. A
 //! failure prints the command that repeats it.
 
+use caprock_sim::jobs::Request;
 use caprock_sim::run::{replay_command, run_traced};
 use caprock_sim::{Case, Cut, Trace, run_case};
 
@@ -15,7 +16,23 @@ fn number_from(variable: &str) -> Option<u64> {
     Some(number.unwrap_or_else(|_| panic!("{variable} is not a number")))
 }
 
+/// Runs a seed that has found a bug. Lending and the workload for a full cluster would change its
+/// course, so they are left out.
 fn run(seed: u64) {
+    let mut case = Case::without_lending(seed);
+    if case
+        .job_requests
+        .first()
+        .is_some_and(|it| matches!(it.what, Request::SetPolicy(_)))
+    {
+        case.job_requests.clear();
+    }
+    if let Err(violation) = run_case(case) {
+        panic!("seed {seed} fails: {violation:?}");
+    }
+}
+
+fn run_whole(seed: u64) {
     if let Err(violation) = run_case(Case::of(seed)) {
         let command = replay_command(seed, &Cut::default());
         panic!("seed {seed} fails: {violation:?}\nrepeat it with: {command}");
@@ -25,13 +42,13 @@ fn run(seed: u64) {
 fn run_block(block: u64) {
     if let Some(seed) = number_from("CAPROCK_SEED") {
         if block == 0 {
-            run(seed);
+            run_whole(seed);
         }
         return;
     }
     let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS);
     for seed in block * seeds..(block + 1) * seeds {
-        run(seed);
+        run_whole(seed);
     }
 }
 

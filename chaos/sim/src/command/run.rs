@@ -118,12 +118,13 @@ fn print_summary(summary: &Summary, elapsed: Duration) {
     let minutes = elapsed.as_secs_f64() / 60.0;
     println!(
         "{} seeds, {} failures; {hours:.0} cluster-hours in {:.1} s, {:.0} a minute; {} steps, \
-         {} tasks",
+         {} tasks, {} evictions by agents",
         summary.runs,
         summary.failures.len(),
         elapsed.as_secs_f64(),
         hours / minutes,
         summary.steps,
-        summary.tasks_started
+        summary.tasks_started,
+        summary.evictions
     );
 }

@@ -130,6 +130,9 @@ impl World {
     }
 
     fn do_something(&mut self, number: usize) {
+        if self.borrow_or_reclaim(number) {
+            return;
+        }
         let rng = &mut self.rngs.frameworks;
         let Some(action) = self.frameworks[number].profile.choose(rng) else {
             return;
@@ -209,6 +212,7 @@ impl World {
         };
         let mut info = self.frameworks[number].info.clone();
         info.id = Some(FrameworkId { value: id });
+        self.inflate_framework(number, &mut info);
         let update = call::UpdateFramework {
             framework_info: info,
             ..call::UpdateFramework::default()

@@ -22,13 +22,17 @@ fn amount(name: &str, value: f64) -> Vec<Resource> {
 
 impl World {
     pub fn decline(&mut self, number: usize) {
+        self.decline_for(number, &[0.0, 5.0, 50.0]);
+    }
+
+    /// Declines an offer with a filter of one of these numbers of ticks.
+    pub fn decline_for(&mut self, number: usize, ticks: &[f64]) {
         let Some((id, _)) = self.frameworks[number].offers.pop_first() else {
             return;
         };
         let seconds = self.case.pace.tick() as f64 / 1000.0;
-        let choices = [0.0, 5.0 * seconds, 50.0 * seconds];
         let filters = Filters {
-            refuse_seconds: self.rngs.frameworks.pick(&choices).copied(),
+            refuse_seconds: self.rngs.frameworks.pick(ticks).map(|it| it * seconds),
         };
         let decline = call::Decline {
             offer_ids: vec![OfferId { value: id }],
@@ -169,6 +173,9 @@ impl World {
         framework.tasks.insert(id.clone(), known);
         let mut resources = amount("cpus", cpus);
         resources.extend(amount("mem", 10.0));
+        if self.case.lends {
+            crate::lending::fit_to_offer(&mut resources, offer, &mut self.rngs.frameworks);
+        }
         let task = TaskInfo {
             name: id.clone(),
             task_id: TaskId { value: id },
@@ -186,6 +193,9 @@ impl World {
     fn executor_info(&mut self, number: usize, kind: executor_info::Type) -> ExecutorInfo {
         let which = self.rngs.frameworks.below(3);
         let mut resources = amount("cpus", 0.1);
+        if self.case.lends && number == crate::lending::BORROWER && which > 0 {
+            resources[0].revocable = Some(Default::default());
+        }
         resources.extend(amount("mem", 32.0));
         resources.extend(amount("disk", 1.0));
         let is_custom = kind == executor_info::Type::Custom;

@@ -1,9 +1,12 @@
 //! The job runner in the simulated cluster: the real `caprock_jobs::session` in each leader, and
 //! a user who submits dependency graphs, updates services and cancels jobs.
 
+mod contention;
+mod receipts;
 mod runner;
 mod user;
 
+pub use contention::TOO_MANY_PORTS;
 pub use runner::Runner;
 pub use user::{
     CANARY, LOST_AFTER_TICKS, PROGRESS_DEADLINE_TICKS, Program, Request, SERVICES, User, plan,

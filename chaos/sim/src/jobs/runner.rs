@@ -176,7 +176,10 @@ impl World {
 
     /// Takes the runner's next step, unless it waits for the log or for answers.
     pub fn runner_acts(&mut self, member: usize, life: u32) {
-        let is_in_office = self.is_in_office(member);
+        let (is_in_office, space) = (self.is_in_office(member), self.state_space(member));
+        let runner = self.members[member].runner.as_ref();
+        let request = runner.and_then(|runner| runner.request.as_ref());
+        let first_answer = request.and_then(|it| self.first_answer(member, it.number));
         let state = &mut self.members[member];
         let Some(runner) = state.runner.as_mut().filter(|_| state.process.lives(life)) else {
             return;
@@ -193,6 +196,7 @@ impl World {
         }
         let now = state.process.clock.read(self.now);
         let cluster = Cluster(&state.registry, &state.leader);
+        runner.core.jobs.set_state_space(space);
         if std::mem::take(&mut runner.has_stepped) && runner.core.reconcile_if_due(now, &cluster) {
             return self.begin_write(member, now, None);
         }
@@ -201,13 +205,24 @@ impl World {
         } else if let Some(subscribe) = runner.core.subscription_due(now, &cluster) {
             return self.subscribe_runner(member, subscribe);
         }
+        let request = runner.request.as_ref().filter(|_| first_answer.is_none());
+        let new_jobs = request.and_then(|it| it.what.new_jobs(&runner.core.jobs));
         let request = runner.request.take().map(|request| {
-            move |jobs: &mut Jobs, now: Millis| (request.number, request.apply(jobs, now))
+            move |jobs: &mut Jobs, now: Millis| {
+                let answer = first_answer.map_or_else(|| request.apply(jobs, now), Ok);
+                (request.number, answer)
+            }
         });
         let events = std::mem::take(&mut runner.events);
         let answer = runner.core.step(now, &cluster, request, events).pop();
         runner.has_stepped = true;
         let ended = runner.session.take_if(|_| !runner.core.is_subscribed());
+        if let (Some(specs), Some((_, answer))) = (new_jobs, &answer) {
+            self.judge_job_admission(&specs, space, answer);
+        }
+        // A deposed runner may refuse a request that its successor has accepted. The user has given
+        // up on that attempt by then.
+        let answer = answer.filter(|(_, answer)| is_in_office || answer.is_ok());
         self.begin_write(member, now, answer);
         if let Some(session) = ended {
             self.step_member(member, Input::SessionClosed(session));
@@ -221,7 +236,12 @@ impl World {
         answer: Option<(usize, Result<Vec<JobId>, Refusal>)>,
     ) {
         self.observe_job_versions(member, false);
+        self.observe_finished_jobs(member);
         let log_length = self.quorum.log.len() + 1;
+        let receipt = match &answer {
+            Some((request, Ok(ids))) => self.receipt(member, *request, ids),
+            _ => None,
+        };
         let Some(runner) = &mut self.members[member].runner else {
             return;
         };
@@ -229,18 +249,22 @@ impl World {
         runner.write = Some(Write {
             log_length,
             answer,
-            calls: effects.calls,
+            calls: effects.calls.clone(),
         });
+        self.note_borrowers(&effects.calls);
         if effects.records.is_empty() {
             return self.finish_step(member);
         }
+        self.judge_evictions(member, &effects.records);
         let records = effects.records.into_iter().map(|record| JobRecord {
             key: record.key,
             value: record.value.into(),
         });
         let records = records.collect();
         let command = Command::WriteJobs(WriteJobs { records });
-        self.append(member, caprock_registry::entry(now, command));
+        let mut entry = caprock_registry::entry(now, command);
+        entry.receipts.extend(receipt);
+        self.append(member, entry);
     }
 
     fn complete_write(&mut self, member: usize) {
@@ -278,6 +302,7 @@ impl World {
             self.user_answered(number, answer);
         }
         let Some(session) = session else { return };
+        self.judge_gangs(member, &write.calls);
         for call in write.calls {
             self.observe_job_call(member, &call);
             let caller = Caller {

@@ -4,15 +4,16 @@
 use std::collections::VecDeque;
 
 use caprock_jobs::spec::{Megabytes, Service, Span, Volume};
-use caprock_jobs::{Action, JobId, Jobs, Refusal, Spec, Submission};
+use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission};
 use caprock_model::{DurationMs, Millis};
 
 use crate::case::{Case, Planned};
 use crate::event::Event;
 use crate::rng::Rng;
+use crate::sizes::Sizing;
 use crate::world::{START, World};
 
-/// The share of seeds that have jobs.
+/// The share of seeds that have dependency graphs and services.
 const PERCENT_WITH_JOBS: u64 = 50;
 /// The names of the services. The second has a persistent volume.
 pub const SERVICES: [&str; 2] = ["web", "db"];
@@ -25,6 +26,7 @@ pub enum Request {
     Submit(Vec<Spec>),
     Cancel(String),
     Promote(String),
+    SetPolicy(Rules),
     /// Cancels every job. It is the last request of a run.
     CancelAll,
 }
@@ -62,7 +64,7 @@ pub struct User {
 /// Generates the requests of a seed.
 pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     if !rng.chance(PERCENT_WITH_JOBS) {
-        return Vec::new();
+        return super::contention::plan(case, &mut Rng::new(case.seed, 22));
     }
     let count = 2 + rng.index(7);
     let mut times: Vec<i64> = (0..count).map(|_| rng.between(0, case.trouble)).collect();
@@ -89,7 +91,7 @@ pub const LOST_AFTER_TICKS: i64 = 40;
 /// The `progress_deadline` of every service.
 pub const PROGRESS_DEADLINE_TICKS: i64 = 300;
 
-fn small_job(case: &Case, name: &str, command: &str) -> Spec {
+pub(super) fn small_job(case: &Case, name: &str, command: &str) -> Spec {
     let ticks = |count: i64| Some(Span(DurationMs(count * case.pace.tick())));
     let mut spec = Spec::new(name, command);
     spec.user = "user".to_owned();
@@ -102,7 +104,9 @@ fn small_job(case: &Case, name: &str, command: &str) -> Spec {
 fn graph(case: &Case, rng: &mut Rng, names: &mut Vec<String>) -> Vec<Spec> {
     let specs = (0..1 + rng.index(4)).map(|_| {
         let command = if rng.chance(20) { "fail" } else { "succeed" };
-        let mut spec = small_job(case, &format!("batch{}", names.len()), command);
+        let padding = Sizing::of(case.seed).padding_of_job(names.len());
+        let command = command.to_owned() + &" ".repeat(padding);
+        let mut spec = small_job(case, &format!("batch{}", names.len()), &command);
         spec.count = 1 + rng.below(2) as u32;
         spec.retries = rng.below(3) as u32;
         for _ in 0..rng.index(3) {
@@ -147,6 +151,17 @@ fn service(case: &Case, rng: &mut Rng, request: usize) -> Spec {
     spec
 }
 
+impl Request {
+    /// Returns the jobs of a submission, if the runner knows none of them.
+    pub fn new_jobs(&self, jobs: &Jobs) -> Option<Vec<Spec>> {
+        let Self::Submit(specs) = self else {
+            return None;
+        };
+        let is_new = specs.iter().all(|spec| jobs.find(&spec.name).is_err());
+        is_new.then(|| specs.clone())
+    }
+}
+
 impl Planned<Request> {
     /// Applies the request as the HTTP handler of a master does, and returns the affected jobs.
     pub fn apply(&self, jobs: &mut Jobs, now: Millis) -> Result<Vec<JobId>, Refusal> {
@@ -167,6 +182,7 @@ impl Planned<Request> {
                 );
                 jobs.act(now, id, Action::Promote, &key).map(|id| vec![id])
             }
+            Request::SetPolicy(rules) => jobs.set_rules(*rules).map(|()| Vec::new()),
             Request::CancelAll => {
                 let active = jobs.list(false);
                 active

@@ -1,11 +1,12 @@
 //! Promises of the job runner: an accepted job is neither lost nor duplicated, a job starts only
 //! after its dependencies, finished work is not repeated, a rolling update keeps the old instance
 //! until its replacement runs, and services converge once the faults stop. `services` has the
-//! promises about canaries and persistent volumes, and `rollbacks` decides whether an update may
-//! be rolled back.
+//! promises about canaries and persistent volumes, `sharing` has those about a full cluster, and
+//! `rollbacks` decides whether an update may be rolled back.
 
 mod rollbacks;
 mod services;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ use caprock_proto::mesos::v1::scheduler::Call;
 
 use super::property::JOBS;
 use crate::case::Planned;
-use crate::jobs::{LOST_AFTER_TICKS, Program, Request};
+use crate::jobs::{LOST_AFTER_TICKS, Program, Request, TOO_MANY_PORTS};
+use crate::sizes::Sizing;
 use crate::world::World;
 
 /// One task of an array or one instance of a service: the job and the index.
@@ -30,8 +32,14 @@ pub struct JobHistory {
     /// The last accepted definition of each job.
     accepted: BTreeMap<JobId, Spec>,
     cancelled: BTreeSet<JobId>,
+    /// The finished jobs that a low quota of the state may evict from the history.
+    evictable: BTreeSet<JobId>,
+    /// The names of the jobs that have launched a task on revocable resources.
+    borrowers: BTreeSet<String>,
     /// The slots in which a process exited with status 0, with the job's name.
     succeeded: BTreeSet<(String, u32)>,
+    /// The tasks whose process exited with status 0.
+    finished: BTreeSet<String>,
     /// The task with which each slot succeeded without having been signalled, and its agent.
     undisturbed: BTreeMap<Slot, (String, String)>,
     signalled: BTreeSet<String>,
@@ -75,6 +83,7 @@ impl JobHistory {
     /// Records that the process of a task exited with status 0.
     pub fn note_success(&mut self, task: &str) {
         if let Some((name, slot)) = parse(task) {
+            self.finished.insert(task.to_owned());
             self.succeeded.insert((name.to_owned(), slot.1));
             if let Some(agent) = self.agents.get(task)
                 && !self.signalled.contains(task)
@@ -95,7 +104,10 @@ impl World {
         let requests = self.case.job_requests.iter();
         let mut specs = requests.flat_map(|request| match &request.what {
             Request::Submit(specs) => &specs[..],
-            Request::Cancel(_) | Request::Promote(_) | Request::CancelAll => &[],
+            Request::Cancel(_)
+            | Request::Promote(_)
+            | Request::SetPolicy(_)
+            | Request::CancelAll => &[],
         });
         specs.find(|spec| spec.name == name)
     }
@@ -117,6 +129,17 @@ impl World {
             (Request::Promote(_), _) => {}
             (_, Ok(ids)) => history.cancelled.extend(ids),
             (_, Err(_)) => {}
+        }
+    }
+
+    /// Records the finished jobs before the runner limits its history.
+    pub fn observe_finished_jobs(&mut self, member: usize) {
+        if self.sizing() != Sizing::Default
+            && let Some(runner) = &self.members[member].runner
+        {
+            let jobs = runner.core.jobs.list(true).into_iter();
+            let finished = jobs.filter(|job| job.state.is_finished()).map(|job| job.id);
+            self.oracles.jobs.evictable.extend(finished);
         }
     }
 
@@ -161,6 +184,7 @@ impl World {
         if let Some((earlier, agent)) = history.undisturbed.get(&slot)
             && !self.oracles.harm.may_lose(agent, true)
             && !history.overdue.contains(earlier)
+            && !self.planned_job(name).is_some_and(|job| job.gang)
         {
             self.fail(
                 JOBS,
@@ -173,6 +197,7 @@ impl World {
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
         self.judge_launched_versions(call);
+        self.judge_fairness(member, call);
         let operations = call.accept.iter().flat_map(|accept| &accept.operations);
         for task in operations
             .flat_map(|it| &it.launch)
@@ -287,10 +312,12 @@ impl World {
             .jobs;
         let history = &self.oracles.jobs;
         let stored: Vec<JobId> = jobs.list(true).iter().map(|job| job.id).collect();
-        if !stored.iter().eq(history.accepted.keys()) {
+        let mut expected = history.accepted.clone();
+        expected.retain(|id, _| stored.contains(id) || !history.evictable.contains(id));
+        if !stored.iter().eq(expected.keys()) {
             return Err(format!("the runner has the jobs {stored:?}: {history:?}"));
         }
-        // The runner answers every offer immediately, so one that stays has leaked.
+        // The runner holds an offer only briefly, so one that stays has leaked.
         let view = leader.leader.view();
         let mut offers = view.offers.values().map(|offer| offer.to_proto());
         if let Some(offer) = offers.find(|it| it.framework_id.value == jobs.framework_id()) {
@@ -303,23 +330,27 @@ impl World {
         });
         let usable: BTreeSet<&str> = usable.map(|agent| agent.id.as_str()).collect();
         let has_capacity = !usable.is_empty();
-        for (id, spec) in &history.accepted {
+        for (id, spec) in &expected {
             let job = jobs
                 .detail(&id.to_string())
                 .map_err(|error| error.to_string())?;
             let state = job.summary.state;
             if history.cancelled.contains(id) || spec.service.is_none() {
-                if !state.is_finished() && (has_capacity || history.cancelled.contains(id)) {
+                let can_run = has_capacity && spec.ports < TOO_MANY_PORTS;
+                if !state.is_finished() && (can_run || history.cancelled.contains(id)) {
                     return Err(format!("a job has not finished: {job:?}"));
                 }
                 if state == State::Succeeded && !history.has_succeeded(spec) {
                     return Err(format!("a job did not really succeed: {job:?}"));
                 }
+                if state == State::Succeeded && spec.gang {
+                    sharing::check_attempt(&job, &history.finished)?;
+                }
             } else if has_capacity {
                 self.check_service(&job, spec, &usable)?;
             }
         }
-        Ok(())
+        sharing::check_stored_usage(jobs, &leader.registry)
     }
 
     fn check_service(

@@ -7,6 +7,7 @@ mod conditions;
 mod deadlines;
 mod digests;
 mod end;
+mod evictions;
 mod harm;
 mod health;
 mod jobs;
@@ -41,6 +42,7 @@ pub mod property {
     pub const CONDITIONS: &str = "conditions";
     pub const DEADLINES: &str = "deadlines";
     pub const DIGESTS: &str = "digests";
+    pub const EVICTIONS: &str = "evictions";
     pub const HEALTH: &str = "health";
     pub const JOBS: &str = "jobs";
     pub const LAUNCHES: &str = "launches";
@@ -75,6 +77,7 @@ pub struct Oracles {
     answers: answers::Answers,
     pub conditions: conditions::Conditions,
     digests: digests::Digests,
+    evictions: evictions::Evictions,
     pub harm: harm::Harm,
     pub jobs: jobs::JobHistory,
     once: once::Once,
@@ -186,6 +189,7 @@ impl World {
     pub fn observe_agent(&mut self, agent: usize, effects: &[AgentEffect]) {
         self.judge_terms(agent, effects);
         self.judge_updates(agent, effects);
+        self.judge_agent_evictions(agent, effects);
     }
 
     /// Observes that an agent's writes are durable.

@@ -15,7 +15,7 @@ impl World {
             for (at, (one, first)) in offers.iter().enumerate() {
                 let rest = &agent.total - first;
                 for (other, second) in &offers[at + 1..] {
-                    if !rest.contains(second) {
+                    if !rest.contains(&second.non_revocable()) {
                         found = Some(format!(
                             "offers {one} and {other} of agent {id} overlap: {first}; {second}; \
                              it has {}",

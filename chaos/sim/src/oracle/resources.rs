@@ -69,9 +69,15 @@ impl World {
                 continue;
             };
             let used = used(registry, agent);
-            let mut free = &agent.total - &used;
+            let mut free = view.total_of(agent) - &used;
             for (offer, resources) in offers {
-                if !free.contains(resources) {
+                // Older revocable offers are shrunk only once the leader has seen the launch that
+                // took their resources.
+                let resources = match fresh.iter().any(|it| it.id.value == *offer) {
+                    true => resources.clone(),
+                    false => resources.non_revocable(),
+                };
+                if !free.contains(&resources) {
                     found = Some(format!(
                         "offer {offer} of agent {id} has {resources}; of {} only {free} is \
                          neither used ({used}) nor offered",

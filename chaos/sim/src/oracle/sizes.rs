@@ -1,8 +1,9 @@
-//! Property: the state, the history and every status stay within their limits, whatever clients
-//! send, and a scheduler with ordinary tasks is not refused because of another one's large tasks.
+//! Property: the state, the history, and every status and framework stay within their limits,
+//! whatever clients send, and ordinary tasks and jobs are not refused because of large ones.
 
+use caprock_jobs::{JobId, Refusal, Spec};
 use caprock_leader::Config;
-use caprock_model::sizes;
+use caprock_model::sizes::{self, LARGE_BYTES, StateSpace};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::TaskStatus;
 
@@ -27,17 +28,49 @@ impl World {
         };
         let statuses = updates.iter().filter_map(|update| update.status.as_ref());
         let status = statuses.map(sizes::of).max().unwrap_or(0);
+        let infos = registry.frameworks().map(|it| sizes::of(&*it.info));
+        let info = infos.max().unwrap_or(0);
         // One task may cross the quota, and another may be in a proposal with an unknown outcome.
-        let state_max = config.sizes.state + 2 * config.sizes.task;
+        let mut state_max = config.sizes.state + 2 * config.sizes.task;
+        if !self.case.job_requests.is_empty() {
+            // The runner has another quarter, and does not see those proposals. It may cross its
+            // thresholds with a job, which counts twice, and with a task of that job.
+            state_max += config.sizes.state / 4 + 3 * self.sizing().padding_of_job(0);
+        }
         let history_max = usize::try_from(config.history.bytes).unwrap_or(usize::MAX);
         let measured = [
             ("the state", registry.state_bytes(), state_max),
             ("the history", registry.history_bytes(), history_max),
             ("a logged status", status, config.sizes.status),
+            ("a framework", info, config.sizes.info),
         ];
         if let Some((what, size, max)) = measured.into_iter().find(|(_, size, max)| size > max) {
             self.fail(SIZES, format!("{what} has {size} bytes, more than {max}"));
         }
+    }
+
+    /// Checks the answer to a submission of new jobs. `space` is the state before it.
+    pub fn judge_job_admission(
+        &mut self,
+        specs: &[Spec],
+        space: StateSpace,
+        answer: &Result<Vec<JobId>, Refusal>,
+    ) {
+        let is_ordinary = specs.iter().all(|spec| spec.command.len() < LARGE_BYTES);
+        let threshold = space.quota / if is_ordinary { 1 } else { 2 };
+        let name = &specs[0].name;
+        let text = match answer {
+            Ok(_) if space.used >= threshold => format!("the job {name} was admitted at {space:?}"),
+            Err(Refusal::Conflict(text))
+                if text.contains("--max-state-size")
+                    && (space.used < threshold
+                        || is_ordinary && self.sizing() == Sizing::LargeTasks) =>
+            {
+                format!("the job {name} was refused: {text}")
+            }
+            _ => return,
+        };
+        self.fail(SIZES, text);
     }
 
     /// Checks an update that a scheduler receives.
