@@ -13,6 +13,7 @@ mod registers;
 mod search;
 mod sets;
 mod settles;
+mod sharing;
 mod stalls;
 mod streams;
 #[cfg(test)]
@@ -105,6 +106,7 @@ pub fn check(records: &[Record]) -> Verdict {
         reconciliation::check(records),
         views::check(records),
         jobs::check(records),
+        sharing::check(records),
         digests::check(records),
         catch_up::check(records),
         processes::check(records),

@@ -235,6 +235,10 @@ pub enum Fact {
         /// Whether the job started before a task of a job that it depends on.
         started_early: bool,
     },
+    /// A batch job that competed for the shared agents.
+    Competitor(Competitor),
+    /// The policy of the job queue, and the number of users with recorded usage.
+    Queue { order: String, users: usize },
     /// The number of instances of a service.
     Service {
         name: String,
@@ -256,6 +260,23 @@ pub enum Fact {
     Count { what: String, count: u64 },
     /// A log line that must never occur.
     LogLine { line: String },
+}
+
+/// The result of a batch job that may have been evicted.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Competitor {
+    pub name: String,
+    pub gang: bool,
+    pub preemptible: bool,
+    pub state: String,
+    /// Why the job is waiting or has failed, according to the masters.
+    pub reason: String,
+    /// The number of failures that count towards its retries.
+    pub failures: u64,
+    /// For each task, the numbers of the attempts that started.
+    pub started: Vec<Vec<u32>>,
+    /// For each task, the numbers of the attempts that completed their work.
+    pub finished: Vec<Vec<u32>>,
 }
 
 /// Appends to the file from any thread. Cheap to clone.

@@ -292,6 +292,11 @@ impl fmt::Display for Report {
             let (count, p50, p99, max) = (l.count, l.p50, l.p99, l.max);
             writeln!(f, "{name:<22} {count:>8} {p50:>9.1} {p99:>9.1} {max:>9.1}")?;
         }
+        for (what, count) in &self.counts {
+            if what.starts_with("jobs evicted") {
+                writeln!(f, "{what}: {count}")?;
+            }
+        }
         for missing in &self.missing {
             writeln!(f, "without {missing}")?;
         }

@@ -62,6 +62,15 @@ pub enum TlsMode {
 }
 
 impl Settings {
+    /// Returns the number of additional agents for which jobs compete. An upgrade has none, because
+    /// older releases cannot evict tasks or lend resources.
+    pub fn shared_agents(&self) -> usize {
+        match self.jobs && self.upgrade_to.is_none() {
+            true => 2,
+            false => 0,
+        }
+    }
+
     pub fn requires_tls(&self) -> bool {
         self.tls == TlsMode::Require
     }

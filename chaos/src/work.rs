@@ -23,6 +23,7 @@ use crate::history::{Fact, History};
 use crate::http::Http;
 use crate::nemesis::eventually;
 use crate::world::World;
+pub use jobs::sharing;
 use scheduler::{Command, Handle, Home};
 
 /// How long the cluster may take to become idle after the last fault.
@@ -67,6 +68,10 @@ impl Work {
         if world.settings.jobs {
             let jobs = jobs::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(jobs));
+        }
+        if world.settings.shared_agents() > 0 {
+            let rounds = sharing::run(Arc::clone(world), Arc::clone(&stop));
+            background.push(tokio::spawn(rounds));
         }
         // Older releases may apply a retry twice.
         if world.settings.jobs && world.settings.upgrade_to.is_none() {

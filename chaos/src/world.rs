@@ -20,7 +20,7 @@ use crate::nodes::Nodes;
 use crate::security;
 use crate::settings::{Profile, Settings};
 use crate::time_shift;
-use crate::work::Work;
+use crate::work::{Work, sharing};
 
 /// The port of every process that has its own address.
 const PORT: u16 = 5050;
@@ -118,8 +118,9 @@ impl World {
         security::log_in(self).await?;
         for number in 1..=self.settings.agents {
             let name = format!("agent-{number}");
-            self.start_agent(&name, RESOURCES).await?;
+            self.start_agent(&name, RESOURCES, &[]).await?;
         }
+        sharing::start_agents(self).await?;
         for number in 1..=2 {
             self.start_gateway(number).await?;
         }
@@ -175,8 +176,8 @@ impl World {
         self.start_process(master)
     }
 
-    /// Starts an agent with these resources.
-    pub async fn start_agent(&self, name: &str, resources: &str) -> Result<()> {
+    /// Starts an agent with these resources and additional flags.
+    pub async fn start_agent(&self, name: &str, resources: &str, flags: &[&str]) -> Result<()> {
         let (address, masters) = (self.seat(name)?, self.fronts().join(","));
         let mut agent = self.launcher().agent(name, address, &masters).args([
             &format!("--hostname={}", address.ip()),
@@ -189,7 +190,7 @@ impl World {
         if self.uses_certificates() {
             agent = agent.args(security::join_flags(self, "agent").await?);
         }
-        self.start_process(agent)
+        self.start_process(agent.args(flags))
     }
 
     async fn start_gateway(&self, number: usize) -> Result<()> {

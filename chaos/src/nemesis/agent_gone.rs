@@ -39,7 +39,7 @@ pub async fn run(world: &World, random: &mut StdRng) -> Result<()> {
     let name = format!("spare-{}", world.faults());
     let resources =
         format!("cpus({name}):1;mem({name}):256;disk({name}):256;ports({name}):[40000-40001]");
-    world.start_agent(&name, &resources).await?;
+    world.start_agent(&name, &resources, &[]).await?;
     let result = inject(world, random, &name).await;
     world.nodes.remove(&name).await;
     result

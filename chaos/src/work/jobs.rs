@@ -1,6 +1,8 @@
 //! Batch jobs and services of `caprock job`. Their tasks append a line to a file when they start,
 //! so that the checker does not depend on what the masters report.
 
+pub mod sharing;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -23,6 +25,8 @@ use crate::world::World;
 const NAME: &str = "jobs";
 const PERIOD: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(300);
+/// How long jobs may take after the last fault. Their results must be recorded within [`SETTLE`].
+const FINISH: Duration = Duration::from_secs(SETTLE.as_secs() / 3 * 2);
 const SERVICES: [&str; 2] = ["service-a", "service-b"];
 /// The number of batch jobs between updates or scalings of a service.
 const UPDATE_EVERY: u64 = 8;
@@ -49,14 +53,7 @@ struct Workload {
 
 /// Submits jobs until it is stopped, waits for them, and records the results.
 pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
-    let mut workload = Workload {
-        random: StdRng::seed_from_u64(world.settings.seed ^ 78),
-        world,
-        http: Http::default(),
-        batches: BTreeMap::new(),
-        services: BTreeMap::new(),
-        reported: BTreeMap::new(),
-    };
+    let mut workload = Workload::new(world, 78);
     for service in SERVICES {
         workload.submit_service(service, 0).await;
     }
@@ -71,8 +68,7 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
         workload.poll().await;
         tokio::time::sleep(PERIOD).await;
     }
-    // The caller waits for at most SETTLE, and the results must be recorded before then.
-    let deadline = Instant::now() + SETTLE / 3 * 2;
+    let deadline = Instant::now() + FINISH;
     while !workload.is_idle() && Instant::now() < deadline {
         tokio::time::sleep(RETRY).await;
         workload.poll().await;
@@ -83,6 +79,17 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
 }
 
 impl Workload {
+    fn new(world: Arc<World>, salt: u64) -> Self {
+        Self {
+            random: StdRng::seed_from_u64(world.settings.seed ^ salt),
+            world,
+            http: Http::default(),
+            batches: BTreeMap::new(),
+            services: BTreeMap::new(),
+            reported: BTreeMap::new(),
+        }
+    }
+
     fn file(&self) -> PathBuf {
         self.world.settings.dir.join("job-starts.txt")
     }

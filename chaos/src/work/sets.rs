@@ -206,7 +206,7 @@ async fn get_agents(world: &World, http: &Http) -> Vec<Value> {
 
 async fn agents(world: &World, http: &Http) -> Vec<String> {
     let agents = get_agents(world, http).await;
-    // Skip the spare agent that a fault starts, which is temporary and has only reserved resources.
+    // Skip the shared agents and the spare agent of a fault, which have only reserved resources.
     let infos = agents.iter().map(|agent| &agent["agent_info"]);
     let infos = infos.filter(|info| info["resources"][0]["reservations"].is_null());
     let ids = infos.map(|info| &info["id"]["value"]);
@@ -219,7 +219,8 @@ pub async fn note_elements(world: &World) {
     let http = Http::default();
     let agents = get_agents(world, &http).await;
     let inactive = agents.iter().filter(|a| a["active"] != true).count();
-    let ok = inactive == 0 && agents.len() == world.settings.agents;
+    let expected = world.settings.agents + world.settings.shared_agents();
+    let ok = inactive == 0 && agents.len() == expected;
     let detail = format!("{} agents, {inactive} of them inactive", agents.len());
     world.history.fact("agents", Fact::Settled { ok, detail });
     let mut elements = Vec::new();
