@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import launches
+import preemption
 import quorum
 from report import Results, Row, chart, table
 from systems import Caprock, Etcd, Mesos, Nomad
@@ -42,27 +43,40 @@ def main() -> None:
     parser.add_argument(
         "--scale", type=float, default=1, help="Factor for the amount of work; 0.1 for a quick try"
     )
-    parser.add_argument("--only", choices=["mesos", "quorum"], help="Print only one table")
+    parser.add_argument(
+        "--only", choices=["mesos", "preemption", "quorum"], help="Print only one table"
+    )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
     for installation in "caprock", "mesos", "peers":
         parser.add_argument(f"--{installation}", help=argparse.SUPPRESS)
     flags = parser.parse_args()
     if flags.rounds < 1 or flags.scale <= 0:
         parser.error("--rounds and --scale must be positive")
+    if flags.svg and flags.only == "preemption":
+        parser.error("the chart does not include preemption; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
     results: Results = {}
-    if flags.only != "mesos":
+    nomad = f"{flags.peers}/bin/nomad"
+    if flags.only in (None, "quorum"):
         results |= alternate(
             {
                 "Caprock": lambda: quorum.measure(Caprock(flags.caprock), flags.scale),
-                "Nomad": lambda: quorum.measure(Nomad(f"{flags.peers}/bin/nomad"), flags.scale),
+                "Nomad": lambda: quorum.measure(Nomad(nomad), flags.scale),
                 "etcd": lambda: quorum.measure(Etcd(f"{flags.peers}/bin/etcd"), flags.scale),
             },
             flags.rounds,
         )
         print(f"\nBare `sh -c true`: {quorum.bare_process_rate():,.0f} /s")
-    if flags.only != "quorum":
+    if flags.only in (None, "preemption"):
+        results |= alternate(
+            {
+                "Caprock": lambda: preemption.measure(Caprock(flags.caprock), flags.scale),
+                "Nomad": lambda: preemption.measure(Nomad(nomad), flags.scale),
+            },
+            flags.rounds,
+        )
+    if flags.only in (None, "mesos"):
         # Mesos' agent cannot use cgroups in this setup, so neither does Caprock's.
         caprock = partial(Caprock, flags.caprock, "--launcher=posix")
         results |= alternate(

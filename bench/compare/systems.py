@@ -1,5 +1,6 @@
 """The configuration of each compared system: Mesos, Caprock, etcd and Nomad."""
 
+import getpass
 import json
 import os
 import socket
@@ -17,7 +18,8 @@ from clusters import (
     wait_until,
 )
 
-RESOURCES = "cpus:1000;mem:1000000;disk:1000000;ports:[20000-60000]"
+MEMORY_MB = 1_000_000
+RESOURCES = f"cpus:1000;mem:{MEMORY_MB};disk:1000000;ports:[20000-60000]"
 MESOS_SCRIPTS = Path(__file__).resolve().parent.parent / "mesos"
 
 
@@ -117,6 +119,23 @@ class Caprock(MesosApi, Quorum):
             raise RuntimeError(f"the job failed: {result.stdout}{result.stderr}")
         return True
 
+    def submit(self, address: str, script: Path, count: int, memory: int, is_urgent: bool) -> None:
+        """Submits an urgent or a preemptible batch job, which is named after its script."""
+        job = {
+            "name": script.stem,
+            "user": getpass.getuser(),
+            "command": f". '{script}'",
+            "count": count,
+            "cpus": 1,
+            "mem": memory,
+            "priority": 90 if is_urgent else 10,
+            "preemptible": not is_urgent,
+        }
+        request(address, "/jobs", json.dumps(job))
+
+    def cancel(self, name: str) -> None:
+        request(self.leader(), f"/jobs/{name}", method="DELETE")
+
 
 class Etcd(Quorum):
     # Keys and values are in base64, which any four or eight letters and digits are.
@@ -159,7 +178,7 @@ class Nomad(Quorum):
             "servers": self.rpc[:3],
             "network_interface": "lo",
             "cpu_total_compute": 1_000_000,
-            "memory_total_mb": 1_000_000,
+            "memory_total_mb": MEMORY_MB,
             # Otherwise Nomad would spend the measurement on removing finished allocations.
             "gc_max_allocs": 10_000,
             "gc_disk_usage_threshold": 100,
@@ -221,3 +240,29 @@ class Nomad(Quorum):
 
         wait_until("Nomad's job", is_complete, 5 * WAIT_TIMEOUT)
         return True
+
+    def enable_batch_preemption(self) -> None:
+        path = "/v1/operator/scheduler/configuration"
+        config = request(self.leader(), path)["SchedulerConfig"]
+        config["PreemptionConfig"]["BatchSchedulerEnabled"] = True
+        request(self.leader(), path, json.dumps(config))
+
+    def submit(self, address: str, script: Path, count: int, memory: int, is_urgent: bool) -> None:
+        """Submits an urgent or a preemptible batch job, which is named after its script."""
+        task = {
+            "Name": "script",
+            "Driver": "raw_exec",
+            "Config": {"command": "/bin/sh", "args": ["-c", f". '{script}'"]},
+            "KillSignal": "SIGTERM",
+            "Resources": {"CPU": 1000, "MemoryMB": memory},
+        }
+        job = {
+            "ID": script.stem,
+            "Type": "batch",
+            "Priority": 90 if is_urgent else 10,
+            "TaskGroups": [{"Name": "script", "Count": count, "Tasks": [task]}],
+        }
+        request(address, "/v1/jobs", json.dumps({"Job": job}))
+
+    def cancel(self, name: str) -> None:
+        request(self.leader(), f"/v1/job/{name}", method="DELETE")
