@@ -39,13 +39,21 @@ files:
         next-master:
           retry: {attempts: 3}
       services:
+        # After failed polls, Traefik waits longer than a stop_delay before it polls again. So polls
+        # must also succeed while no master is ready, as during an election or with slow disks.
         masters:
+          failover: {service: ready, fallback: running}
+        ready:
           loadBalancer:
             healthCheck: {path: /ready, interval: 1s, timeout: 900ms}
-            servers:
+            servers: &masters
             {{- range splitList " " (env "CAPROCK_DISCOVERY") }}
               - url: {{ trimSuffix "/services" . }}
             {{- end }}
+        running:
+          loadBalancer:
+            healthCheck: {path: /health, interval: 1s, timeout: 900ms}
+            servers: *masters
 service:
   health: {http: /ping, port: masters, interval: 2s}
   stop_delay: 5s

@@ -11,7 +11,8 @@ use caprock_tests::cluster::free_ports;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
 
-use crate::jobs::job;
+use crate::cli::{caprock, stderr};
+use crate::jobs::{job, try_job};
 
 const TRAEFIK: &str = include_str!("../../examples/routing/traefik.yaml");
 const HAPROXY: &str = include_str!("../../examples/routing/haproxy.yaml");
@@ -89,6 +90,19 @@ async fn wait_for_versions(masters: &str, name: &str, expected: &[&str]) {
     .await;
 }
 
+/// Promotes the canary. After an unplanned election, it must first be healthy for
+/// `min_healthy_time` again.
+async fn promote(cluster: &Cluster) {
+    let output = eventually("a ready canary", async || {
+        let output = try_job(cluster, &["promote", "web", "--wait"]);
+        let error = stderr(&output);
+        ensure!(!error.contains("only 0 of 1 canaries"), "{error}");
+        Ok(output)
+    })
+    .await;
+    assert!(output.status.success(), "{}", stderr(&output));
+}
+
 async fn change_everything_under_load(cluster: &mut Cluster, name: &'static str) -> Result<()> {
     let masters = cluster.addresses();
     wait_for_versions(&masters, name, &["v1"]).await;
@@ -126,10 +140,15 @@ async fn change_everything_under_load(cluster: &mut Cluster, name: &'static str)
     .await;
     job(cluster, &["wait", "web"]);
     wait_for_versions(&masters, name, &["v2", "v3"]).await;
-    job(cluster, &["promote", "web", "--wait"]);
+    promote(cluster).await;
     wait_for_versions(&masters, name, &["v3"]).await;
     is_done.store(true, Ordering::Relaxed);
-    let seen = client.await?.context("a request has failed")?;
+    // Only a panic prints the logs of the masters and agents.
+    let seen = client.await?.unwrap_or_else(|error| {
+        let logs = caprock(&["job", "logs", name, "--masters", &masters]);
+        let stdout = String::from_utf8_lossy(&logs.stdout);
+        panic!("a request has failed: {error:#}\n{stdout}{}", stderr(&logs))
+    });
     assert!(seen.iter().eq(["v1", "v2", "v3"]), "{seen:?}");
     Ok(())
 }
@@ -160,11 +179,14 @@ async fn no_request_through_traefik_fails() -> Result<()> {
     };
     let mut cluster = Cluster::start(3, 0).await?;
     start_agents(&mut cluster).await?;
-    let command = format!("exec {traefik} --entryPoints.tcp-5432.address=:$PORT_DB");
+    let command = format!(
+        "exec {traefik} --entryPoints.tcp-5432.address=:$PORT_DB --api.insecure=true \
+         --entryPoints.traefik.address=127.0.0.1:$PORT_API"
+    );
     let recipe = TRAEFIK.replace("exec traefik", &command);
     submit(
         &cluster,
-        &recipe.replace("http: 31980", "http: auto, db: auto"),
+        &recipe.replace("http: 31980", "http: auto, db: auto, api: auto"),
     )?;
     submit(&cluster, &web("v1", 0).to_string())?;
     change_everything_under_load(&mut cluster, "traefik").await?;
@@ -185,6 +207,24 @@ async fn no_request_through_traefik_fails() -> Result<()> {
     // Traefik must also apply the removal of the last route.
     job(&cluster, &["cancel", "api", "web"]);
     expect(&masters, "http", "/", (404, "404 page not found")).await;
+
+    // Polls must succeed while no master is ready, or Traefik would back off and miss changes.
+    let killed = cluster.kill_leader().await;
+    eventually("Traefik to find no master ready", async || {
+        let proxy = proxies(&masters, "traefik", "api").await?.remove(0);
+        let service = wire::get(&proxy, "/api/http/services/ready@file")
+            .await?
+            .text();
+        ensure!(
+            service.contains("DOWN") && !service.contains("\"UP\""),
+            "{service}"
+        );
+        Ok(())
+    })
+    .await;
+    let poll = "/services?format=traefik";
+    expect(&masters, "masters", poll, (200, "caprock-retry")).await;
+    cluster.masters[killed].start_again()?;
     job(&cluster, &["cancel", "traefik"]);
     Ok(())
 }
