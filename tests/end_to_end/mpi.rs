@@ -1,0 +1,35 @@
+//! Runs the commands of `examples/mpi/README.md` as they are written.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+
+use crate::own_machines::on_own_machines;
+use crate::terminal::{Desk, blocks, repository};
+
+#[test]
+fn mpi_program_runs_as_a_gang_on_three_agents() -> Result<()> {
+    if !Path::new("/usr/bin/mpicc.mpich").exists() {
+        caprock_prerequisites::skip("MPICH is not installed");
+        return Ok(());
+    }
+    on_own_machines("mpi::mpi_program_runs_as_a_gang_on_three_agents", async {
+        let blocks = blocks("examples/mpi/README.md")?;
+        let [(_, dev), (_, commands)] = &blocks[..] else {
+            anyhow::bail!("the README has {} code blocks", blocks.len());
+        };
+        let mut desk = Desk::new()?;
+        let (_cluster, export) = desk.cluster(dev).await?;
+        let mut terminal = desk.terminal(&repository("examples/mpi"))?;
+        terminal.run(&format!("{export} TMPDIR=$HOME")).await?;
+        let mut output = String::new();
+        for command in commands.lines() {
+            output = terminal.run(command).await?;
+        }
+        ensure!(
+            output.contains("pi is 3.14159265, computed by 3 ranks"),
+            "{output}"
+        );
+        Ok(())
+    })
+}
