@@ -123,6 +123,7 @@ async fn exec_runs_a_command_where_the_task_runs() -> Result<()> {
 
 #[tokio::test]
 async fn quorum_commands_show_and_transfer_leadership() -> Result<()> {
+    // The test asserts who leads.
     let cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     let masters = format!("--masters={}", cluster.addresses());

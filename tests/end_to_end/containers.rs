@@ -56,16 +56,14 @@ fn with_port(mut task: TaskInfo, offer: &Offer) -> (TaskInfo, u32) {
     (task, u32::try_from(first).expect("a port"))
 }
 
-async fn get(port: u32, path: &str) -> Result<String, String> {
+async fn get(port: u32, path: &str) -> Result<String> {
     let address = format!("http://127.0.0.1:{port}/{path}");
     let fetched = tokio::process::Command::new("curl")
         .args(["--silent", "--fail", "--max-time", "5", &address])
         .output();
-    let fetched = fetched.await.map_err(|error| error.to_string())?;
-    match fetched.status.success() {
-        true => Ok(String::from_utf8_lossy(&fetched.stdout).into_owned()),
-        false => Err(fetched.status.to_string()),
-    }
+    let fetched = fetched.await?;
+    anyhow::ensure!(fetched.status.success(), "{}", fetched.status);
+    Ok(String::from_utf8_lossy(&fetched.stdout).into_owned())
 }
 
 fn address_of(status: &TaskStatus) -> &str {
@@ -116,10 +114,7 @@ async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()>
     cluster.agents[0].kill();
     cluster.agents[0].start_again()?;
     cluster.wait_for_agents(1).await;
-    assert_eq!(
-        get(port, "group").await.map_err(anyhow::Error::msg)?,
-        "root:x:0:\nnogroup:x:65534:\n"
-    );
+    assert_eq!(get(port, "group").await?, "root:x:0:\nnogroup:x:65534:\n");
     let known = framework.reconcile("server").await?;
     assert_eq!(known.state(), TaskState::TaskRunning);
 

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::process::binary;
 use caprock_tests::{Cluster, Framework, eventually};
 use serde_json::Value;
@@ -119,14 +120,15 @@ async fn followers_see_every_event_once_across_a_failover_and_history_survives()
 
 #[tokio::test]
 async fn a_dead_member_is_replaced_and_a_bundle_needs_no_leader() -> Result<()> {
-    let mut cluster = SecureCluster::start("127.0.0.1", &[], &[]).await?;
+    // An election would interrupt the change of members, which is tried only once.
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &LASTING_LEADER).await?;
     let script = "caprock job submit --name waits --user $ME --command 'echo s3cret' && \
                   caprock token create --role master > master.token && caprock debug whole.tgz && \
                   tar xzOf whole.tgz > text && ! grep s3cret text && tar tzf whole.tgz";
     cluster.prints(script, "jobs.json").await?;
 
     cluster.masters[2].kill();
-    cluster.start_master(4, &[])?;
+    cluster.start_master(4, &LASTING_LEADER)?;
     cluster
         .fails(
             "caprock quorum replace 9 --with $SPARE --yes",

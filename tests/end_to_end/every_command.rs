@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
+use caprock_tests::cluster::LASTING_LEADER;
 
 use crate::command::output;
 use crate::secure_cluster::SecureCluster;
@@ -161,7 +162,8 @@ const CASES: &[Case] = &[
 ];
 
 async fn run_all(host: &'static str) -> Result<()> {
-    let mut cluster = SecureCluster::start(host, &["node-a", "node-b"], &[]).await?;
+    // Each command runs once, and some of them print the leader or change the members.
+    let mut cluster = SecureCluster::start(host, &["node-a", "node-b"], &LASTING_LEADER).await?;
     let mut failures = Vec::new();
     for case in CASES {
         let result = match case {
@@ -174,7 +176,7 @@ async fn run_all(host: &'static str) -> Result<()> {
                 cluster.until(script, expected).await;
                 Ok(())
             }
-            StartSpareMaster => cluster.start_master(4, &[]),
+            StartSpareMaster => cluster.start_master(4, &LASTING_LEADER),
         };
         failures.extend(result.err().map(|error| error.to_string()));
     }

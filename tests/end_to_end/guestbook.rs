@@ -24,7 +24,11 @@ fn every_example_has_a_test() -> Result<()> {
     for entry in std::fs::read_dir(repository("examples"))? {
         let name = entry?.file_name().to_string_lossy().replace('-', "_");
         let is_run = include_str!("main.rs").contains(&format!("mod {name};"));
-        ensure!(is_run, "add a test module that runs examples/{name}");
+        // PyTorch is too large to install for each run, and examples/mpi covers gangs.
+        ensure!(
+            is_run || name == "torchrun",
+            "add a test module that runs examples/{name}"
+        );
     }
     Ok(())
 }

@@ -67,6 +67,7 @@ async fn readiness_and_failure_tolerance_follow_the_quorum() -> Result<()> {
 
 #[tokio::test]
 async fn rolled_back_member_exits_and_is_shown_in_quorum_status() -> Result<()> {
+    // Only the leader that saw the member before its rollback knows how far its log went.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     cluster.assert_members_agree().await;
     let follower = cluster.follower().await;

@@ -25,6 +25,7 @@ struct World {
 
 impl World {
     async fn start(flags: &[&str]) -> Result<Self> {
+        // The tests address the leader and the follower by their roles at the start.
         let lasting = caprock_tests::cluster::LASTING_LEADER;
         let mut cluster = Cluster::start_with(2, 0, &[flags, &lasting].concat()).await?;
         cluster.start_agent(flags)?;

@@ -313,6 +313,7 @@ async fn acls_apply_to_jobs() -> Result<()> {
     let acls = r#"--acls={
         "run_tasks": [{"principals": {"type": "ANY"}, "users": {"values": ["daemon"]}},
                       {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}],
+        "use_priorities": [{"principals": {"type": "ANY"}, "priorities": {"type": "NONE"}}],
         "view_tasks": [{"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
     let cluster = Cluster::start_with(1, 0, &[acls]).await?;
     let submit = |user: &str| try_job(&cluster, &["submit", "--command=x", "--user", user]);
@@ -321,6 +322,9 @@ async fn acls_apply_to_jobs() -> Result<()> {
         refused.contains("Not authorized to run jobs as user 'root'"),
         "{refused}"
     );
+    let urgent = ["submit", "--command=x", "--user=daemon", "--priority=1"];
+    let refused = stderr(&try_job(&cluster, &urgent));
+    assert!(refused.contains("'use_priorities'"), "{refused}");
     assert!(submit("daemon").status.success());
     assert_eq!(
         job(&cluster, &["list"]),

@@ -26,6 +26,7 @@ async fn standings(cluster: &Cluster) -> Vec<(u64, Option<u64>)> {
 
 #[tokio::test]
 async fn follower_returning_from_a_long_pause_causes_no_election() -> Result<()> {
+    // The test asserts that no election happens.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let file = cluster.dir.path().join("runs");
     let follower = cluster.follower().await;
@@ -95,6 +96,7 @@ async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
         "--leader-max-loop-delay=0ms",
         "--leader-min-tenure=1secs",
     ];
+    // An election would replace the slow leader before it steps down by itself.
     let flags = [&flags[..], &LASTING_LEADER].concat();
     let cluster = Cluster::start_with(3, 1, &flags).await?;
     let gateway = cluster.start_gateway(&[]).await?;
@@ -156,6 +158,7 @@ async fn cpu_starved_leader_transfers_leadership() -> Result<()> {
         // An fsync during which the process was stopped looks slow, too.
         "--leader-max-fsync=0ms",
         "--leader-min-tenure=1secs",
+        // The leader is stopped repeatedly, and must step down before it is replaced.
         "--election-timeout-min=3secs",
         "--election-timeout-max=5secs",
     ];

@@ -199,6 +199,7 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
 
 #[tokio::test]
 async fn a_change_that_would_lose_the_quorum_is_refused() -> Result<()> {
+    // The test removes members that it takes for followers.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     cluster.assert_members_agree().await;
     let all = cluster.addresses();

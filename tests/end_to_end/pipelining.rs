@@ -38,6 +38,7 @@ async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>
 
 #[tokio::test]
 async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() -> Result<()> {
+    // The scheduler's stream would end with its leader.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     let address = cluster.masters[leader].address();
@@ -58,6 +59,7 @@ async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() 
 
 #[tokio::test]
 async fn task_id_is_reusable_right_after_a_pipelined_acknowledgement() -> Result<()> {
+    // The scheduler's stream would end with its leader.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     for member in [leader, (leader + 1) % 3] {

@@ -45,6 +45,7 @@ async fn ready_says(master: &Process, text: &str) {
 
 #[tokio::test]
 async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> {
+    // The member whose disk hangs must stay a follower.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let dir = cluster.dir.path().to_owned();
     std::fs::write(dir.join("stall.c"), STALL)?;
@@ -75,6 +76,7 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
 
 #[tokio::test]
 async fn transfer_to_a_stopped_member_fails_and_costs_no_election() -> Result<()> {
+    // The test asserts that no election happens.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     cluster.assert_members_agree().await;
     let leader = cluster.masters[cluster.leader().await].address();
@@ -189,6 +191,7 @@ async fn leader_that_the_agents_have_lost_transfers_leadership() -> Result<()> {
     for (place, master) in masters.into_iter().enumerate() {
         net.serve(&master.name, proxies[place], listen[place])
             .await?;
+        // Only a transfer may replace the leader.
         let master = master
             .args(["--leader-min-tenure=1secs"])
             .args(LASTING_LEADER);

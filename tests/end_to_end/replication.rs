@@ -32,6 +32,7 @@ async fn leader_with_a_lease_answers_no_read_without_a_quorum() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_follower_is_reported_with_the_reason_and_logged_once() -> Result<()> {
+    // The test reads the log of one leader.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     cluster.masters[follower].kill();

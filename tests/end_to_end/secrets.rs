@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::Result;
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{Environment, TaskState};
+use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::framework::command_task;
 use caprock_tests::{Cluster, Framework};
 use serde_json::json;
@@ -27,7 +28,9 @@ service: {min_healthy_time: 0s}
 
 #[tokio::test]
 async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<()> {
-    let mut cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[ACLS]).await?;
+    // The test looks the leader up once, in order to kill it.
+    let flags = [&[ACLS][..], &LASTING_LEADER].concat();
+    let mut cluster = SecureCluster::start("127.0.0.1", &["node-a"], &flags).await?;
     fs::write(cluster.path("db.yaml"), JOB)?;
     fs::write(cluster.path("key"), b"\0\xffsesame-key\n")?;
     cluster

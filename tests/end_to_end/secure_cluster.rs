@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
+use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::{AGENT_SHUTDOWN, binary};
 use caprock_tests::{Process, eventually};
 use tempfile::TempDir;
@@ -78,7 +78,7 @@ impl SecureCluster {
             format!("--data-dir={}", self.path(&name).display()),
             CREDENTIALS.to_owned(),
         ];
-        arguments.extend(LASTING_LEADER.iter().chain(flags).map(ToString::to_string));
+        arguments.extend(flags.iter().map(ToString::to_string));
         let master = self.spawn("master", &name, address(id), &arguments)?;
         self.masters.push(master);
         Ok(())

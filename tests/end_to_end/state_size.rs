@@ -64,6 +64,8 @@ async fn full_state_refuses_jobs_and_secrets_until_jobs_are_cancelled() -> Resul
         200,
         "a secret can be rotated"
     );
+    let refusals = metric(&address, "caprock/state/refusals").await?;
+    assert_eq!(refusals as u64, 3, "two jobs and a secret");
 
     let file = cluster.dir.path().join("backup").display().to_string();
     let saved = caprock(&["snapshot", "save", "--no-key", "--masters", &address, &file]);

@@ -36,6 +36,7 @@ async fn replacement_watchdog_reports_a_killed_leader_under_tls() -> Result<()> 
     let created = create.args(["token", "create", "--new-cluster"]).output();
     std::fs::write(&token, created.await?.stdout)?;
     let token = format!("--join-token-file={}", token.display());
+    // The watchdog must start the election, not the timeout.
     let flags = [&LASTING_LEADER[..], &[LOG, "--tls=require", &token]].concat();
     let mut cluster = Cluster::start_masters(dir, &free_ports(3)?, &flags)?;
     let (_, first) = new_watchdog(&cluster, &[]).await;

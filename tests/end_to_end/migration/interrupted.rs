@@ -196,6 +196,7 @@ async fn migrate_with_restarts(count: usize) -> Result<()> {
     let flag = |name: &str| format!("--{name}={}", config[name].as_str().unwrap_or_default());
     let flags = [flag("zk-announce"), flag("await-import")];
     let flags = flags.iter().take(count).map(String::as_str);
+    // The operator event stream below would end with its leader.
     let flags: Vec<&str> = flags.chain(LASTING_LEADER).collect();
     let mut cluster = Cluster::start_with(3, 0, &flags).await?;
     let masters = format!("--masters={}", cluster.addresses());
