@@ -141,7 +141,9 @@ impl Session {
     ) -> Vec<T> {
         self.adopt_after_restore(now, cluster);
         let mut requests = requests.into_iter().peekable();
-        if requests.peek().is_some() || now >= self.refresh_at {
+        // A cluster without jobs does not pay for a second copy of its agents.
+        let is_due = now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy());
+        if requests.peek().is_some() || is_due {
             self.refresh(now, cluster);
         }
         let mut results = Vec::new();

@@ -21,7 +21,10 @@ impl LeaderState {
             index: cx.registry.applied(),
         });
         self.agents.recover(cx.registry);
-        self.arm_reregistration(cx);
+        cx.wake(
+            cx.now + cx.config.agent_reregister_timeout,
+            TimerKey::Reregistration,
+        );
         if !faults::is(Fault::ForgetDrains) {
             self.drains.recover(cx.registry, cx.now);
         }

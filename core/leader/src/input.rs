@@ -49,7 +49,9 @@ pub enum TimerKey {
     PingAgents,
     /// Send the next batch of pings.
     SendPings,
-    /// The deadline for an agent to attach after an election or a disconnection.
+    /// The deadline for all agents to attach after an election.
+    Reregistration,
+    /// The deadline for one agent to attach, for example after a disconnection.
     AgentDeadline(String),
     /// Mark the next missing agent unreachable, as the removal rate limit allows.
     GiveUpAgent,

@@ -276,6 +276,7 @@ impl LeaderState {
             TimerKey::GiveTurns => self.give_turns(cx),
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
+            TimerKey::Reregistration => self.reregistration_deadline(cx),
             TimerKey::AgentDeadline(id) => self.agent_deadline(cx, &id.into()),
             TimerKey::GiveUpAgent => self.remove_next_missing_agent(cx),
             TimerKey::FlushUpdates => self.task_handler().flush_timer(cx),

@@ -3,12 +3,16 @@
 //!
 //! Everything that clients can add without a bound on its number is counted. The history has its
 //! own limit instead, because no client could free it.
+//!
+//! The same pass over changed agents maintains the index of irregular agents.
+
+use std::sync::Arc;
 
 use caprock_model::{AgentId, FrameworkId};
 use caprock_proto::caprock::registry::entry::Command;
 use prost::Message;
 
-use crate::{Agent, Executor, Framework, JournalMark, Map, PackedStatus, Registry, Task};
+use crate::{Agent, Executor, Framework, JournalMark, Map, PackedStatus, Registry, Set, Task};
 
 /// The bytes that each record needs besides its content.
 const RECORD_BYTES: usize = 64;
@@ -63,6 +67,7 @@ pub(crate) struct Ledger {
     agents: Map<AgentId, usize>,
     frameworks: Map<FrameworkId, usize>,
     secrets: usize,
+    irregular_agents: Set<AgentId>,
 }
 
 impl Ledger {
@@ -71,7 +76,14 @@ impl Ledger {
         self.total = (self.total + after).saturating_sub(before);
     }
 
-    fn set_agent(&mut self, id: &AgentId, size: Option<usize>) {
+    fn set_agent(&mut self, id: &AgentId, agent: Option<&Agent>) {
+        let is_irregular =
+            |it: &Agent| !it.is_reachable() || it.drain.is_some() || !it.operations.is_empty();
+        match agent.is_some_and(is_irregular) {
+            true => self.irregular_agents.insert_mut(id.clone()),
+            false => drop(self.irregular_agents.remove_mut(id)),
+        }
+        let size = agent.map(Measured::size);
         let before = replace(&mut self.agents, id, size);
         self.exchange(before, size.unwrap_or(0));
     }
@@ -114,6 +126,13 @@ impl Registry {
         self.ledger.history
     }
 
+    /// Returns the agents that are unreachable, draining or have operations, ordered by ID. A new
+    /// leader needs only these, and they are few even in a large cluster.
+    pub fn irregular_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        let ids = self.ledger.irregular_agents.iter();
+        ids.filter_map(|id| self.agent(id))
+    }
+
     /// Measures the agents, frameworks and secrets that a command has changed since `mark`. The
     /// other records are counted where they are added and removed.
     pub(crate) fn measure_changes(&mut self, command: &Command, mark: JournalMark) {
@@ -136,8 +155,8 @@ impl Registry {
             return;
         };
         for id in &changes.agents {
-            let size = self.agent(id).map(|agent| agent.size());
-            self.ledger.set_agent(id, size);
+            self.ledger
+                .set_agent(id, self.agents.get(id).map(AsRef::as_ref));
         }
         for id in &changes.frameworks {
             let size = self.framework(id).map(|framework| framework.size());
@@ -154,7 +173,7 @@ impl Registry {
     pub(crate) fn measure_all(&self) -> Ledger {
         let mut ledger = Ledger::default();
         for agent in self.agents() {
-            ledger.set_agent(&agent.id, Some(agent.size()));
+            ledger.set_agent(&agent.id, Some(agent));
             let executors = agent.executors.values().map(|executor| executor.size());
             ledger.exchange(0, executors.sum());
         }
@@ -185,6 +204,9 @@ impl Registry {
     /// Describes how the running totals differ from a new measurement.
     pub(crate) fn check_ledger(&self) -> Option<String> {
         let (kept, measured) = (&self.ledger, self.measure_all());
+        if kept.irregular_agents != measured.irregular_agents {
+            return Some("the index of irregular agents is wrong".to_owned());
+        }
         (*kept != measured).then(|| {
             format!(
                 "the sizes of state and history are {} and {}, and should be {} and {}",

@@ -21,7 +21,7 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::agents::reservations::{cover_reservations, id_to_adopt_as};
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
-use crate::input::{AgentSessionId, TimerKey};
+use crate::input::AgentSessionId;
 use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::expected_of;
@@ -321,14 +321,6 @@ impl LeaderState {
                 self.refuse_agent(cx, session, rejection.to_string(), gone);
             }
             Verdict::NotCommitted | Verdict::Unknown => self.ask_again(cx, session),
-        }
-    }
-
-    /// Sets a deadline for each agent that must attach to this leader.
-    pub(crate) fn arm_reregistration(&mut self, cx: &mut StepContext<'_>) {
-        let at = self.elected_at + cx.config.agent_reregister_timeout;
-        for (agent, _) in self.agents.peers() {
-            cx.wake(at, TimerKey::AgentDeadline(agent.to_string()));
         }
     }
 }

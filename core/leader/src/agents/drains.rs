@@ -38,7 +38,10 @@ pub(crate) struct Drains {
 
 impl Drains {
     pub fn recover(&mut self, registry: &Registry, now: Millis) {
-        for agent in registry.agents().filter(|agent| agent.drain.is_some()) {
+        for agent in registry
+            .irregular_agents()
+            .filter(|agent| agent.drain.is_some())
+        {
             self.watch(registry, &agent.id, now);
         }
     }

@@ -143,6 +143,15 @@ impl LeaderState {
         cx.wake(cx.now + cx.config.agent_reregister_timeout, key());
     }
 
+    pub(crate) fn reregistration_deadline(&mut self, cx: &mut StepContext<'_>) {
+        let peers = self.agents.peers();
+        let missing = peers
+            .filter(|(_, peer)| peer.presence == Presence::Recovered && peer.predates_election);
+        for agent in missing.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.agent_deadline(cx, &agent);
+        }
+    }
+
     pub(crate) fn agent_deadline(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         let Some(peer) = self.agents.peer(agent) else {
             return;

@@ -54,11 +54,13 @@ impl LeaderState {
             .is_some_and(|seen| Arc::ptr_eq(seen, schedule));
         if !same {
             self.windows.schedule = Some(Arc::clone(schedule));
-            for agent in registry.agents() {
-                self.update_maintenance_window(cx, agent);
+            if !schedule.windows.is_empty() || !self.windows.of_agent.is_empty() {
+                for agent in registry.agents() {
+                    self.update_maintenance_window(cx, agent);
+                }
             }
         }
-        if std::mem::take(&mut self.windows.to_clear) {
+        if std::mem::take(&mut self.windows.to_clear) && !registry.maintenance().down.is_empty() {
             for agent in registry.agents().filter(|agent| agent.is_reachable()) {
                 self.clear_machine(cx, agent);
             }

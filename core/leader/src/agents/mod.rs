@@ -65,6 +65,8 @@ pub(crate) struct Peer {
     pub attaching: Option<AgentSessionId>,
     /// The most recent stream that identified itself as this agent.
     stream: Option<AgentSessionId>,
+    /// Whether the agent was reachable in the registry at the election.
+    pub predates_election: bool,
     /// Whether the agent first registered in this term and has not attached yet.
     pub is_new: bool,
     /// The number of pending attachments, including those of closed streams.
@@ -88,6 +90,7 @@ impl Peer {
             removing: false,
             attaching: None,
             stream: None,
+            predates_election: false,
             is_new: false,
             attachments: 0,
             deferred: None,
@@ -151,7 +154,7 @@ impl Agents {
         for agent in registry.agents() {
             self.index(agent);
             if agent.is_reachable() {
-                self.peer_or_new(&agent.id);
+                self.peer_or_new(&agent.id).predates_election = true;
             }
         }
     }
@@ -226,15 +229,11 @@ impl Agents {
         stale.cloned().collect()
     }
 
-    pub fn count(&self) -> usize {
-        self.peers.len()
-    }
-
-    /// Iterates over all agents, starting after `last` and wrapping around.
+    /// Iterates over the attached agents, starting after `last` and wrapping around.
     pub fn around(&self, last: &AgentId) -> impl Iterator<Item = &AgentId> {
-        let after = self.peers.range::<AgentId, _>((Excluded(last), Unbounded));
+        let after = self.connected.range((Excluded(last.clone()), Unbounded));
         after
-            .chain(self.peers.range::<AgentId, _>(..=last))
+            .chain(self.connected.range(..=last.clone()))
             .map(|(id, _)| id)
     }
 

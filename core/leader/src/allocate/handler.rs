@@ -74,7 +74,7 @@ impl AllocationHandler<'_> {
         let most = cx.config.agents_per_run;
         // All other placement policies need to compare all agents.
         let may_slice = matches!(cx.config.placement, Placement::Random);
-        if may_slice && self.agents.count() > most {
+        if may_slice && self.agents.connected().size() > most {
             if std::mem::take(&mut everything) {
                 allocation.round.begin(self.agents);
             }

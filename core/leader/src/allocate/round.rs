@@ -20,9 +20,9 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Starts a pass over all agents.
+    /// Starts a pass over all attached agents.
     pub fn begin(&mut self, agents: &Agents) {
-        self.left = agents.count();
+        self.left = agents.connected().size();
         self.deferred.clear();
     }
 

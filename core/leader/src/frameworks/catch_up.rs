@@ -290,7 +290,9 @@ impl<'a> Comparison<'a> {
             true => id.as_str() != cursor.agent_id,
             false => removed.at >= since,
         });
-        let unreachable = registry.agents().filter(|agent| !agent.is_reachable());
+        let unreachable = registry
+            .irregular_agents()
+            .filter(|agent| !agent.is_reachable());
         let unreachable = unreachable.map(|agent| &agent.id);
         for id in newer.map(|(id, _)| id).chain(unreachable) {
             if !view.agents.get(id.as_str()).is_some_and(|it| it.failed) {
@@ -468,7 +470,10 @@ impl<'a> Comparison<'a> {
             }),
             ..SchedulerView::default()
         };
-        for agent in registry.agents().filter(|agent| !agent.is_reachable()) {
+        for agent in registry
+            .irregular_agents()
+            .filter(|agent| !agent.is_reachable())
+        {
             // The registry forgets the executors of an unreachable agent until it returns.
             let known = view.agents.get(agent.id.as_str());
             let mut known = known.cloned().unwrap_or_default();
@@ -515,7 +520,7 @@ impl<'a> Comparison<'a> {
     /// Returns the operations of the framework that have an ID.
     fn operations(&self) -> BTreeMap<&'a str, (&'a Agent, &'a Operation)> {
         let mut found = BTreeMap::new();
-        for agent in self.registry.agents() {
+        for agent in self.registry.irregular_agents() {
             for operation in agent.operations.values() {
                 if operation.framework_id.as_ref() == Some(&self.framework.id)
                     && let Some(id) = operation.id()

@@ -290,9 +290,25 @@ impl LeaderState {
 
     /// Sends the framework's new info to its agents, which then resend their pending updates.
     pub(crate) fn send_framework_info(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
-        let tasks = framework.tasks.values().map(|task| &task.agent_id);
-        let executors = framework.executors.iter().map(|(agent, _)| agent);
-        let agents: BTreeSet<&AgentId> = tasks.chain(executors).collect();
+        let attached = self.agents.connected();
+        // After an election, few agents are attached, however many tasks the framework has.
+        let agents: BTreeSet<&AgentId> = if attached.size() < framework.tasks.size() {
+            let hosts_it = |id: &&AgentId| {
+                cx.registry
+                    .agent(id)
+                    .filter(|it| it.is_reachable())
+                    .is_some_and(|agent| {
+                        agent.tasks_of(&framework.id).next().is_some()
+                            || agent.executors.keys().any(|(id, _)| *id == framework.id)
+                    })
+            };
+            attached.keys().filter(hosts_it).collect()
+        } else {
+            let tasks = framework.tasks.values().map(|task| &task.agent_id);
+            tasks
+                .chain(framework.executors.iter().map(|(agent, _)| agent))
+                .collect()
+        };
         for agent in agents {
             orders::update_framework(cx, &self.agents, agent, framework);
         }
