@@ -127,6 +127,11 @@ impl World {
                 self.observe_applied(member, index, &entry, &outcome);
                 self.log_applied(member, index, outcome);
             }
+            // Elections then find standbys that are current, and others that lag.
+            if index.is_multiple_of(7) {
+                let state = &mut self.members[member];
+                state.leader.stand_by(&state.registry);
+            }
             self.runner_sees_entry(member);
             self.snapshot_if_due(member);
         }
@@ -174,13 +179,8 @@ impl World {
         self.members[member].office = Some(term);
         self.members[member].known_term = term;
         let master = master_info(member, term);
-        self.step_member(member, Input::Elected { term, master });
         self.announce(member);
-        let hellos = self.members[member].hellos.clone();
-        for (pipe, hello) in hellos {
-            let session = AgentSessionId(pipe);
-            self.step_member(member, Input::AgentConnected { session, hello });
-        }
+        self.step_member(member, Input::Elected { term, master });
         self.start_runner(member);
         self.observe_office(member);
     }
@@ -192,6 +192,11 @@ impl World {
         self.members[member].office = None;
         self.members[member].waiting.clear();
         self.members[member].timers.clear();
+        let hellos = self.members[member].hellos.clone();
+        for (pipe, hello) in hellos {
+            let session = AgentSessionId(pipe);
+            self.step_member(member, Input::AgentConnected { session, hello });
+        }
         self.end_schedulers(member);
         self.announce(member);
     }
@@ -246,7 +251,6 @@ impl World {
 
     /// Handles a message from an agent's session.
     pub fn deliver_to_member(&mut self, member: usize, pipe: PipeId, message: from_agent::Message) {
-        let leads = self.members[member].office.is_some();
         let session = AgentSessionId(pipe);
         if let from_agent::Message::Health(report) = &message {
             let has_conditions = !report.conditions.is_empty();
@@ -256,12 +260,9 @@ impl World {
             from_agent::Message::Hello(hello) => {
                 self.members[member].hellos.insert(pipe, hello.clone());
                 self.send_standing(member, pipe);
-                if leads {
-                    self.step_member(member, Input::AgentConnected { session, hello });
-                }
+                self.step_member(member, Input::AgentConnected { session, hello });
             }
-            message if leads => self.step_member(member, Input::AgentMessage { session, message }),
-            _ => {}
+            message => self.step_member(member, Input::AgentMessage { session, message }),
         }
     }
 
@@ -270,7 +271,7 @@ impl World {
         let leads = self.members[member].office.is_some();
         let known = self.members[member].hellos.remove(&pipe).is_some();
         match client {
-            Node::Agent(_) if leads && known => {
+            Node::Agent(_) if known => {
                 self.step_member(member, Input::AgentDisconnected(AgentSessionId(pipe)));
             }
             Node::Scheduler(_) if leads => {

@@ -209,6 +209,7 @@ impl Agent {
     /// Emits the collected effects, starting with the checkpoint of changed records.
     pub fn flush(&mut self, out: &mut Effects) {
         self.review_evictions();
+        self.announce_updates();
         for (framework, executor) in std::mem::take(&mut self.resized) {
             self.resize_container(&framework, &executor);
         }

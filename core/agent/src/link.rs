@@ -1,7 +1,7 @@
 //! Standing sessions to every master. The agent sends Hello, each master replies with its
 //! leadership status, and the agent attaches through the leader's link.
 
-use caprock_proto::caprock::session::{FromMaster, Hello, Ping, Pong, Standing};
+use caprock_proto::caprock::session::{FromMaster, HasUpdates, Hello, Ping, Pong, Standing};
 use caprock_proto::caprock::session::{from_agent, from_master};
 
 use caprock_model::{DurationMs, Millis};
@@ -23,6 +23,8 @@ pub(crate) struct Link {
     pub attach_at: Millis,
     /// The framework of the last launch, which the leader need not send again.
     pub last_framework: Option<FrameworkInfo>,
+    /// Whether `HasUpdates` was sent since the agent was last attached.
+    pub knows_of_updates: bool,
 }
 
 impl Agent {
@@ -44,6 +46,21 @@ impl Agent {
             remembers_framework: true,
         };
         self.send_to_master(link, from_agent::Message::Hello(hello));
+    }
+
+    /// Notifies each master once if status updates are waiting for a leader. In a large cluster,
+    /// the agent's regular turn to attach can be half a minute away.
+    pub(crate) fn announce_updates(&mut self) {
+        let is_waiting = self.attachment.is_none() && self.pending_update_bytes > 0;
+        let mut unaware = Vec::new();
+        for (id, link) in &mut self.links {
+            if !std::mem::replace(&mut link.knows_of_updates, is_waiting) && is_waiting {
+                unaware.push(*id);
+            }
+        }
+        for link in unaware {
+            self.send_to_master(link, from_agent::Message::HasUpdates(HasUpdates {}));
+        }
     }
 
     pub(crate) fn link_down(&mut self, link: LinkId) {

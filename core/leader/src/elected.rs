@@ -1,4 +1,4 @@
-//! The first step of a term, which rebuilds the leader's in-memory state from the registry.
+//! The first step of a term, which completes the state that the standby has prepared.
 
 use caprock_model::FrameworkId;
 use caprock_model::faults::{self, Fault};
@@ -20,7 +20,7 @@ impl LeaderState {
             at: cx.now,
             index: cx.registry.applied(),
         });
-        self.agents.recover(cx.registry);
+        self.give_turns(cx);
         cx.wake(
             cx.now + cx.config.agent_reregister_timeout,
             TimerKey::Reregistration,

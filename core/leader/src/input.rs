@@ -108,6 +108,7 @@ pub enum Input {
         master: MasterInfo,
     },
     /// This member is no longer the leader, or cannot prove that it is. All sessions are closed.
+    /// The shell then repeats `AgentConnected` for the streams that stay open.
     Deposed,
     /// A SUBSCRIBE call. The shell has chosen the session and stream ID, and responds with 200 and
     /// the stream only after [`crate::Reply::Stream`].
@@ -149,7 +150,7 @@ pub enum Input {
         principal: Option<String>,
         step: MigrationStep,
     },
-    /// An agent opened a session stream with this master.
+    /// An agent opened a session stream with this master, whether or not it is the leader.
     AgentConnected {
         session: AgentSessionId,
         hello: session::Hello,

@@ -26,6 +26,7 @@
 //! | `operations` | reservations and volumes: orders to agents, status and reconciliation |
 //! | `allocate` | scheduling of allocation runs, the allocator's view and quota accounting |
 //! | `operator` | the operator API calls that modify state |
+//! | `standby` | the state that a follower keeps ready for its election |
 //! | `migration` | imports from a Mesos cluster, and the wait for its agents |
 //!
 //! `call` validates a scheduler call and dispatches it. Modules that need only part of the state
@@ -55,6 +56,7 @@ mod operator;
 mod orders;
 mod proposals;
 mod shared_order;
+mod standby;
 mod state;
 mod sweep;
 mod tasks;
@@ -88,21 +90,24 @@ use frameworks::first_subscribe::names_framework;
 use frameworks::sessions::Session;
 use metrics::Counters;
 use operator::caller::OperatorCaller;
+use standby::Standby;
 use state::LeaderState;
 
-/// Makes the cluster's decisions while this member is the leader, and is idle otherwise.
+/// Makes the cluster's decisions while this member is the leader, and prepares to otherwise.
 #[derive(Debug)]
 pub struct Leader {
     config: Config,
     /// The counters since the election.
     metrics: Counters,
     state: Option<Box<LeaderState>>,
+    standby: Standby,
 }
 
 impl Leader {
     /// Creates the state machine for a member that is not yet the leader.
     pub fn new(config: Config) -> Self {
         Self {
+            standby: Standby::new(&config),
             config,
             metrics: Counters::default(),
             state: None,
@@ -123,26 +128,38 @@ impl Leader {
     /// Performs the first half of a step. Consecutive status updates taken before one
     /// [`flush`](Self::flush) share a log entry.
     pub fn take(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
-        let (leadership, mut cx) = self.begin(registry, now, out);
+        let (leadership, standby, mut cx) = self.begin(registry, now, out);
         match input {
             Input::Elected { term, master } => {
                 abandon(leadership, &mut cx);
                 *cx.metrics = Counters::default();
-                let mut state = Box::new(LeaderState::new(cx.config, term, now, master));
+                let standby = std::mem::replace(standby, Standby::new(cx.config));
+                let mut state = standby.promote(&cx, term, master);
                 state.elected(&mut cx);
                 *leadership = Some(state);
             }
             Input::Deposed => abandon(leadership, &mut cx),
             input => match leadership {
                 Some(state) => state.step(&mut cx, input),
-                None => refuse(&mut cx, &input),
+                None => {
+                    standby.note(now, &input);
+                    refuse(&mut cx, &input);
+                }
             },
+        }
+    }
+
+    /// Brings the state that this member would lead with up to date. A follower should call this
+    /// regularly, because whatever is left is done at its election.
+    pub fn stand_by(&mut self, registry: &Registry) {
+        if self.state.is_none() {
+            self.standby.follow(&self.config, registry);
         }
     }
 
     /// Proposes the queued status updates.
     pub fn flush(&mut self, registry: &Registry, now: Millis, out: &mut Effects) {
-        let (leadership, mut cx) = self.begin(registry, now, out);
+        let (leadership, _, mut cx) = self.begin(registry, now, out);
         if let Some(state) = leadership {
             state.task_handler().flush_updates(&mut cx);
         }
@@ -153,7 +170,11 @@ impl Leader {
         registry: &'a Registry,
         now: Millis,
         out: &'a mut Effects,
-    ) -> (&'a mut Option<Box<LeaderState>>, StepContext<'a>) {
+    ) -> (
+        &'a mut Option<Box<LeaderState>>,
+        &'a mut Standby,
+        StepContext<'a>,
+    ) {
         let cx = StepContext {
             registry,
             now,
@@ -161,7 +182,7 @@ impl Leader {
             metrics: &mut self.metrics,
             out,
         };
-        (&mut self.state, cx)
+        (&mut self.state, &mut self.standby, cx)
     }
 
     /// Returns a view of the in-memory state for readers.

@@ -79,9 +79,8 @@ pub(crate) struct LeaderState {
 
 impl LeaderState {
     pub fn new(config: &Config, term: Term, now: Millis, master: MasterInfo) -> Self {
-        let allocation = Allocation::new(config, term);
+        let allocation = Allocation::new(config);
         let new_ids = NewIds::new(&master);
-        let agents = Agents::new(&master);
         Self {
             term,
             elected_at: now,
@@ -93,7 +92,7 @@ impl LeaderState {
             offers: Offers::default(),
             rescinded: RescindedOffers::default(),
             filters: Filters::default(),
-            agents,
+            agents: Agents::default(),
             pace: Pace::default(),
             unsent_pings: VecDeque::new(),
             proposals: Proposals::new(term),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_leader::{Effects, Input, Leader, SessionId, Term, TimerKey};
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
 use caprock_proto::caprock::session;
 use caprock_raft_store::Leadership;
@@ -31,6 +31,8 @@ const BATCH: usize = 512;
 const GATHER_ROUNDS: usize = 3;
 /// How often a leader without its lease checks for it.
 const LEASE_POLL: Duration = Duration::from_millis(5);
+/// How often a follower updates the state that it would lead with.
+const STANDBY_INTERVAL: DurationMs = DurationMs(250);
 
 /// The settings of the driver.
 #[derive(Debug)]
@@ -64,6 +66,7 @@ pub struct Driver {
     member_addresses: watch::Receiver<Vec<String>>,
     announcements: Announcements,
     timers: Timers,
+    standby_at: Millis,
     proposer: Proposer,
     next_request: u64,
     next_session: u64,
@@ -119,6 +122,7 @@ impl Driver {
             members: Arc::new(session::Members { addresses }),
             member_addresses,
             timers: Timers::default(),
+            standby_at: Millis::default(),
             proposer,
             next_request: 1,
             next_session: 1,
@@ -150,7 +154,10 @@ impl Driver {
 
     async fn wait(&mut self) -> Wakeup {
         let now = clock::now();
-        let timer = self.timers.next_at().map(|at| until(now, at));
+        let timer = self
+            .term
+            .map_or(Some(self.standby_at), |_| self.timers.next_at());
+        let timer = timer.map(|at| until(now, at));
         let announce = self.announcements.at.map(|at| until(now, at));
         let announces = announce.is_some() && self.term.is_none() && self.agents.len() > 0;
         tokio::select! {
@@ -231,6 +238,9 @@ impl Driver {
             self.leader
                 .flush(&registry, clock::now(), &mut self.effects);
             self.published.set_view(self.leader.view());
+        } else if clock::now() >= self.standby_at {
+            self.leader.stand_by(&self.published.registry());
+            self.standby_at = clock::now() + STANDBY_INTERVAL;
         }
         // Closing a stream that is too slow produces new effects, which must be performed too.
         while !self.effects.is_empty() {

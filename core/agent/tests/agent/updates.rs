@@ -1,11 +1,13 @@
 //! Tests that status updates are sent in order, one at a time, and are retried.
 
 use bytes::Bytes;
-use caprock_proto::caprock::session::{Acknowledge, UpdateFramework, order};
+use caprock_proto::caprock::session::{
+    Acknowledge, HasUpdates, UpdateFramework, from_agent, order,
+};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::executor::event;
 
-use caprock_agent_core::{Effect, Input};
+use caprock_agent_core::{Effect, Input, LinkId};
 use caprock_core_testing::agent::*;
 
 #[test]
@@ -153,4 +155,15 @@ fn only_state_that_matters_after_a_power_loss_is_synced() {
     assert!(outlasts_power(&ended), "its end has to be told");
     let first = updates(&started).remove(0);
     assert!(!outlasts_power(&rig.acknowledge(&first)));
+}
+
+#[test]
+fn agent_without_a_leader_tells_the_other_masters_once_that_it_has_updates() {
+    let mut rig = AgentRig::attached();
+    let (container, other) = (rig.run(task("t")), LinkId(LINK.0 + 1));
+    rig.step(Input::LinkUp(other));
+    assert_eq!(to_masters(&rig.step(Input::LinkDown(LINK))), []);
+    let notice = from_agent::Message::HasUpdates(HasUpdates {});
+    assert_eq!(to_masters(&rig.exited(&container, 0)), [(other, notice)]);
+    assert_eq!(to_masters(&rig.advance(100_000)), []);
 }

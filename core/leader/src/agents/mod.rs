@@ -63,8 +63,6 @@ pub(crate) struct Peer {
     pub removing: bool,
     /// The stream whose attachment is waiting to be committed.
     pub attaching: Option<AgentSessionId>,
-    /// The most recent stream that identified itself as this agent.
-    stream: Option<AgentSessionId>,
     /// Whether the agent was reachable in the registry at the election.
     pub predates_election: bool,
     /// Whether the agent first registered in this term and has not attached yet.
@@ -89,7 +87,6 @@ impl Peer {
             holds: BTreeMap::new(),
             removing: false,
             attaching: None,
-            stream: None,
             predates_election: false,
             is_new: false,
             attachments: 0,
@@ -104,6 +101,8 @@ impl Peer {
 /// One open stream.
 #[derive(Debug, Default)]
 struct Link {
+    /// The agent's ID in its `Hello`, or its host name if it had not been admitted yet.
+    name: Arc<str>,
     /// The agent that attached, or is attaching, on it.
     agent: Option<AgentId>,
     /// Whether the stream is still waiting for its turn to attach.
@@ -119,6 +118,8 @@ pub(crate) struct Agents {
     pub leader_address: String,
     peers: BTreeMap<AgentId, Peer>,
     links: BTreeMap<AgentSessionId, Link>,
+    /// The most recent link of each name. It only decides which link is asked to attach early.
+    named: BTreeMap<Arc<str>, AgentSessionId>,
     /// An index of links by their agent.
     assigned: BTreeSet<(AgentId, AgentSessionId)>,
     /// The agents of the registry by their address.
@@ -139,24 +140,35 @@ pub(crate) struct Agents {
 }
 
 impl Agents {
-    pub fn new(master: &MasterInfo) -> Self {
+    pub fn set_leader(&mut self, master: &MasterInfo) {
         let address = master.address.as_ref();
         let host = address.and_then(|address| address.ip.as_ref().or(address.hostname.as_ref()));
         let leader_address = host.map(|host| format!("{host}:{}", master.port));
-        Self {
-            leader_address: leader_address.unwrap_or_default(),
-            ..Self::default()
-        }
+        self.leader_address = leader_address.unwrap_or_default();
     }
 
-    /// Initialises the peers from the registry.
-    pub fn recover(&mut self, registry: &Registry) {
-        for agent in registry.agents() {
-            self.index(agent);
-            if agent.is_reachable() {
-                self.peer_or_new(&agent.id).predates_election = true;
+    /// Makes the peers of a standby match the registry, in which only these agents have changed.
+    pub fn recover(
+        &mut self,
+        before: Option<&Registry>,
+        registry: &Registry,
+        changed: &BTreeSet<AgentId>,
+    ) {
+        for id in changed {
+            let (old, new) = (before.and_then(|it| it.agent(id)), registry.agent(id));
+            if old.map(|it| &it.address) != new.map(|it| &it.address) {
+                if let Some(old) = old.filter(|old| self.by_address(&old.address) == Some(id)) {
+                    self.by_address.remove(&*old.address);
+                }
+                new.into_iter().for_each(|agent| self.index(agent));
+            }
+            match new.is_some_and(|agent| agent.is_reachable()) {
+                true => self.peer_or_new(id).predates_election = true,
+                false => drop(self.remove(id)),
             }
         }
+        self.doubtful.clear();
+        self.swept = registry.journal_mark();
     }
 
     /// Adds an agent to the address index.
@@ -256,11 +268,19 @@ impl Agents {
     }
 
     /// Adds a stream that must wait for its turn. Returns false if the stream is already known.
-    fn open(&mut self, session: AgentSessionId, agent: &str) -> bool {
-        if let Some(peer) = self.peers.get_mut(agent) {
-            peer.stream = Some(session);
-        }
-        !std::mem::replace(&mut self.links.entry(session).or_default().waits, true)
+    pub fn open(&mut self, session: AgentSessionId, hello: &Hello) -> bool {
+        let link = self.links.entry(session).or_insert_with(|| {
+            let name: Arc<str> = match hello.agent_id.as_str() {
+                "" => hello.hostname.as_str().into(),
+                id => id.into(),
+            };
+            self.named.insert(Arc::clone(&name), session);
+            Link {
+                name,
+                ..Link::default()
+            }
+        });
+        !std::mem::replace(&mut link.waits, true)
     }
 
     /// Ends a stream's wait. Returns false if the stream has closed in the meantime.
@@ -270,15 +290,20 @@ impl Agents {
     }
 
     /// Returns the agent's stream if it is still waiting for its turn after an election.
-    pub fn waiting_session(&self, agent: &AgentId) -> Option<AgentSessionId> {
-        let session = self.peers.get(agent)?.stream?;
+    pub fn waiting_session(&self, agent: &Agent) -> Option<AgentSessionId> {
+        let names = [agent.id.as_str(), agent.info.hostname.as_str()];
+        let session = *names.into_iter().find_map(|name| self.named.get(name))?;
         let link = self.links.get(&session)?;
         (link.waits && link.agent.is_none()).then_some(session)
     }
 
     /// Removes a stream and returns the agent that was using it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
-        let key = (self.links.remove(&session)?.agent?, session);
+        let link = self.links.remove(&session)?;
+        if self.named.get(&link.name) == Some(&session) {
+            self.named.remove(&link.name);
+        }
+        let key = (link.agent?, session);
         self.assigned.remove(&key);
         Some(key.0)
     }
@@ -442,7 +467,7 @@ impl LeaderState {
             let line = LogLine::warn("agent has seen a newer term than this leader");
             cx.log(line.agent(&hello.agent_id).detail(detail));
         }
-        if self.agents.open(session, &hello.agent_id) {
+        if self.agents.open(session, hello) {
             self.wait_for_turn(cx, session);
         }
     }
@@ -461,6 +486,7 @@ impl LeaderState {
             Message::Confirm(confirm) => return self.confirm(cx, session, &confirm),
             Message::Fenced(fenced) => return self.fenced_off(cx, session, fenced),
             Message::Health(health) => return self.health_reported(cx, session, &health),
+            Message::HasUpdates(_) => return self.pace.prefer(cx.now, session),
             message => message,
         };
         // Messages sent before attaching, or on a replaced stream, can be dropped: the agent
@@ -494,6 +520,7 @@ impl LeaderState {
             | Message::Attach(_)
             | Message::Confirm(_)
             | Message::Fenced(_)
+            | Message::HasUpdates(_)
             | Message::Health(_) => {}
         }
     }

@@ -1,8 +1,9 @@
 //! Implements `--reattach-rate`, the number of agents per second that are asked to attach. After an
 //! election, all agents are already connected. Each one is told about the new leader only when its
 //! turn comes, because even one message per agent would significantly delay the first offers.
+//! Agents that have status updates to deliver take the first turns.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
 use caprock_model::{DurationMs, Millis};
 
@@ -17,24 +18,48 @@ const SLICE: DurationMs = DurationMs(10);
 /// How long unused attachment turns accumulate. A leader that is running late skips older turns,
 /// because catching up would delay it further.
 const KEPT: DurationMs = DurationMs(2 * SLICE.0);
+/// A follower also receives the notices that are meant for another new leader. After this time
+/// without a notice, it assumes that those updates were delivered.
+const PREFERENCE: DurationMs = DurationMs::from_secs(60);
 
 /// Spreads agent attachments over time.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// The streams waiting for a turn. A timer is set whenever this is not empty.
-    waiting: VecDeque<AgentSessionId>,
+    /// The streams waiting for a turn. A leader has a timer set whenever this is not empty.
+    waiting: BTreeSet<AgentSessionId>,
+    /// The waiting streams whose agents have updates, and when the last one was added.
+    preferred: BTreeSet<AgentSessionId>,
+    preferred_at: Millis,
     /// The time of the next turn, in microseconds because the rate may exceed one per millisecond.
     next_us: i64,
 }
 
 impl Pace {
+    pub fn add(&mut self, session: AgentSessionId) {
+        self.waiting.insert(session);
+    }
+
+    pub fn remove(&mut self, session: AgentSessionId) {
+        self.waiting.remove(&session);
+        self.preferred.remove(&session);
+    }
+
+    /// Moves a waiting stream ahead of those whose agents have nothing to report.
+    pub fn prefer(&mut self, now: Millis, session: AgentSessionId) {
+        if std::mem::replace(&mut self.preferred_at, now) + PREFERENCE < now {
+            self.preferred.clear();
+        }
+        self.preferred.extend(self.waiting.get(&session));
+    }
+
     /// Returns the next stream whose turn has come. A rate of 0 means no limit.
     fn next_due(&mut self, now: Millis, per_second: u32) -> Option<AgentSessionId> {
         let micros = |time: Millis| time.0.saturating_mul(1_000);
         if self.next_us > micros(now) {
             return None;
         }
-        let session = self.waiting.pop_front()?;
+        let session = *self.preferred.first().or(self.waiting.first())?;
+        self.remove(session);
         let gap = MICROS_PER_SECOND.checked_div(i64::from(per_second));
         let earliest = micros(now - KEPT);
         self.next_us = self.next_us.max(earliest).saturating_add(gap.unwrap_or(0));
@@ -49,7 +74,7 @@ impl Pace {
 
 impl LeaderState {
     pub(super) fn wait_for_turn(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
-        self.pace.waiting.push_back(session);
+        self.pace.add(session);
         if self.pace.waiting.len() == 1 {
             self.give_turns(cx);
         }
@@ -74,7 +99,7 @@ mod tests {
     fn crowd(count: u64) -> Pace {
         Pace {
             waiting: (0..count).map(AgentSessionId).collect(),
-            next_us: 0,
+            ..Pace::default()
         }
     }
 

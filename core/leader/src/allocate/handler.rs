@@ -3,6 +3,7 @@
 use caprock_allocator::{Grant, Placement};
 use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::MasterInfo;
+use caprock_registry::Registry;
 
 use super::mirror::Mirror;
 use super::pace::Work;
@@ -49,7 +50,7 @@ impl AllocationHandler<'_> {
     /// Runs the periodic allocation, which lifts crash loop throttling and visits every agent on
     /// which something might be granted.
     pub fn run_at_interval(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
-        self.refresh(cx);
+        self.refresh(cx.registry);
         let allocation = &mut *self.allocation;
         allocation.wake_at = None;
         for agent in allocation.failures.lift() {
@@ -66,7 +67,7 @@ impl AllocationHandler<'_> {
     }
 
     fn run(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
-        self.refresh(cx);
+        self.refresh(cx.registry);
         let allocation = &mut *self.allocation;
         let mut dirty = std::mem::take(&mut allocation.dirty);
         let mut everything = std::mem::take(&mut allocation.everything);
@@ -121,12 +122,12 @@ impl AllocationHandler<'_> {
     }
 
     /// Tells the allocator what has changed since its last run.
-    fn refresh(&mut self, cx: &StepContext<'_>) {
+    pub fn refresh(&mut self, registry: &Registry) {
         let (agents, frameworks) = (self.agents.take_touched(), self.sessions.take_touched());
         let touched = self.offers.take_touched().and(agents, frameworks);
         let Allocation { mirror, policy, .. } = &mut *self.allocation;
         let cluster = Cluster::new(
-            cx.registry,
+            registry,
             self.agents,
             self.offers,
             self.sessions,

@@ -28,7 +28,7 @@ use caprock_registry::Registry;
 
 use crate::config::Config;
 use crate::context::StepContext;
-use crate::input::{Term, TimerKey};
+use crate::input::TimerKey;
 use crate::state::LeaderState;
 pub(crate) use cluster::{Cluster, Touched};
 use failures::Failures;
@@ -67,7 +67,7 @@ pub(crate) struct Policy {
 }
 
 impl Allocation {
-    pub fn new(config: &Config, term: Term) -> Self {
+    pub fn new(config: &Config) -> Self {
         let options = Options {
             min_allocatable: config.min_allocatable_resources.clone(),
             filter_gpu_resources: config.filter_gpu_resources,
@@ -91,8 +91,12 @@ impl Allocation {
                 grants: GrantCounts::default(),
             },
             failures: Failures::default(),
-            seed: term,
+            seed: 0,
         }
+    }
+
+    pub fn set_seed(&mut self, seed: u64) {
+        self.seed = seed;
     }
 
     pub fn take_wait(&mut self) -> Option<DurationMs> {
@@ -175,6 +179,11 @@ impl LeaderState {
             offers: &mut self.offers,
             filters: &self.filters,
         }
+    }
+
+    /// Tells the allocator what has changed, without running it.
+    pub(crate) fn refresh_allocator(&mut self, registry: &Registry) {
+        self.allocation_handler().refresh(registry);
     }
 
     /// Runs the allocator if a requested run is due.

@@ -71,7 +71,11 @@ pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
 /// Lets an agent with pending work attach without waiting for its turn, which can take seconds in a
 /// large cluster.
 fn hurry(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
-    if let Some(session) = agents.waiting_session(agent) {
+    let known = cx
+        .registry
+        .agent(agent)
+        .filter(|_| agents.attached_session(agent).is_none());
+    if let Some(session) = known.and_then(|known| agents.waiting_session(known)) {
         greet(cx, agents, session);
     }
 }

@@ -4,8 +4,8 @@ use caprock_core_testing::leader::caller;
 use caprock_leader::{AgentSessionId, Config, Input};
 use caprock_model::{DurationMs, Inventory};
 use caprock_proto::caprock::session::{
-    Attach, Confirm, Fenced, Hello, ReportedFramework, ReportedTask, Standing, from_agent,
-    from_master, order::Order,
+    Attach, Confirm, Fenced, HasUpdates, Hello, ReportedFramework, ReportedTask, Standing,
+    from_agent, from_master, order::Order,
 };
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
@@ -250,6 +250,12 @@ fn agent_that_has_seen_a_newer_leader_counts_as_disconnected() {
 
 #[test]
 fn agent_with_pending_orders_is_asked_to_attach_immediately() {
+    pending_orders_skip_the_turn(true);
+    // The streams of a new agent were opened before it had an ID.
+    pending_orders_skip_the_turn(false);
+}
+
+fn pending_orders_skip_the_turn(hello_has_id: bool) {
     let mut harness = Harness::with(Config {
         reattach_rate: 1,
         ..Config::default()
@@ -262,7 +268,12 @@ fn agent_with_pending_orders_is_asked_to_attach_immediately() {
     connect(&mut harness);
     let session = AgentSessionId(harness.fresh());
     let hello = Hello {
-        agent_id: harness.only_agent().to_string(),
+        agent_id: if hello_has_id {
+            offer.agent_id.value.clone()
+        } else {
+            String::new()
+        },
+        hostname: offer.hostname.clone(),
         ..Hello::default()
     };
     harness.step(Input::AgentConnected { session, hello });
@@ -283,4 +294,43 @@ fn agent_with_pending_orders_is_asked_to_attach_immediately() {
     };
     harness.call_as(&scheduler, gateway, call::Type::Accept, call);
     assert_eq!(greetings(&harness, session), 1);
+}
+
+#[test]
+fn new_leader_greets_the_streams_of_its_standby_and_those_with_updates_first() {
+    let mut harness = Harness::with(Config {
+        reattach_rate: 10,
+        ..Config::default()
+    });
+    harness.step(Input::Deposed);
+    let sessions = [(); 4].map(|()| connect(&mut harness));
+    let greeted = |harness: &Harness| sessions.map(|session| greetings(harness, session));
+    let has_updates = from_agent::Message::HasUpdates(HasUpdates {});
+    harness.receive(sessions[3], has_updates.clone());
+    harness.step(Input::AgentDisconnected(sessions[0]));
+    assert_eq!(greeted(&harness), [0; 4], "a follower sends nothing");
+    harness.elect();
+    assert_eq!(greeted(&harness), [0, 0, 0, 1]);
+    harness.receive(sessions[2], has_updates);
+    harness.pass(100);
+    assert_eq!(greeted(&harness), [0, 0, 1, 1]);
+    harness.pass(100);
+    assert_eq!(greeted(&harness), [0, 1, 1, 1]);
+}
+
+#[test]
+fn standby_follows_a_registry_that_a_snapshot_has_replaced() {
+    let (mut harness, ..) = running();
+    let mut other = Harness::new();
+    for name in ["x", "y", "z"] {
+        other.agent_as(name, "", AGENT);
+    }
+    harness.step(Input::Deposed);
+    harness.leader.stand_by(&other.registry);
+    harness.elect();
+    assert_eq!(harness.leader.view().unconfirmed_agents, 1);
+    let attach = report(&harness);
+    confirm(&mut harness, &attach);
+    assert_eq!(harness.leader.view().unconfirmed_agents, 0);
+    assert_eq!(harness.leader.check_allocator(&harness.registry), Ok(()));
 }

@@ -43,7 +43,7 @@ impl Driver {
                 message,
                 permit: _until_handled,
             } => {
-                if self.term.is_some() && self.agents.contains(session) {
+                if self.agents.contains(session) {
                     self.step(Input::AgentMessage {
                         session,
                         message: *message,
@@ -213,18 +213,19 @@ impl Driver {
         let hello = stream.hello.clone();
         warn_of_newer_epoch(&hello, self.store.epoch());
         self.agents.insert(session, stream);
+        self.step(Input::AgentConnected { session, hello });
         // On the leader, the state machine sends `Standing` itself when it processes this agent.
         if self.term.is_some() {
-            return self.step(Input::AgentConnected { session, hello });
+            return;
         }
         let message = session::from_master::Message::Standing(self.leader_notice());
         if !self.agents.send(session, self.stamp(), message) {
-            self.agents.remove(session);
+            self.agent_closed(session);
         }
     }
 
     pub(super) fn agent_closed(&mut self, session: AgentSessionId) {
-        if self.agents.remove(session) && self.term.is_some() {
+        if self.agents.remove(session) {
             self.step(Input::AgentDisconnected(session));
         }
     }

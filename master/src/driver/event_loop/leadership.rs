@@ -35,9 +35,6 @@ impl Driver {
         self.step(Input::Elected { term, master });
         self.published.set_view(self.leader.view());
         self.store.serve(serial);
-        for (session, hello) in self.agents.hellos() {
-            self.step(Input::AgentConnected { session, hello });
-        }
     }
 
     fn deposed(&mut self) {
@@ -54,6 +51,9 @@ impl Driver {
         self.sessions
             .end_all(&Reply::Unavailable(NO_LEADER.to_owned()));
         self.published.set_view(LeaderView::default());
+        for (session, hello) in self.agents.hellos() {
+            self.step(Input::AgentConnected { session, hello });
+        }
     }
 
     /// Identifies this member in each message to an agent.

@@ -1,0 +1,96 @@
+//! What a follower keeps ready, so that the cost of taking over does not grow with the cluster.
+//!
+//! A standby has the parts of a leader's state that take one step per agent to build: the agents,
+//! their open streams, the order in which they will attach, and the allocator's totals. It produces
+//! no effects. No agent is attached to it, so each agent still stores the new term before it
+//! receives an order.
+
+use caprock_model::Millis;
+use caprock_proto::caprock::session::from_agent;
+use caprock_proto::mesos::v1::MasterInfo;
+use caprock_registry::Registry;
+
+use crate::allocate::Allocation;
+use crate::config::Config;
+use crate::context::StepContext;
+use crate::input::{Input, Term};
+use crate::state::LeaderState;
+
+/// The state of a member that is not the leader.
+#[derive(Debug)]
+pub(crate) struct Standby {
+    state: Box<LeaderState>,
+    /// The registry that `state` was derived from.
+    seen: Option<Registry>,
+}
+
+impl Standby {
+    pub fn new(config: &Config) -> Self {
+        let state = LeaderState::new(config, 0, Millis::default(), MasterInfo::default());
+        Self {
+            state: Box::new(state),
+            seen: None,
+        }
+    }
+
+    /// Applies the changes of the registry since the last call.
+    pub fn follow(&mut self, config: &Config, registry: &Registry) {
+        let state = &mut *self.state;
+        let seen = self.seen.replace(registry.clone());
+        let changed = seen
+            .as_ref()
+            .and_then(|seen| registry.agent_changes_since(seen));
+        // The journal has overflowed, or a snapshot has replaced the registry.
+        let changed = changed.unwrap_or_else(|| {
+            state.allocation = Allocation::new(config);
+            let all = seen.iter().chain([registry]).flat_map(Registry::agents);
+            all.map(|agent| agent.id.clone()).collect()
+        });
+        state.agents.recover(seen.as_ref(), registry, &changed);
+        state.refresh_allocator(registry);
+    }
+
+    /// Tracks the streams of agents, and ignores all other inputs.
+    pub fn note(&mut self, now: Millis, input: &Input) {
+        let LeaderState { agents, pace, .. } = &mut *self.state;
+        match input {
+            Input::AgentConnected { session, hello } => {
+                agents.open(*session, hello);
+                pace.add(*session);
+            }
+            Input::AgentMessage {
+                session,
+                message: from_agent::Message::HasUpdates(_),
+            } => pace.prefer(now, *session),
+            Input::AgentDisconnected(session) => {
+                agents.close(*session);
+                pace.remove(*session);
+            }
+            _ => {}
+        }
+    }
+
+    /// Turns this standby into the state of a new term.
+    pub fn promote(
+        mut self,
+        cx: &StepContext<'_>,
+        term: Term,
+        master: MasterInfo,
+    ) -> Box<LeaderState> {
+        self.follow(cx.config, cx.registry);
+        let LeaderState {
+            mut agents,
+            pace,
+            mut allocation,
+            ..
+        } = *self.state;
+        agents.set_leader(&master);
+        allocation.set_seed(term);
+        Box::new(LeaderState {
+            agents,
+            pace,
+            allocation,
+            ..LeaderState::new(cx.config, term, cx.now, master)
+        })
+    }
+}
