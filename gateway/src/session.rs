@@ -10,6 +10,7 @@ use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
 use caprock_model::faults::{self, Fault};
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
 use http::StatusCode;
@@ -28,6 +29,8 @@ use super::tracked::{self, Opened, Subscribe};
 /// The interval of the gateway's own heartbeats while there is no leader, which is the same as in
 /// Mesos.
 const HEARTBEAT: Duration = Duration::from_secs(15);
+/// A view with fewer tasks is sent whole, which takes less time than a rejected summary would.
+const SUMMARIZED_FROM: usize = 500;
 
 struct Session {
     gateway: Gateway,
@@ -250,18 +253,16 @@ impl Session {
         let deadline = Instant::now() + self.gateway.settings.stream_wait;
         let call = self.shared.subscription().resubscribe();
         let is_subscribed = self.shared.subscription().is_subscribed();
-        let view = Some(self.shared.subscription().view.as_proto().clone());
-        let subscribe = Subscribe {
+        let mut subscribe = Subscribe {
             call,
-            view,
+            view: Some(self.view(SUMMARIZED_FROM)),
             resumes: true,
         };
         let mut heartbeat = tokio::time::interval_at(self.heartbeat_at + HEARTBEAT, HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mark = self.gateway.leader.mark();
-            let attempt = self.try_subscribe(deadline, &subscribe);
-            tokio::pin!(attempt);
+            let mut attempt = Box::pin(self.try_subscribe(deadline, &subscribe));
             let answered = loop {
                 tokio::select! {
                     answered = &mut attempt => break answered,
@@ -277,9 +278,11 @@ impl Session {
                     }
                 }
             };
+            drop(attempt);
             match answered {
                 Ok(answered) => return Some(answered),
                 Err(Refused::Final) => return None,
+                Err(Refused::Summary) => subscribe.view = Some(self.view(usize::MAX)),
                 Err(Refused::TryAgain) if Instant::now() < deadline => {
                     mark.changed_or(Duration::from_millis(50)).await;
                 }
@@ -289,6 +292,16 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// Returns the scheduler's view, as a summary if it has at least this many tasks.
+    fn view(&self, summarized_from: usize) -> SchedulerView {
+        let view = &self.shared.subscription().view;
+        let is_large = view.as_proto().tasks.len() >= summarized_from;
+        is_large
+            .then(|| view.summary())
+            .flatten()
+            .unwrap_or_else(|| view.as_proto().clone())
     }
 
     async fn try_subscribe(
@@ -313,6 +326,10 @@ impl Session {
             (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {
                 Err(Refused::TryAgain)
             }
+            (status, _) if subscribe.is_summarized() => {
+                tracing::info!(stream = %self.stream_id, %status, "sending the whole view");
+                Err(Refused::Summary)
+            }
             (status, _) => {
                 tracing::warn!(stream = %self.stream_id, %status, "resubscription rejected");
                 Err(Refused::Final)
@@ -324,5 +341,7 @@ impl Session {
 /// Why resubscribing failed.
 enum Refused {
     TryAgain,
+    /// The summary does not match, or the leader is too old for summaries.
+    Summary,
     Final,
 }

@@ -8,7 +8,7 @@ use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::{IDEMPOTENCY_KEY, RESUMES};
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
-use caprock_proto::media::TRACKED_SUBSCRIBE;
+use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -31,6 +31,14 @@ pub struct Subscribe {
     pub view: Option<SchedulerView>,
     /// The call continues an earlier stream, and must not evict a newer scheduler.
     pub resumes: bool,
+}
+
+impl Subscribe {
+    pub(crate) fn is_summarized(&self) -> bool {
+        self.view
+            .as_ref()
+            .is_some_and(|view| view.running.is_some())
+    }
 }
 
 /// Decodes a request body.
@@ -62,7 +70,7 @@ pub struct Opened {
 }
 
 /// Subscribes at the current leader. If the leader is too old for views, or the view is too large,
-/// it subscribes without one.
+/// it subscribes without one. The rejection of a summary is returned to the caller.
 pub async fn open(
     gateway: &Gateway,
     mut parts: Parts,
@@ -82,7 +90,10 @@ pub async fn open(
     if subscribe.resumes {
         parts.headers.insert(RESUMES, HeaderValue::from_static("1"));
     }
-    let media = HeaderValue::from_static(TRACKED_SUBSCRIBE);
+    let media = HeaderValue::from_static(match subscribe.is_summarized() {
+        true => SUMMARIZED_SUBSCRIBE,
+        false => TRACKED_SUBSCRIBE,
+    });
     parts.headers.insert(CONTENT_TYPE, media);
     let body = tracked.encode_to_vec().into();
     let mut answer = forward::send_with_retries(forwarder, leader, retry, &parts, body).await?;
@@ -90,7 +101,7 @@ pub async fn open(
         answer.response.status(),
         StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE
     );
-    if !is_tracked {
+    if !is_tracked && !subscribe.is_summarized() {
         let media = HeaderValue::from_static(accept::PROTOBUF);
         parts.headers.insert(CONTENT_TYPE, media);
         answer = forward::send_with_retries(forwarder, leader, retry, &parts, tracked.call).await?;

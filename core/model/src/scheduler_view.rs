@@ -5,8 +5,15 @@
 //! the view with the registry and sends the events that the scheduler has missed. It then sends a
 //! *baseline*: the state that events do not convey, such as the tasks that existed before the first
 //! subscription.
+//!
+//! A large view is first sent as a [summary](TrackedView::summary), in which a checksum replaces
+//! the running tasks. The whole view follows only if the leader cannot explain that checksum.
 
-use caprock_proto::caprock::gateway::{KnownAgent, KnownOperation, KnownTask, SchedulerView};
+use std::collections::{BTreeSet, VecDeque};
+
+use caprock_proto::caprock::gateway::{
+    KnownAgent, KnownOperation, KnownTask, RunningTasks, SchedulerView,
+};
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -15,6 +22,7 @@ use caprock_proto::mesos::v1::{
     TaskStatus,
 };
 use prost::Message;
+use sha2::{Digest, Sha256};
 
 use crate::Millis;
 use crate::task::is_terminal;
@@ -23,8 +31,23 @@ use crate::task::is_terminal;
 /// passed to the scheduler.
 pub const MOVED: &str = "Scheduler moved to another master";
 
+/// The response to a summary whose checksum does not match.
+pub const SUMMARY_DIFFERS: &str = "The summary differs from the registry; send the whole view";
+
+/// Maximum number of terminal tasks that a summary names.
+const RECENTLY_ENDED_MAX: usize = 1_000;
 /// Maximum number of tasks in one call of [`TrackedView::reconciliation`].
 const RECONCILE_BATCH: usize = 1_000;
+
+/// Returns the part of a running task in a checksum. Parts are added with wrapping.
+pub fn fingerprint(task: &str, agent: &str) -> u64 {
+    let digest = Sha256::new()
+        .chain_update(task)
+        .chain_update([0])
+        .chain_update(agent)
+        .finalize();
+    u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
+}
 
 /// Wraps a baseline in an event. Its type is UNKNOWN, which no other event of a leader has.
 pub fn baseline_event(baseline: &SchedulerView) -> Event {
@@ -94,30 +117,92 @@ pub fn is_empty(launches: &SchedulerView) -> bool {
 }
 
 /// A view that follows the events and calls of one scheduler.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct TrackedView(SchedulerView);
+#[derive(Debug, Clone, Default)]
+pub struct TrackedView {
+    view: SchedulerView,
+    /// The checksum of the running tasks, and the IDs of the others.
+    checksum: u64,
+    not_running: BTreeSet<String>,
+    recently_ended: VecDeque<String>,
+}
+
+impl PartialEq for TrackedView {
+    fn eq(&self, other: &Self) -> bool {
+        self.view == other.view
+    }
+}
 
 impl From<SchedulerView> for TrackedView {
-    fn from(view: SchedulerView) -> Self {
-        Self(view)
+    fn from(mut view: SchedulerView) -> Self {
+        let tasks = std::mem::take(&mut view.tasks);
+        view.running = None;
+        let mut tracked = Self {
+            view,
+            ..Self::default()
+        };
+        for (id, task) in tasks {
+            tracked.insert_task(id, task);
+        }
+        tracked
     }
 }
 
 impl TrackedView {
     /// Returns the view as it is sent to the leader.
     pub fn as_proto(&self) -> &SchedulerView {
-        &self.0
+        &self.view
+    }
+
+    /// Returns the view with a checksum in place of its running tasks. Its cost does not depend on
+    /// their number. There is no summary before the first baseline.
+    pub fn summary(&self) -> Option<SchedulerView> {
+        let view = &self.view;
+        let copy = |id: &String| Some((id.clone(), view.tasks.get(id)?.clone()));
+        let ended = self
+            .recently_ended
+            .iter()
+            .filter(|id| !view.tasks.contains_key(*id));
+        view.has_baseline.then(|| SchedulerView {
+            tasks: self.not_running.iter().filter_map(copy).collect(),
+            operations: view.operations.clone(),
+            agents: view.agents.clone(),
+            last_removal: view.last_removal.clone(),
+            has_baseline: true,
+            running: Some(RunningTasks {
+                checksum: self.checksum,
+                recently_ended: ended.cloned().collect(),
+            }),
+        })
+    }
+
+    /// Adds a task that is not in the view.
+    fn insert_task(&mut self, id: String, task: KnownTask) {
+        if task.state() == TaskState::TaskRunning {
+            self.checksum = self.checksum.wrapping_add(fingerprint(&id, &task.agent_id));
+        } else {
+            self.not_running.insert(id.clone());
+        }
+        self.view.tasks.insert(id, task);
+    }
+
+    fn remove_task(&mut self, id: &str) {
+        if let Some(task) = self.view.tasks.remove(id)
+            && !self.not_running.remove(id)
+        {
+            self.checksum = self.checksum.wrapping_sub(fingerprint(id, &task.agent_id));
+        }
     }
 
     /// Records an ACCEPT before it is sent. If an ID is already in use, its existing entry is kept,
     /// because the leader rejects the duplicate.
     pub fn begin(&mut self, launches: &SchedulerView) {
         for (id, task) in &launches.tasks {
-            let entry = self.0.tasks.entry(id.clone());
-            entry.or_insert_with(|| task.clone());
+            if !self.view.tasks.contains_key(id) {
+                self.insert_task(id.clone(), task.clone());
+            }
         }
         for (id, operation) in &launches.operations {
-            let entry = self.0.operations.entry(id.clone());
+            let entry = self.view.operations.entry(id.clone());
             entry.or_insert_with(|| operation.clone());
         }
     }
@@ -125,12 +210,12 @@ impl TrackedView {
     /// Records that the ACCEPT will not be sent again, and that the scheduler expects updates.
     pub fn confirm(&mut self, launches: &SchedulerView) {
         for id in launches.tasks.keys() {
-            if let Some(task) = self.0.tasks.get_mut(id) {
+            if let Some(task) = self.view.tasks.get_mut(id) {
                 task.in_flight = false;
             }
         }
         for id in launches.operations.keys() {
-            if let Some(operation) = self.0.operations.get_mut(id) {
+            if let Some(operation) = self.view.operations.get_mut(id) {
                 operation.in_flight = false;
             }
         }
@@ -139,13 +224,13 @@ impl TrackedView {
     /// Records that the scheduler received an error for the ACCEPT.
     pub fn withdraw(&mut self, launches: &SchedulerView) {
         for id in launches.tasks.keys() {
-            if self.0.tasks.get(id).is_some_and(|task| task.in_flight) {
-                self.0.tasks.remove(id);
+            if self.view.tasks.get(id).is_some_and(|task| task.in_flight) {
+                self.remove_task(id);
             }
         }
         for id in launches.operations.keys() {
-            if self.0.operations.get(id).is_some_and(|it| it.in_flight) {
-                self.0.operations.remove(id);
+            if self.view.operations.get(id).is_some_and(|it| it.in_flight) {
+                self.view.operations.remove(id);
             }
         }
     }
@@ -184,7 +269,7 @@ impl TrackedView {
         if from_agent || status.reason() == Reason::AgentReregistered {
             self.note_alive(agent);
         }
-        let known = self.0.tasks.get(id);
+        let known = self.view.tasks.get(id);
         let was_staging = known.map(|known| known.state() == TaskState::TaskStaging);
         let executor_id = known.map(|known| known.executor_id.clone());
         let executor_id = executor_id.unwrap_or_default();
@@ -200,7 +285,9 @@ impl TrackedView {
             return;
         }
         if is_terminal(state) || state == TaskState::TaskUnknown {
-            self.0.tasks.remove(id);
+            self.remove_task(id);
+            self.recently_ended.truncate(RECENTLY_ENDED_MAX - 1);
+            self.recently_ended.push_front(id.clone());
             return;
         }
         let known = KnownTask {
@@ -209,7 +296,8 @@ impl TrackedView {
             executor_id,
             in_flight: false,
         };
-        self.0.tasks.insert(id.clone(), known);
+        self.remove_task(id);
+        self.insert_task(id.clone(), known);
     }
 
     fn note_operation(&mut self, status: &OperationStatus) {
@@ -222,8 +310,8 @@ impl TrackedView {
             status.state(),
             OperationPending | OperationRecovering | OperationUnreachable
         ) {
-            self.0.operations.remove(&id.value);
-        } else if let Some(known) = self.0.operations.get_mut(&id.value) {
+            self.view.operations.remove(&id.value);
+        } else if let Some(known) = self.view.operations.get_mut(&id.value) {
             known.state = status.state;
             if let Some(agent) = &status.agent_id {
                 known.agent_id.clone_from(&agent.value);
@@ -244,19 +332,19 @@ impl TrackedView {
 
     /// Returns whether the agent was believed to have failed.
     fn note_alive(&mut self, agent: &str) -> bool {
-        let known = self.0.agents.get_mut(agent);
+        let known = self.view.agents.get_mut(agent);
         known.is_some_and(|known| std::mem::take(&mut known.failed))
     }
 
     fn note_baseline(&mut self, baseline: SchedulerView) {
         self.begin(&baseline);
-        self.0.agents = baseline.agents;
-        self.0.last_removal = baseline.last_removal;
-        self.0.has_baseline = true;
+        self.view.agents = baseline.agents;
+        self.view.last_removal = baseline.last_removal;
+        self.view.has_baseline = true;
     }
 
     fn agent(&mut self, id: &str) -> &mut KnownAgent {
-        self.0.agents.entry(id.to_owned()).or_default()
+        self.view.agents.entry(id.to_owned()).or_default()
     }
 
     /// Builds the calls that reconcile the view with a leader that does not accept views.
@@ -267,7 +355,7 @@ impl TrackedView {
             framework_id: framework_id.cloned(),
             ..Call::default()
         };
-        let tasks = self.0.tasks.iter().filter(|(_, task)| !task.in_flight);
+        let tasks = self.view.tasks.iter().filter(|(_, task)| !task.in_flight);
         let tasks = tasks.map(|(id, task)| call::reconcile::Task {
             task_id: id.as_str().into(),
             agent_id: agent(&task.agent_id),
@@ -280,7 +368,7 @@ impl TrackedView {
             ..of_type(call::Type::Reconcile)
         });
         let mut calls: Vec<Call> = calls.collect();
-        let operations = self.0.operations.iter().filter(|(_, it)| !it.in_flight);
+        let operations = self.view.operations.iter().filter(|(_, it)| !it.in_flight);
         let operations = operations.map(|(id, known)| call::reconcile_operations::Operation {
             operation_id: id.as_str().into(),
             agent_id: agent(&known.agent_id),

@@ -204,6 +204,7 @@ impl Registry {
                 .insert_mut((task.framework_id.clone(), task.id.clone()));
         }
         if let Some(framework) = self.framework_mut(&task.framework_id) {
+            framework.summary.add(&task);
             framework.tasks.insert_mut(task.id.clone(), task);
         }
     }
@@ -219,6 +220,7 @@ impl Registry {
         let framework = self.framework_mut(framework_id)?;
         let task = framework.tasks.get(task_id)?.clone();
         framework.tasks.remove_mut(task_id);
+        framework.summary.remove(&task);
         self.journal.note_task(framework_id, task_id);
         self.ledger.exchange(task.size(), 0);
         if !listed && let Some(agent) = self.agent_mut(&task.agent_id) {

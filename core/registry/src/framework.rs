@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::scheduler::OfferConstraints;
 use prost::Message;
 
 use crate::outcome::Rejection;
-use crate::{History, Map, Set, Task};
+use crate::{History, Map, Set, Task, TaskSummary};
 
 /// Number of scheduler instances that are remembered for each framework.
 const SCHEDULERS_MAX: usize = 16;
@@ -44,6 +44,8 @@ pub struct Framework {
     pub unregistered_at: Option<Millis>,
     /// Active tasks and unacknowledged terminal tasks.
     pub tasks: Map<TaskId, Arc<Task>>,
+    /// The summary of `tasks`.
+    pub summary: TaskSummary,
     /// A bounded set of tasks on unreachable agents.
     pub unreachable_tasks: Map<TaskId, Arc<Task>>,
     /// A bounded history of terminal tasks that were acknowledged or needed no acknowledgement.
@@ -101,6 +103,7 @@ impl Framework {
             reregistered_at: None,
             unregistered_at: None,
             tasks: Map::new_sync(),
+            summary: TaskSummary::default(),
             unreachable_tasks: Map::new_sync(),
             completed_tasks: History::default(),
             completed_bytes: 0,

@@ -7,7 +7,7 @@ use caprock_model::task::is_terminal;
 use caprock_model::validate;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Resource, Resources};
 
-use crate::{Agent, Framework, Map, Registry, Task};
+use crate::{Agent, Framework, Map, Registry, Task, TaskSummary};
 
 impl Registry {
     /// Checks the whole state. Each line of the error names an object and its problem.
@@ -29,6 +29,11 @@ impl Registry {
             });
             self.check_framework(framework, &mut faults);
             self.check_framework_sums(framework, &mut faults);
+            let mut summary = TaskSummary::default();
+            framework.tasks.values().for_each(|task| summary.add(task));
+            faults.check(summary == framework.summary, || {
+                format!("framework {id}: the summary of its tasks is wrong")
+            });
         }
         self.check_completed(&mut faults);
         faults.0.extend(self.check_ledger());

@@ -16,7 +16,7 @@ use caprock_master_api::headers::{
 use caprock_model::{FrameworkId, TaskId, roles_of};
 use caprock_proto::call::ApiCall;
 use caprock_proto::caprock::gateway::VouchedAccept;
-use caprock_proto::media::TRACKED_SUBSCRIBE;
+use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
@@ -92,7 +92,7 @@ where
     B: http_body::Body<Data = bytes::Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    if accept::content_type(headers) == Some(TRACKED_SUBSCRIBE) {
+    if let Some(TRACKED_SUBSCRIBE | SUMMARIZED_SUBSCRIBE) = accept::content_type(headers) {
         let subscribe = tracked::decode(&body::read(headers, body, limits).await?, limits)?;
         let caller = Caller {
             view: subscribe.view.map(Arc::new),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_leader::Reply;
+use caprock_model::scheduler_view::SUMMARY_DIFFERS;
 use caprock_proto::mesos::v1::scheduler::{self, call, event};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
@@ -130,8 +131,13 @@ impl World {
                 if framework.subscribing == Some(pipe) {
                     framework.subscribing = None;
                 }
+                let differs = reply == Some(Reply::Conflict(SUMMARY_DIFFERS.to_owned()));
+                if let Some(transparent) = &mut framework.transparent {
+                    transparent.needs_whole_view |= differs;
+                }
                 self.close_pipe(pipe, End::Client);
                 if let Some(reply) = reply
+                    && !differs
                     && !matches!(reply, Reply::Unavailable(_))
                 {
                     self.fail(

@@ -21,6 +21,8 @@ pub struct Transparent {
     /// Tasks whose ACCEPT was answered with success before the next SUBSCRIBE.
     pub confirmed: BTreeSet<String>,
     pub beliefs: Beliefs,
+    /// Whether the leader has rejected the last summary.
+    pub needs_whole_view: bool,
 }
 
 impl Transparent {
@@ -30,7 +32,8 @@ impl Transparent {
         for launches in std::mem::take(&mut self.in_flight).values() {
             self.view.withdraw(launches);
         }
-        Arc::new(self.view.as_proto().clone())
+        let summary = self.view.summary().filter(|_| !self.needs_whole_view);
+        Arc::new(summary.unwrap_or_else(|| self.view.as_proto().clone()))
     }
 
     pub fn note_call(&mut self, request: RequestId, call: &Call) {
@@ -56,6 +59,7 @@ impl Transparent {
 
     pub fn note_event(&mut self, event: &Event) {
         self.view.note_event(event);
+        self.needs_whole_view &= !scheduler_view::is_baseline(event);
         self.beliefs.note_event(event);
     }
 }

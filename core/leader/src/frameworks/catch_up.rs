@@ -21,6 +21,7 @@ use caprock_registry::{Agent, Framework, Operation, Registry, Task};
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::event;
+use crate::frameworks::summary::tasks_to_compare;
 use crate::input::SessionId;
 use crate::log_line::LogLine;
 use crate::offers::accept::launch::Launching;
@@ -307,7 +308,7 @@ impl<'a> Comparison<'a> {
         let framework = self.framework;
         let mut interrupted = BTreeSet::new();
         let mut changed = Vec::new();
-        for task in framework.tasks.values() {
+        for task in tasks_to_compare(framework, view) {
             let known = view.tasks.get(task.id.as_str()).map(KnownTask::state);
             let agent = view.agents.get(task.agent_id.as_str());
             let reported = agent.and_then(|agent| agent.unreachable_ms);
@@ -484,7 +485,7 @@ impl<'a> Comparison<'a> {
             let known = baseline.agents.entry(agent.to_string()).or_default();
             known.executor_ids.push(executor.to_string());
         }
-        let tasks = framework.tasks.values();
+        let tasks = tasks_to_compare(framework, view).into_iter();
         for task in tasks.chain(framework.unreachable_tasks.values()) {
             if let Some((at, _)) = last_outage(task).filter(|_| !task.end_was_reported()) {
                 let known = baseline.agents.entry(task.agent_id.to_string());

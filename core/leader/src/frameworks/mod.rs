@@ -5,6 +5,7 @@ pub(crate) mod first_subscribe;
 pub(crate) mod removal;
 pub(crate) mod sessions;
 pub(crate) mod subscribe;
+mod summary;
 mod suppress;
 mod teardown;
 mod update;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use caprock_model::scheduler_view::MOVED;
+use caprock_model::scheduler_view::{MOVED, SUMMARY_DIFFERS};
 use caprock_model::{AgentId, FrameworkId, Invalid, Role, validate};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{SubscribeFramework, entry::Command};
@@ -20,6 +20,7 @@ use crate::event;
 use crate::frameworks::first_subscribe::{FirstAttempt, names_framework};
 use crate::frameworks::removal::grace_of;
 use crate::frameworks::sessions::Session;
+use crate::frameworks::summary;
 use crate::input::{Caller, RequestId, TimerKey};
 use crate::log_line::LogLine;
 use crate::operator::caller::KEY_IN_FLIGHT;
@@ -189,10 +190,15 @@ impl LeaderState {
                 if let Some(text) = self.displacement(&framework, &session) {
                     return refuse(cx, request, &session, SubscribeError::FailedOver, text);
                 }
+                let view = view.as_ref().map(|view| summary::expand(&known, view));
+                if let Some(None) = view {
+                    cx.reply(request, Reply::Conflict(SUMMARY_DIFFERS.to_owned()));
+                    return self.abandoned(cx, &framework, &session);
+                }
                 let stream = session.id;
                 cx.reply(request, Reply::Stream(stream));
                 self.subscribed(cx, &known, session, before);
-                if let Some(view) = view {
+                if let Some(view) = view.flatten() {
                     self.send_missed_events(cx, &known, stream, &view);
                 }
             }

@@ -147,6 +147,18 @@ impl Rig {
         self.deliver()
     }
 
+    /// Resumes at a new leader with a summary. Returns `None` if the leader needs the whole view.
+    fn resume_with_summary(&mut self) -> Option<Vec<String>> {
+        self.harness.elect();
+        let caller = Caller {
+            view: self.view.summary().map(Arc::new),
+            ..caller("first", &self.view, true)
+        };
+        let resumed = subscribe(&mut self.harness, &self.info, caller);
+        self.scheduler.session = resumed.session;
+        (!resumed.id.is_empty()).then(|| self.deliver())
+    }
+
     fn mark_gone(&mut self) {
         let agent_id = self.offer.agent_id.clone();
         let call = master::Call {
@@ -379,4 +391,33 @@ fn scheduler_without_a_view_receives_no_baseline() {
     let plain = subscribe(&mut rig.harness, &rig.info, Caller::default());
     let events = rig.harness.events(plain.session);
     assert!(!events.is_empty() && !events.iter().any(|event| is_baseline(event)));
+}
+
+#[test]
+fn summary_is_enough_whether_or_not_an_update_in_flight_was_delivered() {
+    for state in [
+        TaskState::TaskRunning,
+        TaskState::TaskKilling,
+        TaskState::TaskFinished,
+    ] {
+        for is_delivered in [false, true] {
+            let mut rig = Rig::running(true);
+            assert!(rig.view.summary().unwrap().tasks.is_empty());
+            rig.harness
+                .update(rig.agent, (rig.scheduler.id.as_str(), "t"), state, "u2");
+            if is_delivered {
+                rig.deliver();
+            }
+            assert_eq!(rig.resume_with_summary(), Some(Vec::new()), "{state:?}");
+        }
+    }
+}
+
+#[test]
+fn summary_is_rejected_if_a_running_task_is_gone() {
+    let mut rig = Rig::running(true);
+    rig.mark_gone();
+    assert_eq!(rig.resume_with_summary(), None);
+    assert_eq!(rig.resume(), ["t TaskGoneByOperator", "agent failure"]);
+    assert_eq!(rig.resume_with_summary(), Some(Vec::new()));
 }

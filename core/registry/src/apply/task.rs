@@ -68,6 +68,7 @@ fn record_update(
     }
     registry.ledger.exchange(before.size(), after.size());
     if let Some(framework) = registry.framework_mut(&framework_id) {
+        framework.summary.update(&before, &after);
         framework
             .tasks
             .insert_mut(before.id.clone(), Arc::new(after));
@@ -139,7 +140,7 @@ fn known_task<'a>(
         })
 }
 
-/// Modifies a task in a way that does not affect its resource usage.
+/// Modifies a task in a way that does not affect its state or its resource usage.
 fn edit(
     registry: &mut Registry,
     framework_id: &FrameworkId,
