@@ -3,7 +3,9 @@
 //! A snapshot is taken when the entries since the last one exceed a budget, and at most half of
 //! the budget is kept behind the snapshot for followers that lag. The budget is
 //! `Options::snapshot_every_bytes` or the size of the state, whichever is larger, so that a large
-//! state is not rewritten for a small amount of log.
+//! state is not rewritten for a small amount of log. The number of entries between snapshots grows
+//! by the same factor. Each member uses a different share of both limits, so that members rarely
+//! write their snapshots at the same time.
 //!
 //! While a member is catching up, the leader defers its snapshots. A new one would purge the
 //! entries that the member needs next, and an interrupted transfer could not resume.
@@ -16,8 +18,8 @@ use std::time::Duration;
 use crate::db::Db;
 use crate::node::Node;
 use crate::replication::Replicas;
-use crate::simulation;
 use crate::state::blocking;
+use crate::{MemberId, simulation};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of samples of the log size (marks) that are recorded per budget. It determines how
@@ -27,12 +29,19 @@ const MARKS_PER_BUDGET: u64 = 64;
 /// The number of budgets by which the log may grow for a member that is catching up.
 const BUDGETS_FOR_CATCH_UP: u64 = 4;
 
-/// Decides whether a snapshot waits for a member that is catching up.
+/// Returns a member's share of a limit between snapshots: from 100 % down to 72 %.
+pub(crate) fn staggered(limit: u64, member: MemberId) -> u64 {
+    limit - limit / 100 * 7 * (member.saturating_sub(1) % 5)
+}
+
+/// Decides whether a snapshot waits for a member that is catching up, or for more changes.
 #[derive(Debug)]
 pub(crate) struct Deferral {
     replicas: Arc<Replicas>,
     is_demanded: AtomicBool,
     is_overdue: AtomicBool,
+    /// Whether the state is too large to be written as often as the engine asks.
+    is_state_large: AtomicBool,
 }
 
 impl Deferral {
@@ -41,6 +50,7 @@ impl Deferral {
             replicas,
             is_demanded: AtomicBool::new(false),
             is_overdue: AtomicBool::new(false),
+            is_state_large: AtomicBool::new(false),
         }
     }
 
@@ -58,6 +68,9 @@ impl Deferral {
     /// Returns whether the snapshot that is about to be taken must wait.
     pub(crate) fn defers(&self) -> bool {
         let is_demanded = self.is_demanded.swap(false, Ordering::AcqRel);
+        if !is_demanded && self.is_state_large.load(Ordering::Acquire) {
+            return true;
+        }
         let defers = !is_demanded && self.replicas.is_any_catching_up();
         self.is_overdue.store(defers, Ordering::Release);
         defers
@@ -147,6 +160,16 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
         let current = node.snapshots().and_then(|store| store.current());
         let state_bytes = current.map_or(0, |current| current.meta().byte_count);
         let budget = node.options.snapshot_every_bytes.max(state_bytes);
+        let growth = budget / node.options.snapshot_every_bytes.max(1);
+        node.deferral
+            .is_state_large
+            .store(growth > 1, Ordering::Release);
+        let entries = metrics
+            .last_applied
+            .map_or(0, |id| id.index())
+            .saturating_sub(snapshot);
+        let entries_max = node.options.snapshot_every_entries.saturating_mul(growth);
+        let has_many_entries = growth > 1 && entries >= staggered(entries_max, node.id());
         let total = sizes.marks().total;
         match purging.filter(|_| purged == unblocked.0) {
             // A follower that is slower than the writes would let the log grow without a bound.
@@ -158,9 +181,12 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
         }
         let (budget, is_overdue) = match node.replicas.is_any_catching_up() {
             true => (budget.saturating_mul(BUDGETS_FOR_CATCH_UP), false),
-            false => (budget, node.deferral.is_overdue.load(Ordering::Acquire)),
+            false => (
+                budget,
+                has_many_entries || node.deferral.is_overdue.load(Ordering::Acquire),
+            ),
         };
-        if is_overdue || sizes.bytes_after(snapshot) > budget {
+        if is_overdue || sizes.bytes_after(snapshot) > staggered(budget, node.id()) {
             node.take_snapshot().await;
         }
         let point = sizes.purge_point(snapshot, budget / 2);
@@ -204,6 +230,13 @@ mod tests {
         assert_eq!(sizes.purge_point(100, 3_000), Some(70));
         assert_eq!(sizes.purge_point(100, 3_000), None);
         assert_eq!(sizes.bytes_after(100), 0);
+    }
+
+    #[test]
+    fn five_members_have_different_limits() {
+        let limits = [1, 2, 3, 4, 5].map(|member| staggered(20_000, member));
+        assert_eq!(limits, [20_000, 18_600, 17_200, 15_800, 14_400]);
+        assert_eq!(staggered(1, 5), 1);
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub struct Options {
     /// Whether the election timeout follows measured delays. It does so between a leader and a
     /// follower that both set this. Leases are still limited by `election_timeout_ms`.
     pub adaptive_timeout: bool,
-    /// The number of entries between snapshots.
+    /// The number of entries between snapshots, for each `snapshot_every_bytes` of the state.
     pub snapshot_every_entries: u64,
     /// A snapshot is also taken after this many bytes of commands, or after the size of the state
     /// if that is larger. At most half of that stays in the log after a snapshot.

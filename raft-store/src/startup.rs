@@ -237,7 +237,10 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         election_timeout_min,
         election_timeout_max,
         install_snapshot_timeout: options.install_snapshot_timeout_ms,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction::staggered(
+            options.snapshot_every_entries,
+            options.member_id,
+        )),
         max_in_snapshot_log_to_keep: options.keep_entries_after_snapshot,
         // This must exceed the number of entries between snapshots, or a snapshot would not end the
         // lag.

@@ -22,7 +22,7 @@ use crate::convert::{
 use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
 use crate::machine::{Committed, ErasedMachine, FrozenState};
 use crate::simulation;
-use crate::snapshot::{Generation, SnapshotStore};
+use crate::snapshot::{Generation, Pace, SnapshotStore};
 use crate::types::{
     ClusterState, Command, LogId, Membership, Reply, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -403,7 +403,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
         let generation = blocking(move || {
             let mut writer = snapshots.begin();
-            frozen.write(&mut |chunk| writer.push(&chunk))?;
+            let mut pace = Pace::start();
+            frozen.write(&mut |chunk| writer.push(&chunk).map(|()| pace.pause()))?;
             snapshots.commit(writer.finish(meta))
         })
         .await?;

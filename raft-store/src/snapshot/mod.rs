@@ -3,10 +3,12 @@
 //! written.
 
 mod generation;
+mod pace;
 mod store;
 mod writer;
 
 pub(crate) use generation::Generation;
+pub(crate) use pace::Pace;
 pub(crate) use store::SnapshotStore;
 pub(crate) use writer::SnapshotWriter;
 

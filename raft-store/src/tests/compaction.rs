@@ -9,8 +9,8 @@ use crate::db::path_in;
 use crate::testing::{DEADLINE, free_address, options, single};
 use crate::{ApplyError, Committed, FrozenState, Options, StateMachine, Store};
 
-/// A state machine whose state stays empty, however large its commands are.
-struct Forgetful;
+/// A state machine whose state keeps this size, however large its commands are.
+struct Forgetful(usize);
 
 impl StateMachine for Forgetful {
     type Outcome = ();
@@ -20,7 +20,7 @@ impl StateMachine for Forgetful {
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {
-        Box::new(Self)
+        Box::new(Self(self.0))
     }
 
     fn restore(
@@ -36,7 +36,7 @@ impl FrozenState for Forgetful {
         self: Box<Self>,
         sink: &mut dyn FnMut(Bytes) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        sink(Bytes::from_static(b"empty"))
+        sink(vec![0; self.0].into())
     }
 }
 
@@ -54,7 +54,7 @@ async fn large_entries_are_purged_and_their_disk_space_is_freed() {
         propose_timeout_ms: 30_000,
         ..options(1, &free_address().await, dir.path())
     };
-    let store = Store::open(options.clone(), Forgetful).await.unwrap();
+    let store = Store::open(options.clone(), Forgetful(5)).await.unwrap();
     let mut status = store.watch();
     status.wait_for(|it| it.is_ready_to_lead).await.unwrap();
     for _ in 0..40 {
@@ -79,4 +79,36 @@ async fn large_entries_are_purged_and_their_disk_space_is_freed() {
     let member = single(options).await;
     assert!(member.store.status().applied_index >= applied);
     member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_state_is_written_after_proportionally_more_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options {
+        snapshot_every_entries: 10,
+        snapshot_every_bytes: 10_000,
+        propose_timeout_ms: 30_000,
+        ..options(1, &free_address().await, dir.path())
+    };
+    let store = Store::open(options, Forgetful(200_000)).await.unwrap();
+    store
+        .watch()
+        .wait_for(|it| it.is_ready_to_lead)
+        .await
+        .unwrap();
+    let deadline = tokio::time::Instant::now() + 3 * DEADLINE;
+    // The first snapshots come every ten entries, until the size of the state has been noticed.
+    let mut indexes = vec![0];
+    while indexes
+        .windows(2)
+        .filter(|pair| pair[1] - pair[0] >= 200)
+        .count()
+        < 2
+    {
+        assert!(tokio::time::Instant::now() < deadline, "{indexes:?}");
+        store.propose(Bytes::from_static(b"x")).await.unwrap();
+        indexes.push(store.status().snapshot_index.0);
+        indexes.dedup();
+    }
+    store.shutdown().await;
 }
