@@ -143,7 +143,8 @@ pub struct MasterConfig {
     #[arg(long = "leader-min-tenure", default_value = "30secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub leader_min_tenure_ms: u64,
-    /// Interval at which the leader compares the state of all members; 0 disables the comparison
+    /// Interval at which the leader compares the state of all members, for each 16MB of that state;
+    /// 0 disables the comparison
     #[arg(long = "digest-check-interval", default_value = "1mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub digest_check_interval_ms: u64,

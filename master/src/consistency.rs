@@ -31,6 +31,9 @@ use crate::published::Published;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member may take to respond, including the computation of its digest.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A digest reads the whole state, so a larger state is compared less often. Its cost then stays
+/// below a percent of one CPU at the default interval.
+const BYTES_PER_INTERVAL: usize = 16 << 20;
 
 /// For each member that could be compared, a description of its difference if it has one.
 type Findings = BTreeMap<MemberId, Option<String>>;
@@ -73,7 +76,9 @@ pub(crate) struct Checker {
 pub(crate) async fn run(checker: Arc<Checker>) {
     let interval = Duration::from_millis(checker.config.digest_check_interval_ms);
     while !interval.is_zero() {
-        tokio::time::sleep(interval).await;
+        let units = checker.published.registry().state_bytes() / BYTES_PER_INTERVAL;
+        let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
+        tokio::time::sleep(interval.saturating_mul(units)).await;
         if let Some(term) = checker.store.current_leadership().leading_term()
             && checker.store.status().members.len() > 1
             && checker.store.common_revision() >= CHECKPOINT_REVISION
