@@ -24,6 +24,7 @@ pub mod relay;
 mod response;
 mod session;
 mod sessions;
+mod small_call;
 mod standalone;
 mod subscription;
 pub mod tracked;
@@ -33,20 +34,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_auth::policy::{self, Realm};
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
 use caprock_master_api::NO_LEADER;
-use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{
     self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
 };
-use caprock_master_api::table::CALLS;
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
-use caprock_proto::mesos::v1::master;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_tls::Connector;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -55,6 +52,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::Instant;
 
 pub use leader::LeaderAddress;
+pub use small_call::SmallCall;
 pub use standalone::{GatewayConfig, run};
 
 use batch::Batchable;
@@ -120,7 +118,9 @@ impl Gateway {
         remove_internal_headers(&mut parts.headers);
         let key = parts.headers.entry(IDEMPOTENCY_KEY);
         key.or_insert_with(headers::next_key);
-        if self.is_small_operator_change(&parts, &body) {
+        // Other calls may have large or endless responses.
+        if SmallCall::of(&mut parts, &body, &self.settings.limits).is_some_and(SmallCall::is_change)
+        {
             parts.extensions.insert(Batchable);
         }
         let retry = RetryPolicy {
@@ -132,21 +132,6 @@ impl Gateway {
             Ok(answer) => pass_on(answer.response),
             Err(error) => unavailable(&error),
         }
-    }
-
-    /// Returns whether the request is an operator call that changes state. Other calls may have
-    /// large or endless responses.
-    fn is_small_operator_change(&self, parts: &Parts, body: &[u8]) -> bool {
-        let is_operator_api = matches!(parts.uri.path(), "/api/v1" | "/master/api/v1");
-        if !is_operator_api || body.len() > CALL_BYTES_MAX {
-            return false;
-        }
-        let media = caprock_http::accept::content_type(&parts.headers);
-        let call = media.and_then(MediaType::from_content_type).and_then(|it| {
-            caprock_http::call::decode::<master::Call>(it, body, &self.settings.limits).ok()
-        });
-        let rule = call.and_then(|it| policy::rule_of_call(CALLS, it.r#type().as_str_name()).ok());
-        rule.is_some_and(|rule| rule.realm == Realm::ReadWrite)
     }
 
     /// Forwards a scheduler's request: SUBSCRIBE begins a session, other calls belong to one.

@@ -70,6 +70,7 @@ pub(crate) struct Node {
     pub(crate) landmark: Landmark,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) read_rounds: Rounds,
+    pub(crate) follower_rounds: Rounds,
     pub(crate) deferral: Arc<Deferral>,
     pub(crate) log: LogView,
     /// The latencies of log syncs.

@@ -217,6 +217,12 @@ impl<S> Store<S> {
         Box::pin(self.node.ensure_linearizable()).await
     }
 
+    /// Does the same on a follower, with the leader's help. It fails quickly if this member lags or
+    /// the leader does not confirm, and the read must then go to the leader.
+    pub async fn ensure_current(&self) -> Result<LogIndex, ProposeError> {
+        Box::pin(self.node.ensure_current()).await
+    }
+
     /// Transfers leadership before `shutdown`, so that followers do not wait for a timeout. Returns
     /// the new leader.
     pub async fn retire(&self) -> Result<MemberId, TransferError> {

@@ -30,6 +30,7 @@ mod explain;
 mod failover;
 mod first_hour;
 mod fixtures;
+mod follower_reads;
 mod forwarding;
 mod full_disk;
 mod gateway;

@@ -184,9 +184,13 @@ async fn write(store: &Store<Machine>, entry: Bytes) -> Response {
     }
 }
 
-/// Reads from the registry as a leader does, after a quorum has confirmed its leadership.
+/// Reads from the registry as a master does, after a quorum has confirmed the leader.
 async fn read(store: &Store<Machine>, registry: &Shared, role: &str) -> Response {
-    match store.ensure_linearizable().await {
+    let confirmed = match store.status().is_leader() {
+        true => store.ensure_linearizable().await,
+        false => store.ensure_current().await,
+    };
+    match confirmed {
         Ok(_) => {
             let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
             Response::Read {

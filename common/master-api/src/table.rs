@@ -276,6 +276,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.raft.Raft/InstallSnapshot", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/TransferLeader", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/Presence", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/ReadIndex", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/Identify", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/Join", MASTERS, Public, Open),
 

@@ -31,3 +31,11 @@ pub fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
     headers.insert("caprock-applied-index", HeaderValue::from(applied_index));
     headers.insert("caprock-age-ms", HeaderValue::from(age_ms));
 }
+
+/// Resets the age in a follower's response, because the leader has just confirmed its state.
+pub fn mark_current(mut reply: Reply) -> Reply {
+    if let Some(age) = reply.headers_mut().get_mut("caprock-age-ms") {
+        *age = HeaderValue::from(0);
+    }
+    reply
+}

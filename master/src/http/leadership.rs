@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use caprock_gateway::SmallCall;
 use caprock_http::{Reply, reply};
 use caprock_master_api::headers::{FORWARDED_BY, NOT_LEADER};
 use caprock_master_api::route::Endpoint;
 use caprock_master_api::{NO_LEADER, route};
 use caprock_process::hostname;
+use caprock_proto::mesos::v1::master::call::Type;
 use caprock_raft_store::Leadership;
 use http::header::{HeaderValue, LOCATION};
 use http::{HeaderMap, Method, StatusCode};
@@ -27,6 +29,8 @@ const LEASE_POLL: Duration = Duration::from_millis(5);
 pub enum Decision {
     /// Handle it, because this member is the leader.
     Handle,
+    /// Handle it, because this follower's registry is confirmed to be current.
+    HandleAsFollower,
     /// Forward it to the leader through the gateway.
     Forward,
     /// Send this reply: a redirect, or 503.
@@ -40,12 +44,36 @@ pub enum Proof {
     Lease,
     /// A quorum confirms the leadership after the request has arrived.
     Quorum,
+    /// The same, but a follower that has applied the confirmed entries may also answer. This is for
+    /// reads that need nothing from the leader's memory.
+    CurrentRegistry,
 }
 
 impl Proof {
     /// Returns the proof that a request needs. The scheduler API confirms its reads itself.
-    pub fn needed_for(endpoint: Endpoint, method: &Method) -> Self {
+    pub fn needed_for(endpoint: Endpoint, method: &Method, call: Option<SmallCall>) -> Self {
+        match call {
+            Some(SmallCall(
+                Type::GetWeights
+                | Type::GetQuota
+                | Type::GetMaintenanceSchedule
+                | Type::GetTasks
+                | Type::GetExecutors,
+            )) => return Self::CurrentRegistry,
+            Some(call) if call.is_change() && call.0 != Type::SetLoggingLevel => {
+                return Self::Lease;
+            }
+            _ => {}
+        }
         match endpoint {
+            Endpoint::Weights
+            | Endpoint::Quota
+            | Endpoint::MaintenanceSchedule
+            | Endpoint::Tasks
+                if method == Method::GET =>
+            {
+                Self::CurrentRegistry
+            }
             Endpoint::SchedulerApi => Self::Lease,
             Endpoint::Jobs | Endpoint::Secrets if !method.is_safe() => Self::Lease,
             _ => Self::Quorum,
@@ -67,6 +95,12 @@ pub async fn decide(
     }
     match (config.follower_mode, forwarded) {
         (_, true) => answer_forwarded(store, config, proof).await,
+        (FollowerMode::Gateway, false) if proof == Proof::CurrentRegistry => {
+            match store.ensure_current().await {
+                Ok(_) => Decision::HandleAsFollower,
+                Err(_) => Decision::Forward,
+            }
+        }
         (FollowerMode::Gateway, false) => Decision::Forward,
         (FollowerMode::Redirect, false) if is_from_console(headers) => Decision::Forward,
         (FollowerMode::Redirect, false) => {

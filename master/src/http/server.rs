@@ -5,20 +5,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_auth::policy;
-use caprock_gateway::Gateway;
+use caprock_gateway::{Gateway, SmallCall};
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, reply};
+use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint, Route};
 use caprock_master_api::table::ROUTES;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use http::{Method, Request};
+use http_body::Body;
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 
+use super::answer::mark_current;
 use super::leadership::{self, Decision, Proof};
 use super::legacy;
 use super::operator::{self, OperatorApi};
@@ -94,7 +98,7 @@ impl Server {
         answer
     }
 
-    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
+    async fn answer(&self, mut parts: Parts, mut body: RequestBody) -> Result<Reply, Box<Reply>> {
         let first = route::find(parts.uri.path())?;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
@@ -106,30 +110,50 @@ impl Server {
             pipeline.settled().await;
         }
         let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
-        if route.leader_only && !wants_local_copy(&parts) {
-            let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-            let held = route.endpoint == Endpoint::SchedulerApi
-                && !parts.headers.contains_key(FORWARDED_BY)
-                && self.gateway.holds_stream_of(&parts.headers);
-            let proof = Proof::needed_for(route.endpoint, &parts.method);
-            let decision = match held {
-                true => Decision::Forward,
-                false => {
-                    leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
-                }
-            };
-            match decision {
-                Decision::Handle => {}
-                Decision::Forward => return self.through_gateway(route, parts, body).boxed().await,
-                Decision::Reply(answer) => return Ok(*answer),
-            }
+        if !route.leader_only || wants_local_copy(&parts) {
+            return self.dispatch(of_method?, principal, &parts, body).await;
         }
-        let route = of_method?;
-        let acls = &self.acls.common;
-        route
-            .rule
-            .authorize(acls, principal.as_deref(), route.path)?;
-        self.dispatch(route, principal, &parts, body).await
+        let mut small = None;
+        if route.endpoint == Endpoint::OperatorApi && is_small_and_plain(&parts, &body) {
+            let bytes = body::read(&parts.headers, body, &self.config.limits).await?;
+            body = Either::Right(Full::new(bytes.clone()));
+            small =
+                SmallCall::of(&mut parts, &bytes, &self.config.limits).map(|call| (call, bytes));
+        }
+        let proof = Proof::needed_for(route.endpoint, &parts.method, small.as_ref().map(|it| it.0));
+        match self.decide(route, &parts, proof).await {
+            Decision::Handle => {}
+            Decision::HandleAsFollower => {
+                return self
+                    .dispatch(of_method?, principal, &parts, body)
+                    .await
+                    .map(mark_current);
+            }
+            Decision::Forward => return self.through_gateway(route, parts, body).boxed().await,
+            Decision::Reply(answer) => return Ok(*answer),
+        }
+        let answer = self.dispatch(of_method?, principal, &parts, body).await?;
+        // The log has confirmed a successful change, but a rejection may rest on stale state.
+        let is_unconfirmed = proof == Proof::Lease && answer.status().is_client_error();
+        let Some((_, bytes)) = small.filter(|_| is_unconfirmed) else {
+            return Ok(answer);
+        };
+        Ok(match self.decide(route, &parts, Proof::Quorum).await {
+            Decision::Handle | Decision::HandleAsFollower => answer,
+            Decision::Forward => self.gateway.forward(parts, bytes).boxed().await,
+            Decision::Reply(answer) => *answer,
+        })
+    }
+
+    async fn decide(&self, route: &Route, parts: &Parts, proof: Proof) -> Decision {
+        if route.endpoint == Endpoint::SchedulerApi
+            && !parts.headers.contains_key(FORWARDED_BY)
+            && self.gateway.holds_stream_of(&parts.headers)
+        {
+            return Decision::Forward;
+        }
+        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
     }
 
     async fn through_gateway(
@@ -153,6 +177,9 @@ impl Server {
         parts: &Parts,
         body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
+        route
+            .rule
+            .authorize(&self.acls.common, principal.as_deref(), route.path)?;
         let limits = &self.config.limits;
         if let Some(kind) = Kind::of_view(route.endpoint) {
             // The body is read first, so that a slow sender holds no slot.
@@ -255,6 +282,18 @@ impl Server {
             _ => reply::status_line(http::StatusCode::NOT_FOUND),
         })
     }
+}
+
+/// Returns whether a body is short, and reading it twice cannot decompress or transcode it twice.
+fn is_small_and_plain(parts: &Parts, body: &RequestBody) -> bool {
+    let media = parts.headers.get(CONTENT_TYPE);
+    parts.method == Method::POST
+        && !parts.headers.contains_key(CONTENT_ENCODING)
+        && media.is_some_and(|media| !media.as_bytes().contains(&b';'))
+        && body
+            .size_hint()
+            .exact()
+            .is_some_and(|bytes| bytes <= CALL_BYTES_MAX as u64)
 }
 
 fn wants_local_copy(parts: &Parts) -> bool {

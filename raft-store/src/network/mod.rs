@@ -18,7 +18,7 @@ use crate::identity::MemberIdentity;
 
 pub(crate) use channels::{Channels, Lane};
 pub(crate) use client::Network;
-pub(crate) use server::{AdmitJoin, Service, Throttle};
+pub(crate) use server::{AdmitJoin, ConfirmRead, Service, Throttle};
 
 /// The maximum size of a message between members. It fits 2 MiB of entries plus one command of the
 /// maximum size, or a 4 MiB chunk.

@@ -32,7 +32,7 @@ use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::{Raft, snapshot_meta};
 use crate::timeouts::Timeouts;
 use crate::types::{ClusterState, LogId, TypeConfig, Vote};
-use crate::{Departure, MemberId, contradiction};
+use crate::{Departure, LogIndex, MemberId, ProposeError, contradiction};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 
@@ -43,6 +43,12 @@ pub(crate) trait AdmitJoin: Send + Sync + 'static {
     async fn join(&self, request: pb::JoinRequest) -> pb::JoinResponse;
 }
 
+/// Confirms the reads of followers; see `reads`.
+#[tonic::async_trait]
+pub(crate) trait ConfirmRead: Send + Sync + 'static {
+    async fn read_index(&self) -> Result<LogIndex, ProposeError>;
+}
+
 /// The member-to-member service.
 pub(crate) struct Service {
     pub(crate) raft: Raft,
@@ -51,6 +57,7 @@ pub(crate) struct Service {
     /// connections are still open.
     pub(crate) snapshots: Arc<Mutex<Option<Arc<SnapshotStore>>>>,
     pub(crate) formation: Arc<dyn AdmitJoin>,
+    pub(crate) reads: Arc<dyn ConfirmRead>,
     /// Until this member is admitted it must neither vote nor acknowledge.
     pub(crate) admitted: Arc<AtomicBool>,
     pub(crate) contact: Arc<Contact>,
@@ -558,6 +565,17 @@ impl pb::raft_server::Raft for Service {
             Ok(pb::Gone {})
         };
         Ok(Response::new(stream::once(gone).boxed()))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<pb::Header>,
+    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
+        self.check(Some(request.get_ref()))?;
+        let confirmed = self.reads.read_index().await;
+        let LogIndex(index) =
+            confirmed.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(pb::ReadIndexResponse { index }))
     }
 
     async fn identify(
