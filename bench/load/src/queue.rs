@@ -5,9 +5,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use caprock_jobs::queue::{Order, Rules};
 use caprock_jobs::{Jobs, Spec, Submission};
 use caprock_model::{Millis, Resources};
-use caprock_proto::mesos::v1::Offer;
+use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bench::{Bench, Kind};
@@ -18,14 +19,17 @@ const NOW: Millis = Millis(1_000_000);
 /// The number of repetitions of each measurement. The shortest time counts.
 const ROUNDS: usize = 3;
 const AGENTS: usize = 100;
-const OPERATIONS: [&str; 7] = [
+const OPERATIONS: [&str; 10] = [
     "submit all in one request",
     "submit all one by one",
     "status of one job",
     "list all jobs",
-    "first offer, which scans the queue",
+    "first offer",
     "offer that fits one job",
     "offer that fits no job",
+    "drain, FCFS with backfill",
+    "drain, SJF",
+    "drain, fair",
 ];
 
 /// Measures a queue of `jobs` jobs and one a quarter as long. If the cost is linear, the ratio of
@@ -105,7 +109,57 @@ fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
     };
     let (first, fitting, small) = (offer(1.0)?, offer(1.0)?, offer(0.5)?);
     ensure!(jobs.load() == (size - 2, 2), "exactly two jobs must start");
-    Ok([together, separately, status, list, first, fitting, small])
+    let [fcfs, sjf, fair] = [Order::Fcfs, Order::Sjf, Order::Fair].map(|order| drain(size, order));
+    Ok([
+        together, separately, status, list, first, fitting, small, fcfs?, sjf?, fair?,
+    ])
+}
+
+/// Returns the CPU time for running a whole queue, with one offer for each job.
+fn drain(size: usize, order: Order) -> Result<Duration> {
+    let mut jobs = Jobs::default();
+    jobs.set_rules(Rules {
+        order,
+        backfill: true,
+    })?;
+    let submission = Submission {
+        specs: specs(size, 1.0),
+        principal: None,
+        key: "key".into(),
+    };
+    jobs.submit(NOW, submission)?;
+    jobs.take_effects();
+    let offer = Offer {
+        agent_id: "a1".into(),
+        resources: Resources::parse("cpus:1;mem:1024", "*")?
+            .allocated_to("jobs")
+            .to_protos(),
+        ..Offer::default()
+    };
+    let (time, ()) = cpu_time(|| {
+        for _ in 0..size {
+            jobs.offers(NOW, vec![offer.clone()]);
+            let accepts = jobs
+                .take_effects()
+                .calls
+                .into_iter()
+                .filter_map(|call| call.accept);
+            let launches = accepts
+                .flat_map(|it| it.operations)
+                .filter_map(|it| it.launch);
+            for task in launches.flat_map(|launch| launch.task_infos) {
+                let status = TaskStatus {
+                    task_id: task.task_id,
+                    state: TaskState::TaskFinished.into(),
+                    ..TaskStatus::default()
+                };
+                jobs.update(NOW, &status);
+            }
+            jobs.tick(NOW);
+        }
+    });
+    ensure!(jobs.load() == (0, 0), "all jobs must finish");
+    Ok(time)
 }
 
 /// Launches tasks on two clusters in turn, one of which has jobs that are too large to start. That

@@ -6,6 +6,7 @@ mod borrowing;
 mod canaries;
 mod capacity;
 mod claims;
+mod classes;
 mod drain_plan;
 mod earmarks;
 mod end;
@@ -156,7 +157,8 @@ pub struct Jobs {
     ready: BTreeSet<(JobId, Index)>,
     /// The batch jobs with runs in `ready`, by priority.
     ready_batch: BTreeSet<(Reverse<i32>, JobId)>,
-    /// A lower bound of the resources that any run in `ready` needs, or `None` if it must be
+    classes: classes::Classes,
+    /// A lower bound of the resources that any batch run in `ready` needs, or `None` if it must be
     /// recomputed.
     smallest: Option<Quantities>,
     /// Runs that wait for the end of a backoff.

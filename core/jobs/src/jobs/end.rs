@@ -189,6 +189,9 @@ impl Jobs {
             return;
         };
         let name = job.spec.name.clone();
+        if !self.learnt.contains_key(&name) {
+            self.note_measured(&name);
+        }
         let took = task.ran_for(now);
         let learnt = self.learnt.entry(name.clone()).or_insert(Learnt {
             runs: 0,

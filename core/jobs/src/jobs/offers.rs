@@ -44,7 +44,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    fn new(offer: Offer) -> Self {
+    pub fn new(offer: Offer) -> Self {
         let free = Resources::from_protos(&offer.resources).unwrap_or_default();
         Self {
             free: task::divisible(&free.non_revocable()),
@@ -153,12 +153,17 @@ impl Jobs {
 
     /// Chooses the runs to launch. The result is the same as for placing the whole queue, but the
     /// search stops once no later run can start.
-    fn choose_runs(&mut self, now: Millis, (role, pass): (&str, Pass), rooms: &[Room]) -> Chosen {
+    pub(super) fn choose_runs(
+        &mut self,
+        now: Millis,
+        (role, pass): (&str, Pass),
+        rooms: &[Room],
+    ) -> Chosen {
         let smallest = self.smallest_demand();
         let fits = |free: &Quantities| free.contains(&smallest);
         let each = rooms.iter().map(|it| times(&it.free.counts(), &smallest));
         let most = each.fold(0, usize::saturating_add);
-        if most == 0 {
+        if most == 0 && self.ready_services().next().is_none() {
             return Chosen::default();
         }
         let mut limit = HEAD_RUNS;
@@ -175,7 +180,7 @@ impl Jobs {
             let (chosen, left) = self.place(now, (role, pass), &runs, rooms);
             if !is_partial {
                 // The cached lower bound of the demand may be too low by now. Recomputing it costs
-                // no more than this pass over the whole queue.
+                // no more than this pass over all classes.
                 self.smallest = None;
             }
             if !is_partial || !(runs.is_empty() || left.iter().any(fits)) {

@@ -39,6 +39,10 @@ pub(super) struct Preemption {
 }
 
 impl Preemption {
+    pub fn claimants(&self) -> impl Iterator<Item = JobId> {
+        self.claimants.keys().copied()
+    }
+
     /// Returns whether any unfinished job is preemptible.
     pub fn has_jobs(&self) -> bool {
         !self.jobs.is_empty()
@@ -119,7 +123,7 @@ impl Jobs {
     /// Returns whether runs of a role might evict regardless of their priority.
     fn may_reclaim(&self, role: &str) -> bool {
         let is_firm = |job: &Job| !job.spec.preemptible && self.role_of(&job.spec) == role;
-        let mut waiting = self.ready_jobs().filter_map(|id| self.jobs.get(&id));
+        let mut waiting = self.representatives().filter_map(|id| self.jobs.get(&id));
         let has_firm = waiting.any(is_firm);
         let mut borrowers = self
             .batch_tasks()

@@ -131,7 +131,7 @@ impl Jobs {
             return role.into_iter().collect();
         }
         let mut roles = BTreeSet::new();
-        for id in self.ready_jobs() {
+        for id in self.representatives() {
             let specs = self.jobs.get(&id).into_iter().flat_map(Job::specs);
             roles.extend(specs.map(|spec| self.role_of(spec)));
         }

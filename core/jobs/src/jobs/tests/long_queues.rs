@@ -1,8 +1,16 @@
 //! Queues that are longer than the head that an offer examines first.
 
+use caprock_model::Resources;
+use caprock_proto::mesos::v1::Offer;
+use proptest::prelude::*;
+
+use super::sequences::config;
 use super::world::{World, spec};
-use crate::Spec;
 use crate::job::JobId;
+use crate::jobs::offers::Room;
+use crate::jobs::placement::Pass;
+use crate::spec::Span;
+use crate::{Order, Rules, Spec};
 
 /// Creates one agent with this many CPUs, submits 300 jobs that `change` adapts by their ID, and
 /// runs for one second.
@@ -63,4 +71,58 @@ fn started_and_cancelled_jobs_leave_the_index() {
         world.jobs.cancel(world.now, &format!("job-{id}")).unwrap();
     }
     assert!(world.jobs.ready_batch.is_empty());
+    assert_eq!(world.jobs.classes.iter().len(), 0);
+}
+
+const ORDERS: [Order; 3] = [Order::Fcfs, Order::Sjf, Order::Fair];
+
+#[test]
+fn no_policy_examines_the_tail_of_similar_jobs() {
+    for order in ORDERS {
+        let mut world = World::new(&[3]);
+        world
+            .jobs
+            .set_rules(Rules {
+                order,
+                backfill: true,
+            })
+            .unwrap();
+        let specs = (1..=300).map(|id| spec(&format!("job-{id}"), "ok 5"));
+        world.submit_all(specs.collect()).unwrap();
+        world.run(1);
+        assert_eq!(running(&world), [1, 2, 3]);
+        assert!(!was_examined(&world, 20), "{order:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn classes_start_the_same_runs_as_the_whole_queue(
+        (order, backfill) in (0..3usize, any::<bool>()),
+        jobs in prop::collection::vec((1..4u32, 0..2i32, 0..6usize, 0..4usize), 1..120),
+        (seconds, offered) in (1..12u8, 1..5u32),
+    ) {
+        let mut world = World::new(&[4, 3]);
+        world.jobs.set_rules(Rules { order: ORDERS[order], backfill }).unwrap();
+        for (cpus, priority, name, kind) in jobs {
+            world.submit(&format!("job-{name}"), &format!("ok {}", name + 1), |spec| {
+                (spec.cpus, spec.priority) = (cpus.into(), priority);
+                spec.user = ["ann", "bob"][kind % 2].to_owned();
+                spec.duration = (kind == 3).then_some(Span::secs(2));
+            });
+        }
+        world.run(seconds.into());
+        let (jobs, scope) = (&mut world.jobs, ("jobs", Pass::Regular));
+        let resources = Resources::parse(&format!("cpus:{offered};mem:4096"), "*").unwrap();
+        let rooms = [Room::new(Offer {
+            agent_id: jobs.hosts.keys().next().unwrap().as_str().into(),
+            resources: resources.allocated_to("jobs").to_protos(),
+            ..Offer::default()
+        })];
+        let all: Vec<_> = jobs.ready.iter().copied().collect();
+        let expected = jobs.place(world.now, scope, &all, &rooms).0.starts;
+        prop_assert_eq!(jobs.choose_runs(world.now, scope, &rooms).starts, expected);
+    }
 }

@@ -1,0 +1,101 @@
+//! Groups the ready batch jobs that the queue cannot tell apart.
+//!
+//! Within a class, every policy places jobs in the order of their IDs, and once a run does not fit,
+//! no later one does. An offer therefore needs only the first few runs of each class, however long
+//! the queue is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::Quantities;
+
+use crate::job::{Job, JobId};
+use crate::task;
+
+/// Everything that the place of a job in the queue and its choice of agents depend on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    /// The placement depends on the job's own tasks or failures.
+    Alone(JobId),
+    Shared {
+        priority: i32,
+        owner: String,
+        role: Option<String>,
+        demand: Quantities,
+        constraints: Vec<String>,
+        preemptible: bool,
+        /// The declared duration and the time limit.
+        durations: [Option<i64>; 2],
+        /// The job's name, if durations were measured for it.
+        measured_as: Option<String>,
+    },
+}
+
+impl Class {
+    pub fn of(job: &Job, is_measured: bool) -> Self {
+        let spec = &job.spec;
+        if spec.gang
+            || spec.one_per_agent
+            || spec.every_agent
+            || spec.is_stateful()
+            || spec.spread.is_some()
+            || spec.resource_pool.is_some()
+            || !task::fixed_ports(spec).is_empty()
+        {
+            return Self::Alone(job.id);
+        }
+        Self::Shared {
+            priority: spec.priority,
+            owner: job.owner().to_owned(),
+            role: spec.role.clone(),
+            demand: task::demand(spec),
+            constraints: spec.constraints.clone(),
+            preemptible: spec.preemptible,
+            durations: [spec.duration, spec.time_limit].map(|span| Some(span?.0.0)),
+            measured_as: is_measured.then(|| spec.name.clone()),
+        }
+    }
+}
+
+/// The ready batch jobs by class.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Classes {
+    members: BTreeMap<Class, BTreeSet<JobId>>,
+    /// The class of each job, by its name and ID.
+    by_job: BTreeMap<(String, JobId), Class>,
+}
+
+impl Classes {
+    /// Adds a job, or moves it to another class.
+    pub fn insert(&mut self, job: &Job, class: Class) {
+        self.remove(job);
+        self.members
+            .entry(class.clone())
+            .or_default()
+            .insert(job.id);
+        self.by_job.insert((job.spec.name.clone(), job.id), class);
+    }
+
+    pub fn remove(&mut self, job: &Job) {
+        if let Some(class) = self.by_job.remove(&(job.spec.name.clone(), job.id))
+            && let Some(members) = self.members.get_mut(&class)
+            && members.remove(&job.id)
+            && members.is_empty()
+        {
+            self.members.remove(&class);
+        }
+    }
+
+    /// Returns the jobs of each class.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &BTreeSet<JobId>> {
+        self.members.values()
+    }
+
+    /// Returns the jobs with this name that share their class.
+    pub fn shared_with_name(&self, name: &str) -> Vec<JobId> {
+        let named = self
+            .by_job
+            .range((name.to_owned(), 0)..=(name.to_owned(), JobId::MAX));
+        let shared = named.filter(|(_, class)| matches!(class, Class::Shared { .. }));
+        shared.map(|((_, id), _)| *id).collect()
+    }
+}
