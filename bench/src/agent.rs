@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 
 use crate::port::Port;
 use crate::task;
-use crate::world::World;
+use crate::world::{World, count};
 
 /// The resources of one agent.
 pub const RESOURCES: &str = "cpus:8;mem:8192;disk:65536;ports:[31000-32000]";
@@ -185,6 +185,7 @@ impl Simulated {
             Message::LinkDown(link) => {
                 if self.sessions.remove(&link) {
                     self.world.watch.session_down();
+                    count(&self.world.counts.sessions_broken);
                 }
                 self.detach_from(link);
                 self.links.down(link);

@@ -35,7 +35,7 @@ pub struct Cluster {
     proxies: Option<Threads>,
     /// Set if the cluster requires TLS.
     certificates: Option<Certificates>,
-    admin: Admin,
+    pub admin: Admin,
     timeout: Duration,
 }
 

@@ -35,6 +35,7 @@ mod task;
 mod threads;
 mod watch;
 mod world;
+mod writes;
 
 pub use cluster::log_in;
 pub use fault::Fault;

@@ -20,7 +20,7 @@ use crate::steps::{self, Steps};
 use crate::threads::Threads;
 use crate::watch::Marks;
 use crate::world::World;
-use crate::{Fault, Options, agent, task};
+use crate::{Fault, Options, agent, task, writes};
 
 const POLL: Duration = Duration::from_millis(5);
 /// CPUs that the first role is guaranteed, as a share of all.
@@ -141,6 +141,9 @@ impl Bench {
         bench.wait_until_running().await?;
         bench.audit().await?;
         bench.wait_until_answered().await?;
+        let counts = &bench.world.counts;
+        bench.start.calls_failed = counts.calls_failed.load(Ordering::Relaxed);
+        bench.start.reconnects = counts.sessions_broken.load(Ordering::Relaxed);
         let mut span = start::SPAN;
         if bench.options.rests {
             bench.wait_until_idle().await?;
@@ -156,6 +159,11 @@ impl Bench {
             "leader {:.0} MB, follower {:.0} MB, CPU of the masters {:.1} %",
             idle.leader_mb, idle.follower_mb, idle.cpu_percent
         ));
+        if bench.options.rests {
+            let (cluster, timeout) = (&bench.cluster, bench.options.timeout);
+            let p99 = writes::p99_ms(&cluster.addresses[leader], &cluster.admin, timeout);
+            bench.start.write_p99_ms = Some(Box::pin(p99).await?);
+        }
         Ok(bench)
     }
 

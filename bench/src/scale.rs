@@ -18,10 +18,12 @@ pub struct Size {
     pub figures: [Option<f64>; FIGURES.len()],
     /// Whether no task was lost or started twice, no stream broke, and every round was complete.
     pub clean: bool,
+    /// Whether the masters and gateways ran the binary to compare with.
+    pub baseline: bool,
 }
 
 /// Names and units of what is measured.
-pub const FIGURES: [(&str, &str); 8] = [
+pub const FIGURES: [(&str, &str); 12] = [
     ("all agents attached first", "s"),
     ("memory of the leader", "MB"),
     ("memory of a follower", "MB"),
@@ -30,6 +32,10 @@ pub const FIGURES: [(&str, &str); 8] = [
     ("fault to first offer, p50", "ms"),
     ("fault to first launch, p50", "ms"),
     ("fault to all agents attached, p50", "ms"),
+    ("failed while filling", "calls"),
+    ("broken while filling", "sessions"),
+    ("write, p99", "ms"),
+    ("write during a snapshot, p99", "ms"),
 ];
 /// The failover phases to show, as indexes into [`PHASES`].
 const SHOWN: [usize; 4] = [0, 1, 2, 5];
@@ -67,6 +73,10 @@ impl Size {
             offer,
             launch,
             attached,
+            Some(start.calls_failed as f64),
+            Some(start.reconnects as f64),
+            start.write_p99_ms.map(|[outside, _]| outside),
+            start.write_p99_ms.map(|[_, during]| during),
         ];
         Self {
             agents: report.options.agents,
@@ -74,6 +84,7 @@ impl Size {
             kills: report.options.kills,
             figures,
             clean: report.is_clean(),
+            baseline: false,
         }
     }
 }
@@ -109,6 +120,7 @@ pub fn svg(sizes: &[Size]) -> String {
         );
         let points = sizes
             .iter()
+            .filter(|size| !size.baseline)
             .filter_map(|size| Some((size.agents as f64, size.figures[place]?)));
         panel(
             &mut out,
@@ -164,7 +176,7 @@ fn panel(out: &mut String, corner: (f64, f64), title: &str, points: &[(f64, f64)
 /// Rounds a figure to three digits.
 pub fn round(value: f64) -> String {
     match value {
-        value if value < 10.0 => format!("{value:.1}"),
+        value if value < 10.0 && value.fract() != 0.0 => format!("{value:.1}"),
         value => format!("{value:.0}"),
     }
 }
@@ -194,6 +206,7 @@ mod tests {
             kills: 1,
             figures: [value; FIGURES.len()],
             clean: true,
+            baseline: false,
         };
         let svg = svg(&[
             size(1000, Some(4.26)),

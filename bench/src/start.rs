@@ -21,6 +21,11 @@ pub struct Start {
     pub follower_mb: f64,
     /// The combined CPU usage of all masters, as a percentage of one CPU.
     pub cpu_percent: f64,
+    /// The calls that failed, and the sessions of agents that broke, while the tasks were started.
+    pub calls_failed: u64,
+    pub reconnects: u64,
+    /// The p99 latency of writes outside a snapshot and during one, if it was measured.
+    pub write_p99_ms: Option<[f64; 2]>,
 }
 
 impl Start {

@@ -35,6 +35,8 @@ pub struct Counts {
     pub declined: AtomicU64,
     /// Framework streams that closed, broke or restarted.
     pub streams_broken: AtomicU64,
+    /// Sessions between an agent and a master that broke.
+    pub sessions_broken: AtomicU64,
     /// Framework calls that did not succeed.
     pub calls_failed: AtomicU64,
     /// Acknowledgements, declines and reconciliations that frameworks had to send.

@@ -83,5 +83,6 @@ fn scale_bench_compares_sizes_with_shared_connections() -> Result<()> {
     let sizes: Vec<Value> = serde_json::from_slice(&output.stdout)?;
     let tasks: Vec<&Value> = sizes.iter().map(|size| &size["tasks"]).collect();
     assert_eq!(tasks, [8, 14]);
+    assert!(sizes[0]["figures"][11].as_f64() > Some(0.0), "{}", sizes[0]);
     Ok(())
 }

@@ -34,8 +34,9 @@ pub enum BenchCommand {
     ///
     /// For each size, starts three masters, connects simulated agents and runs tasks on each.
     /// Reports how long the agents take to register, the memory and CPU usage of the idle masters,
-    /// and the failover time. A run with 20,000 agents takes ten minutes and needs about 10 GB of
-    /// memory and, without --agents-per-connection, 61,000 open files (ulimit -Hn).
+    /// the failover time, and the latency of writes during a snapshot. A run with 20,000 agents
+    /// takes ten minutes and needs about 10 GB of memory and, without --agents-per-connection,
+    /// 61,000 open files (ulimit -Hn).
     ///
     ///   caprock bench scale --agents 1000,5000,20000 --svg scale.svg
     #[command(verbatim_doc_comment)]
@@ -56,6 +57,9 @@ pub struct ScaleFlags {
     /// Number of times to kill the leader at each size; 0 measures only the idle cluster
     #[arg(long, default_value_t = 3)]
     pub kills: usize,
+    /// Another caprock binary, such as an earlier release, whose masters are measured in turn
+    #[arg(long, value_name = "FILE")]
+    pub baseline: Option<PathBuf>,
     /// Write the results as JSON to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,

@@ -1,7 +1,7 @@
 //! `caprock bench`: benchmarks a cluster on this machine.
 
-use std::path::Path;
-use std::process::ExitCode;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use caprock_bench::report::{Phase, Report};
@@ -36,10 +36,21 @@ where
 
 fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
     let options = flags.to_options(std::env::current_exe()?);
+    let baseline = flags.baseline.as_deref().map(runnable).transpose()?;
     let mut sizes = Vec::new();
     for agents in &flags.agents {
         let run = |options| scale::measure(options, *agents, flags.tasks_per_agent);
         sizes.push(measure(options.clone(), run)?);
+        if let Some(program) = &baseline {
+            // The baseline may be unable to run this size, which must not cost the other results.
+            match measure(flags.to_options(program.clone()), run) {
+                Ok(size) => sizes.push(Size {
+                    baseline: true,
+                    ..size
+                }),
+                Err(error) => eprintln!("warning: the baseline has failed {error:#}"),
+            }
+        }
     }
     if let Some(path) = &flags.json {
         write(path, &serde_json::to_string_pretty(&sizes)?)?;
@@ -47,7 +58,7 @@ fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
     if let Some(path) = &flags.svg {
         write(path, &scale::svg(&sizes))?;
     }
-    let clean = sizes.iter().all(|size| size.clean);
+    let clean = sizes.iter().all(|size| size.clean || size.baseline);
     match flags.output {
         Format::Json => output::print_one(&sizes)?,
         Format::Table => {
@@ -56,6 +67,14 @@ fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::from(u8::from(!clean)))
+}
+
+/// Checks the baseline before the first measurement, which can take many minutes.
+fn runnable(path: &Path) -> anyhow::Result<PathBuf> {
+    let program = std::path::absolute(path)?;
+    let version = Command::new(&program).arg("--version").output();
+    version.with_context(|| format!("cannot run --baseline {}", path.display()))?;
+    Ok(program)
 }
 
 fn failover(flags: &FailoverFlags) -> anyhow::Result<ExitCode> {
@@ -97,6 +116,10 @@ impl Row for SizeRow {
         "OFFER",
         "LAUNCH",
         "ALL ATTACHED",
+        "FAILED",
+        "BROKEN",
+        "WRITE P99",
+        "IN SNAPSHOT",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -106,7 +129,8 @@ impl Row for SizeRow {
             None if self.0.kills == 0 => "-".to_owned(),
             None => "timed out".to_owned(),
         });
-        let mut row = vec![self.0.agents.to_string()];
+        let mark = if self.0.baseline { " (baseline)" } else { "" };
+        let mut row = vec![format!("{}{mark}", self.0.agents)];
         row.extend(cells);
         row
     }
