@@ -74,8 +74,8 @@ def read_all_processes(name: str) -> Iterator[tuple[int, bytes]]:
 
 
 @dataclass(frozen=True)
-class Write:
-    """A replicated write. KEY stands for three digits, and VALUE for eight."""
+class Call:
+    """A replicated write or a consistent read. KEY stands for three digits, and VALUE for eight."""
 
     method: str
     path: str
@@ -147,7 +147,8 @@ def running(cluster: C, agents: int) -> Iterator[C]:
 class Quorum(Cluster):
     """Three members with default timers, each of which syncs its log."""
 
-    write: Write
+    write: Call
+    read: Call
 
     def run_job(self, name: str, count: int) -> bool:
         """Runs `true` in so many tasks. Returns False if the system does not run tasks."""

@@ -19,6 +19,7 @@ ACCEPTS = Row("the same: ACCEPTs for 1,000 tasks", "", False)
 CPU = Row("the same: CPU of masters and agent for a task", "ms", False)
 FOLLOWER = Row("the same through a follower, which only Caprock has", "tasks/s", True)
 WITH_READS = Row("the same while /state is read without a pause", "tasks/s", True)
+CHANGING_STATE = Row("/state during these launches, 1 reader", "MB/s", True)
 STATE = Row("/state with 1,000 finished tasks, 1 reader", "MB/s", True)
 STATE_SHARED = Row("the same, 4 readers", "MB/s", True)
 COMMANDS = Row("command `true`, 16 in flight", "tasks/s", True)
@@ -106,14 +107,14 @@ def measure(create: Callable[[], MesosApi], scale: float) -> dict[Row, float]:
         many = scheduler.run("many", count, 64)
         found[ONE_AGENT], found[ACCEPTS] = many.tasks_per_second, many.accepts * 1000 / count
         found[CPU] = (cpu_seconds(cluster) - cpu) * 1000 / count
-        done = threading.Event()
+        done, started = threading.Event(), time.perf_counter()
         with ThreadPoolExecutor(1) as pool:
             reader = pool.submit(read_state, leader, done)
             try:
                 with_reads = scheduler.run("read", tasks(1000), 64).tasks_per_second
             finally:
                 done.set()
-            reader.result()
+            changing = reader.result() / 1e6 / (time.perf_counter() - started)
         rates = state_rate(leader, 1), state_rate(leader, 4)
         scheduler.leave()
         found[FOLLOWER] = found[ONE_AGENT]
@@ -121,7 +122,8 @@ def measure(create: Callable[[], MesosApi], scale: float) -> dict[Row, float]:
             scheduler = warm(cluster.follower(), 1)
             found[FOLLOWER] = scheduler.run("forwarded", count, 64).tasks_per_second
             scheduler.leave()
-        found[WITH_READS], (found[STATE], found[STATE_SHARED]) = with_reads, rates
+        found[WITH_READS], found[CHANGING_STATE] = with_reads, changing
+        found[STATE], found[STATE_SHARED] = rates
         scheduler = warm(leader, 1, "true")
         found[COMMANDS] = scheduler.run("command", tasks(100), 16).tasks_per_second
         scheduler.leave()

@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import shutil
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -10,8 +11,10 @@ from pathlib import Path
 import launches
 import preemption
 import quorum
-from report import Results, Row, chart, table
+from report import BASELINE, Results, Row, chart, table
 from systems import Caprock, Etcd, Mesos, Nomad
+
+Systems = dict[str, Callable[[], dict[Row, float]]]
 
 CHARTED = [
     launches.ONE_AGENT,
@@ -23,7 +26,7 @@ CHARTED = [
 ]
 
 
-def alternate(systems: dict[str, Callable[[], dict[Row, float]]], rounds: int) -> Results:
+def alternate(systems: Systems, rounds: int) -> Results:
     """Measures the systems in turn, so that a temporary slowdown affects all of them."""
     results: Results = {}
     for number in range(1, rounds + 1):
@@ -47,21 +50,29 @@ def main() -> None:
         "--only", choices=["mesos", "preemption", "quorum"], help="Print only one table"
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
+    parser.add_argument("--baseline", metavar="FILE", help="Also measure this other caprock binary")
     for installation in "caprock", "mesos", "peers":
         parser.add_argument(f"--{installation}", help=argparse.SUPPRESS)
     flags = parser.parse_args()
     if flags.rounds < 1 or flags.scale <= 0:
         parser.error("--rounds and --scale must be positive")
+    if flags.baseline and not shutil.which(flags.baseline):
+        parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
     if flags.svg and flags.only == "preemption":
         parser.error("the chart does not include preemption; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
     results: Results = {}
     nomad = f"{flags.peers}/bin/nomad"
+    binaries = {"Caprock": flags.caprock} | ({BASELINE: flags.baseline} if flags.baseline else {})
+
+    def of_each(measure: Callable[[str], dict[Row, float]]) -> Systems:
+        return {name: partial(measure, binary) for name, binary in binaries.items()}
+
     if flags.only in (None, "quorum"):
         results |= alternate(
             {
-                "Caprock": lambda: quorum.measure(Caprock(flags.caprock), flags.scale),
+                **of_each(lambda binary: quorum.measure(Caprock(binary), flags.scale)),
                 "Nomad": lambda: quorum.measure(Nomad(nomad), flags.scale),
                 "etcd": lambda: quorum.measure(Etcd(f"{flags.peers}/bin/etcd"), flags.scale),
             },
@@ -78,16 +89,20 @@ def main() -> None:
         )
     if flags.only in (None, "mesos"):
         # Mesos' agent cannot use cgroups in this setup, so neither does Caprock's.
-        caprock = partial(Caprock, flags.caprock, "--launcher=posix")
+        def measure(binary: str) -> dict[Row, float]:
+            return launches.measure(partial(Caprock, binary, "--launcher=posix"), flags.scale)
+
         results |= alternate(
             {
-                "Caprock": partial(launches.measure, caprock, flags.scale),
+                **of_each(measure),
                 "Mesos": partial(launches.measure, partial(Mesos, flags.mesos), flags.scale),
             },
             flags.rounds,
         )
     if flags.svg:
         charted = {row: results[row] for row in CHARTED if row in results}
+        for values in charted.values():
+            values.pop(BASELINE, None)
         flags.svg.write_text("\n".join(chart(charted)) + "\n")
 
 

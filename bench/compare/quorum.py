@@ -1,4 +1,4 @@
-"""Measures a three-member quorum: writes, a batch job, and failover."""
+"""Measures a three-member quorum: reads, writes, a batch job, and failover."""
 
 import itertools
 import os
@@ -11,11 +11,15 @@ from http.client import HTTPException
 from pathlib import Path
 from statistics import median
 
-from clusters import WAIT_TIMEOUT, Quorum, request, running, wait_until
+from clusters import WAIT_TIMEOUT, Call, Quorum, request, running, wait_until
+from launches import master_megabytes
 from report import Row
 
 LEADER_WRITES = Row("writes, 64 clients at the leader", "/s", True)
 FOLLOWER_WRITES = Row("writes, 64 clients at a follower", "/s", True)
+LEADER_READS = Row("consistent reads of one key, 64 clients at the leader", "/s", True)
+FOLLOWER_READS = Row("the same at a follower", "/s", True)
+MEMORY = Row("memory of the idle leader", "MB", False)
 JOB = Row("a job of 100 `true` commands", "tasks/s", True)
 SILENT = Row("silent leader (SIGSTOP) to the next write", "ms", False)
 KILLED = Row("`kill -9` of the leader to the next write", "ms", False)
@@ -28,21 +32,14 @@ SETTLE_SECONDS = 2
 VALUES = itertools.count(20_000_000)
 
 
-def write_rate(cluster: Quorum, address: str, seconds: int) -> float:
-    script, write = Path(__file__).with_name("writes.lua"), cluster.write
+def rate(call: Call, address: str, seconds: int) -> float:
+    script = Path(__file__).with_name("writes.lua")
     command = ["wrk", "--threads=1", "--connections=64", f"--duration={seconds}s"]
-    command += [
-        f"--script={script}",
-        f"http://{address}",
-        "--",
-        write.method,
-        write.path,
-        write.body,
-    ]
+    command += [f"--script={script}", f"http://{address}", "--", call.method, call.path, call.body]
     output = subprocess.check_output(command, text=True, timeout=seconds + WAIT_TIMEOUT)
     count, failed, microseconds = map(int, output.splitlines()[-1].split())
     if failed or not count:
-        raise RuntimeError(f"{failed} of {count} writes failed:\n{output}")
+        raise RuntimeError(f"{failed} of {count} requests failed:\n{output}")
     return count * 1e6 / microseconds
 
 
@@ -93,13 +90,18 @@ def bare_process_rate(count: int = 2000) -> float:
 def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
     found, seconds, tasks = {}, max(1, round(5 * scale)), max(10, round(100 * scale))
     with running(cluster, 1):
+        leader = cluster.processes[cluster.masters.index(cluster.leader())]
+        found[MEMORY] = master_megabytes(leader.pid)[0]
         if cluster.run_job("warm", 2):
             started = time.perf_counter()
             cluster.run_job("measured", tasks)
             found[JOB] = tasks / (time.perf_counter() - started)
             time.sleep(SETTLE_SECONDS)
-        found[LEADER_WRITES] = write_rate(cluster, cluster.leader(), seconds)
-        found[FOLLOWER_WRITES] = write_rate(cluster, cluster.follower(), seconds)
+        wait_until("a write", partial(try_write, cluster, cluster.leader()))
+        found[LEADER_READS] = rate(cluster.read, cluster.leader(), max(1, seconds // 2))
+        found[FOLLOWER_READS] = rate(cluster.read, cluster.follower(), max(1, seconds // 2))
+        found[LEADER_WRITES] = rate(cluster.write, cluster.leader(), seconds)
+        found[FOLLOWER_WRITES] = rate(cluster.write, cluster.follower(), seconds)
         pauses = range(max(1, round(PAUSES * scale)))
         found[SILENT] = median(failover_ms(cluster, signal.SIGSTOP) for _ in pauses)
         found[KILLED] = failover_ms(cluster, signal.SIGKILL)

@@ -5,6 +5,9 @@ from dataclasses import dataclass
 from html import escape
 from statistics import median
 
+# The name of another Caprock binary that is measured in the same run.
+BASELINE = "Baseline"
+
 
 @dataclass(frozen=True)
 class Row:
@@ -25,7 +28,8 @@ def figure(values: list[float], unit: str) -> str:
 def ratio(row: Row, values: dict[str, list[float]]) -> str:
     """Compares Caprock with the best other system: the median and range over the rounds."""
     best = max if row.higher_is_better else min
-    peer = best((own for system, own in values.items() if system != "Caprock"), key=median)
+    peers = (own for system, own in values.items() if system not in ("Caprock", BASELINE))
+    peer = best(peers, key=median)
     pairs = zip(values["Caprock"], peer, strict=True)
     ratios = [ours / theirs if row.higher_is_better else theirs / ours for ours, theirs in pairs]
     return f"{median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"

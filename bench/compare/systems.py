@@ -9,9 +9,9 @@ from pathlib import Path
 
 from clusters import (
     WAIT_TIMEOUT,
+    Call,
     Cluster,
     Quorum,
-    Write,
     free_addresses,
     port_of,
     request,
@@ -80,12 +80,13 @@ class Mesos(MesosApi):
 
 
 class Caprock(MesosApi, Quorum):
-    write = Write(
+    write = Call(
         "POST",
         "/api/v1",
         '{"type":"UPDATE_WEIGHTS",'
         '"update_weights":{"weight_infos":[{"role":"kKEY","weight":VALUE}]}}',
     )
+    read = Call("POST", "/api/v1", '{"type":"GET_WEIGHTS"}')
 
     def __init__(self, binary: str, *agent_flags: str) -> None:
         super().__init__(binary)
@@ -139,7 +140,8 @@ class Caprock(MesosApi, Quorum):
 
 class Etcd(Quorum):
     # Keys and values are in base64, which any four or eight letters and digits are.
-    write = Write("POST", "/v3/kv/put", '{"key":"kKEY","value":"VALUE"}')
+    write = Call("POST", "/v3/kv/put", '{"key":"kKEY","value":"VALUE"}')
+    read = Call("POST", "/v3/kv/range", '{"key":"k000"}')
 
     def start(self, agents: int) -> None:
         addresses = free_addresses(6)
@@ -163,7 +165,8 @@ class Etcd(Quorum):
 class Nomad(Quorum):
     """Three Nomad servers, and clients that run tasks with the raw_exec driver."""
 
-    write = Write("PUT", "/v1/var/kKEY", '{"Items":{"value":"VALUE"}}')
+    write = Call("PUT", "/v1/var/kKEY", '{"Items":{"value":"VALUE"}}')
+    read = Call("GET", "/v1/var/k000", "")
 
     def start(self, agents: int) -> None:
         # Nomad probes cloud metadata addresses and checks for updates unless it is told not to.
