@@ -5,7 +5,11 @@ every_agent: true
 mem: 256
 named_ports: {http: 31980, masters: auto}
 stop_grace: 15s
+# Without a default certificate, Traefik generates an RSA key before it applies each change of the
+# routes. On a busy agent that can take longer than a stop_delay.
 command: >-
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=traefik
+  -keyout default.key -out default.pem && export HAS_CERTIFICATE=1;
   exec traefik
   --entryPoints.web.address=:$PORT_HTTP
   --entryPoints.web.asDefault=true
@@ -22,6 +26,12 @@ command: >-
 files:
   # The HTTP provider takes one URL, so Traefik polls the masters through a local route of its own.
   masters.yaml: |
+    {{- if env "HAS_CERTIFICATE" }}
+    tls:
+      stores:
+        default:
+          defaultCertificate: {certFile: default.pem, keyFile: default.key}
+    {{- end }}
     http:
       routers:
         masters:

@@ -11,7 +11,7 @@ use caprock_tests::cluster::free_ports;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
 
-use crate::cli::{caprock, stderr};
+use crate::cli::stderr;
 use crate::jobs::{job, try_job};
 
 const TRAEFIK: &str = include_str!("../../examples/routing/traefik.yaml");
@@ -145,9 +145,16 @@ async fn change_everything_under_load(cluster: &mut Cluster, name: &'static str)
     is_done.store(true, Ordering::Relaxed);
     // Only a panic prints the logs of the masters and agents.
     let seen = client.await?.unwrap_or_else(|error| {
-        let logs = caprock(&["job", "logs", name, "--masters", &masters]);
-        let stdout = String::from_utf8_lossy(&logs.stdout);
-        panic!("a request has failed: {error:#}\n{stdout}{}", stderr(&logs))
+        // `job logs` would omit the proxy on the drained agent.
+        let mut find = std::process::Command::new("find");
+        find.arg(cluster.dir.path()).args([
+            "-name", "std*", "-size", "+0", "-exec", "tail", "-v", "{}", "+",
+        ]);
+        let logs = find.output().expect("find is installed").stdout;
+        panic!(
+            "a request has failed: {error:#}\n{}",
+            String::from_utf8_lossy(&logs)
+        )
     });
     assert!(seen.iter().eq(["v1", "v2", "v3"]), "{seen:?}");
     Ok(())
@@ -181,6 +188,7 @@ async fn no_request_through_traefik_fails() -> Result<()> {
     start_agents(&mut cluster).await?;
     let command = format!(
         "exec {traefik} --entryPoints.tcp-5432.address=:$PORT_DB --api.insecure=true \
+         --accessLog.filters.statusCodes=500-599 \
          --entryPoints.traefik.address=127.0.0.1:$PORT_API"
     );
     let recipe = TRAEFIK.replace("exec traefik", &command);
