@@ -82,7 +82,7 @@ impl Idempotency {
             return;
         }
         let (key, at) = (&entry.idempotency_key, Millis(entry.time_ms));
-        if !key.is_empty() {
+        if !key.is_empty() && entry.receipts.iter().all(|it| it.key != *key) {
             self.insert(Remembered::new(key, index, at, outcome), max);
         }
         for receipt in entry.receipts.iter().filter(|it| !it.key.is_empty()) {
