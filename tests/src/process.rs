@@ -29,8 +29,14 @@ pub fn binary() -> PathBuf {
         return path.into();
     }
     let test = std::env::current_exe().expect("a running test has an executable");
-    let path = test.ancestors().nth(2).map(|dir| dir.join("caprock"));
-    path.filter(|p| p.exists())
+    // `caprock-load` is beside the binary, and tests are one directory below it.
+    let mut paths = test
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .map(|dir| dir.join("caprock"));
+    paths
+        .find(|path| path.is_file())
         .expect("no caprock binary: run `cargo build --workspace --bins` first")
 }
 
