@@ -161,6 +161,7 @@ impl Jobs {
             return;
         };
         self.finished_runs -= job.runs.len();
+        self.sizes.forget(id);
         self.keys.remove(&(job.key.clone(), id));
         let name = &job.spec.name;
         if let Some(ids) = self.names.get_mut(name) {

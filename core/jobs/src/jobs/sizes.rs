@@ -62,6 +62,10 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
+    pub fn forget(&mut self, id: JobId) {
+        self.finished.remove(&id);
+    }
+
     pub fn count_launch(&mut self, size: usize) {
         self.launched += size;
         self.space.used += size;
@@ -174,8 +178,16 @@ impl Jobs {
     /// because its user may be waiting for the result.
     fn limit_history(&mut self) {
         let known = &mut self.sizes.finished;
-        known.retain(|id, _| self.jobs.contains_key(id));
-        for job in self.finished.iter().filter_map(|(_, id)| self.jobs.get(id)) {
+        // The jobs that are not measured yet are usually the newest.
+        for job in self
+            .finished
+            .iter()
+            .rev()
+            .filter_map(|(_, id)| self.jobs.get(id))
+        {
+            if known.len() == self.finished.len() {
+                break;
+            }
             known.entry(job.id).or_insert_with(|| {
                 let runs = job.runs.iter().map(|run| run.encode().len());
                 let versions = job.history.values().map(|version| version.encode().len());
