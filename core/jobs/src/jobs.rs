@@ -161,6 +161,9 @@ pub struct Jobs {
     /// A lower bound of the resources that any batch run in `ready` needs, or `None` if it must be
     /// recomputed.
     smallest: Option<Quantities>,
+    /// What batch tasks have freed on each agent since its last launch, and by when all of it
+    /// should have been offered.
+    freed: BTreeMap<String, (Millis, Quantities)>,
     /// Runs that wait for the end of a backoff.
     delayed: BTreeSet<(Millis, JobId, Index)>,
     /// Runs that have a live task.
@@ -245,6 +248,7 @@ impl Jobs {
     /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
         self.fairness.now = now;
+        self.freed.retain(|_, (until, _)| now < *until);
         if self.disabled.is_some() {
             return;
         }

@@ -155,6 +155,11 @@ pub trait Placement {
         true
     }
 
+    /// Returns what batch tasks have freed on the node so recently that its offer may lack it.
+    fn just_freed(&self, _node: usize) -> Option<&Quantities> {
+        None
+    }
+
     /// Returns whether a gang may hold offers until it has enough of them.
     fn may_gather(&self) -> bool {
         false
@@ -434,9 +439,17 @@ fn awaited_nodes(item: &Item, nodes: &[Node], placement: &impl Placement) -> Vec
     let range = item.only.map_or(0..nodes.len(), |node| node..node + 1);
     let awaited = range.filter(|node| nodes[*node].attainable.contains(&item.demand));
     let awaited: Vec<usize> = awaited.filter(|at| placement.allows(item, *at)).collect();
+    // When several tasks end together, an offer can have only a part of what they have freed.
+    let is_withheld = |at: &usize| {
+        let node = &nodes[*at];
+        match placement.just_freed(*at).filter(|_| node.offered) {
+            Some(freed) => (node.free.clone() + &node.withheld - freed).contains(&item.demand),
+            None => node.has_unused(item),
+        }
+    };
     match placement.quota(item) {
         QuotaFit::Never => Vec::new(),
-        QuotaFit::Now if awaited.iter().any(|node| nodes[*node].has_unused(item)) => Vec::new(),
+        QuotaFit::Now if awaited.iter().any(is_withheld) => Vec::new(),
         QuotaFit::Now | QuotaFit::Later => awaited,
     }
 }

@@ -290,6 +290,7 @@ impl Jobs {
             room.revocable -= taken.with_allocation(room.revocable.allocation_role());
         }
         room.free = free;
+        self.freed.remove(agent.as_str());
         if spec.is_stateful() {
             self.claim_agent(&spec, index, agent.as_str());
         }

@@ -225,6 +225,11 @@ impl Placement for Round<'_> {
         waited.is_some_and(|waited| (DurationMs::ZERO..PREFERENCE_TIMEOUT).contains(&waited))
     }
 
+    fn just_freed(&self, node: usize) -> Option<&Quantities> {
+        let (until, freed) = self.jobs.freed.get(self.hosts[node].0)?;
+        (self.now < *until && self.pass == Pass::Regular).then_some(freed)
+    }
+
     fn may_gather(&self) -> bool {
         self.jobs.may_gather(self.now)
     }

@@ -75,6 +75,16 @@ fn started_and_cancelled_jobs_leave_the_index() {
 }
 
 const ORDERS: [Order; 3] = [Order::Fcfs, Order::Sjf, Order::Fair];
+const SCOPE: (&str, Pass) = ("jobs", Pass::Regular);
+
+fn offer_of(cpus: u32) -> [Room; 1] {
+    let resources = Resources::parse(&format!("cpus:{cpus};mem:4096"), "*").unwrap();
+    [Room::new(Offer {
+        agent_id: "a1".into(),
+        resources: resources.allocated_to("jobs").to_protos(),
+        ..Offer::default()
+    })]
+}
 
 #[test]
 fn no_policy_examines_the_tail_of_similar_jobs() {
@@ -114,15 +124,45 @@ proptest! {
             });
         }
         world.run(seconds.into());
-        let (jobs, scope) = (&mut world.jobs, ("jobs", Pass::Regular));
-        let resources = Resources::parse(&format!("cpus:{offered};mem:4096"), "*").unwrap();
-        let rooms = [Room::new(Offer {
-            agent_id: jobs.hosts.keys().next().unwrap().as_str().into(),
-            resources: resources.allocated_to("jobs").to_protos(),
-            ..Offer::default()
-        })];
+        let (jobs, rooms) = (&mut world.jobs, offer_of(offered));
         let all: Vec<_> = jobs.ready.iter().copied().collect();
-        let expected = jobs.place(world.now, scope, &all, &rooms).0.starts;
-        prop_assert_eq!(jobs.choose_runs(world.now, scope, &rooms).starts, expected);
+        let expected = jobs.place(world.now, SCOPE, &all, &rooms).0.starts;
+        prop_assert_eq!(jobs.choose_runs(world.now, SCOPE, &rooms).starts, expected);
+    }
+}
+
+#[test]
+fn partial_offer_after_tasks_have_ended_does_not_let_a_small_job_overtake() {
+    for backfill in [false, true] {
+        let mut world = World::new(&[4]);
+        world
+            .jobs
+            .set_rules(Rules {
+                order: Order::Fcfs,
+                backfill,
+            })
+            .unwrap();
+        let first = world.submit("first", "ok 3", |spec| spec.count = 4);
+        world.submit("large", "ok 1", |spec| spec.cpus = 4.0);
+        let small = world.submit("small", "ok 1", |_| {});
+        world.run(1);
+        world.withheld.insert("a1".to_owned());
+        world.run_until_over(first);
+        assert_eq!(
+            world
+                .jobs
+                .choose_runs(world.now, SCOPE, &offer_of(1))
+                .starts,
+            []
+        );
+        // Resources that stay unavailable must not block the queue.
+        world.run(3);
+        assert_eq!(
+            world
+                .jobs
+                .choose_runs(world.now, SCOPE, &offer_of(1))
+                .starts,
+            [(small, 0, 0)]
+        );
     }
 }
