@@ -105,6 +105,7 @@ impl Oracles {
             self.others = vec![Box::new(converged::Converged::default())];
         }
         self.history.note(event);
+        self.bounded_log.note(event);
         let (oracles, history) = self.all();
         for oracle in oracles {
             let name = oracle.name();
