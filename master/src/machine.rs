@@ -210,8 +210,8 @@ impl FrozenState for FrozenRegistry {
             parts.try_for_each(|part| sink(piece.slice_ref(part)))
         };
         let mut piece = BytesMut::new();
-        for chunk in self.registry.chunks() {
-            chunk.encode_length_delimited(&mut piece)?;
+        for chunk in self.registry.encoded_chunks() {
+            piece.extend_from_slice(&chunk);
             if piece.len() >= PIECE_BYTES {
                 sink(piece.split().freeze())?;
             }

@@ -8,9 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
 use caprock_model::Millis;
 use caprock_process::clock;
-use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_registry::{Limits, PkiState, Registry};
-use prost::{Message, length_delimiter_len};
 use tokio::sync::{broadcast, watch};
 
 use crate::change::Change;
@@ -224,9 +222,5 @@ impl Published {
 
 /// Returns the size that a snapshot of the registry would have.
 fn snapshot_bytes(registry: &Registry) -> usize {
-    let length = |chunk: SnapshotChunk| {
-        let length = chunk.encoded_len();
-        length_delimiter_len(length) + length
-    };
-    registry.chunks().map(length).sum()
+    registry.encoded_chunks().map(|chunk| chunk.len()).sum()
 }

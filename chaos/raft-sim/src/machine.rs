@@ -155,8 +155,8 @@ impl FrozenState for Frozen {
             (0..PADDING_PIECES).try_for_each(|_| sink(Bytes::from_static(&PADDING)))?;
         }
         let mut piece = BytesMut::new();
-        for chunk in self.0.chunks() {
-            chunk.encode_length_delimited(&mut piece)?;
+        for chunk in self.0.encoded_chunks() {
+            piece.extend_from_slice(&chunk);
             if piece.len() >= PIECE_BYTES {
                 sink(piece.split().freeze())?;
             }

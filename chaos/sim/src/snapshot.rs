@@ -1,10 +1,8 @@
 //! The state that survives a member's crash: encoded snapshots, and the log after them.
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use caprock_leader::Leader;
-use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_registry::{Limits, Registry};
-use prost::Message;
 
 use crate::event::Event;
 use crate::network::End;
@@ -29,12 +27,7 @@ impl Snapshot {
 
     /// Restores the state as a new process would read it.
     pub fn restore(&self) -> Result<Registry> {
-        let decoded = self.registry.chunks().map(|chunk| {
-            let bytes = chunk.encode_to_vec();
-            SnapshotChunk::decode(&bytes[..]).map_err(|error| anyhow!("a chunk: {error}"))
-        });
-        let chunks: Vec<SnapshotChunk> = decoded.collect::<Result<_>>()?;
-        Ok(Registry::restore(chunks)?)
+        Ok(Registry::restore(self.registry.chunks())?)
     }
 }
 

@@ -15,7 +15,6 @@ use caprock_proto::mesos::v1;
 use caprock_registry::{Limits, LogIndex, Registry, entry};
 use divan::counter::ItemsCount;
 use divan::{Bencher, black_box};
-use prost::Message;
 
 const AGENTS: usize = 10_000;
 const FRAMEWORKS: usize = 100;
@@ -214,8 +213,8 @@ fn snapshot(bencher: Bencher<'_, '_>) {
     bencher.bench_local(|| {
         member
             .registry
-            .chunks()
-            .map(|chunk| black_box(chunk.encode_to_vec()).len())
+            .encoded_chunks()
+            .map(|chunk| black_box(chunk).len())
             .sum::<usize>()
     });
 }

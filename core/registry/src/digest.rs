@@ -2,9 +2,6 @@
 
 use std::fmt;
 
-use caprock_proto::caprock::registry::SnapshotChunk;
-use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
-use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use crate::{FORMAT, Registry};
@@ -27,14 +24,11 @@ impl fmt::Debug for Digest {
 }
 
 impl Registry {
-    /// Computes the digest. This reads the whole state and takes about a second per 100,000 tasks,
-    /// so use a clone where latency matters.
+    /// Computes the digest. This reads the whole state, so use a clone where latency matters.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(self);
         for record in self.records() {
-            hasher.add(&SnapshotChunk {
-                chunk: Some(record),
-            });
+            hasher.add_encoded(&record);
         }
         hasher.finish()
     }
@@ -43,7 +37,6 @@ impl Registry {
 /// Computes a digest incrementally.
 pub struct Hasher {
     sha: Sha256,
-    buffer: Vec<u8>,
 }
 
 impl Hasher {
@@ -57,25 +50,7 @@ impl Hasher {
         sha.update(FORMAT.to_be_bytes());
         sha.update((cluster_id.len() as u64).to_be_bytes());
         sha.update(cluster_id);
-        Self {
-            sha,
-            buffer: Vec::new(),
-        }
-    }
-
-    /// Adds the next record in snapshot order. Headers and trailers are ignored.
-    pub fn add(&mut self, chunk: &SnapshotChunk) {
-        if matches!(
-            chunk.chunk,
-            Some(Chunk::Header(_) | Chunk::Trailer(_)) | None
-        ) {
-            return;
-        }
-        self.buffer.clear();
-        chunk
-            .encode_length_delimited(&mut self.buffer)
-            .expect("a Vec grows as needed");
-        self.sha.update(&self.buffer);
+        Self { sha }
     }
 
     /// Adds the next record as it is stored, with its length prefix.

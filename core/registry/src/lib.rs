@@ -85,7 +85,7 @@ pub use pki::PkiState;
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;
-pub use snapshot::{Chunks, RestoreError};
+pub use snapshot::RestoreError;
 pub use summary::TaskSummary;
 pub use task::{Kill, Task};
 pub use task_info::PackedTaskInfo;

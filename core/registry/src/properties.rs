@@ -358,6 +358,16 @@ proptest! {
         prop_assert_eq!(restored.task_changes_since(&Registry::new(LIMITS)), None);
     }
 
+    /// Earlier releases compute their digests from prost's encoding.
+    #[test]
+    fn chunks_are_encoded_as_prost_encodes_them(entries in entries()) {
+        let mut registry = Registry::new(LIMITS);
+        apply_all(&mut registry, 1, &entries);
+        for (encoded, chunk) in registry.encoded_chunks().zip(registry.chunks()) {
+            prop_assert_eq!(encoded, prost::Message::encode_length_delimited_to_vec(&chunk));
+        }
+    }
+
     #[test]
     fn same_entries_give_the_same_state_on_two_members(entries in entries()) {
         let mut first = Registry::new(LIMITS);

@@ -8,36 +8,59 @@
 //! Each chunk refers only to earlier chunks. Derived data is recomputed instead of being written.
 
 mod restore;
+mod task_record;
 
-use std::sync::Arc;
+use std::iter;
 
+use bytes::Bytes;
 use caprock_model::Role;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_proto::caprock::registry::{SnapshotChunk, SnapshotHeader, SnapshotTrailer};
 use caprock_proto::mesos::v1::WeightInfo;
+use prost::Message;
 
 use crate::digest::Hasher;
-use crate::{FORMAT, Framework, Registry, Task, jobs, removed};
+use crate::{FORMAT, Registry, jobs, removed};
+use task_record::TaskList;
 
 pub use restore::RestoreError;
 
 impl Registry {
-    /// Returns the snapshot's chunks. Call this on a clone so that the state does not change
-    /// meanwhile.
-    pub fn chunks(&self) -> Chunks<'_> {
-        Chunks {
-            registry: self,
-            records: None,
-            hasher: Hasher::new(self),
-            count: 0,
-            done: false,
-        }
+    /// Returns the snapshot's chunks as they are stored, each with its length prefix. Call this on
+    /// a clone so that the state does not change meanwhile.
+    pub fn encoded_chunks(&self) -> impl Iterator<Item = Vec<u8>> {
+        let header = encode(Chunk::Header(SnapshotHeader {
+            format: FORMAT,
+            cluster_id: self.cluster_id().unwrap_or_default().to_owned(),
+            applied_index: self.applied(),
+        }));
+        let (mut records, mut hasher, mut chunks) = (self.records(), Some(Hasher::new(self)), 1);
+        iter::once(header).chain(iter::from_fn(move || {
+            let Some(record) = records.next() else {
+                let digest = hasher.take()?.finish().0.to_vec().into();
+                return Some(encode(Chunk::Trailer(SnapshotTrailer { chunks, digest })));
+            };
+            hasher.as_mut()?.add_encoded(&record);
+            chunks += 1;
+            Some(record)
+        }))
     }
 
-    /// Returns all records in the order of the snapshot.
-    pub(crate) fn records(&self) -> Box<dyn Iterator<Item = Chunk> + '_> {
-        let maintenance = self.maintenance.to_record().map(Chunk::Maintenance);
-        let maintenance = maintenance.into_iter();
+    /// Returns the snapshot's chunks as a reader decodes them.
+    pub fn chunks(&self) -> impl Iterator<Item = SnapshotChunk> {
+        self.encoded_chunks().map(|chunk| {
+            SnapshotChunk::decode_length_delimited(Bytes::from(chunk)).expect("it was just encoded")
+        })
+    }
+
+    /// Returns all encoded records in the order of the snapshot. They are encoded before they are
+    /// chained, because each step of the chain would copy a `Chunk` of several kilobytes.
+    pub(crate) fn records(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        let settings = [
+            self.history_limits.map(Chunk::HistoryLimits).map(encode),
+            (self.maintenance.to_record().map(Chunk::Maintenance)).map(encode),
+            self.migration_record().map(Chunk::Migration).map(encode),
+        ];
         let removed_agents = self
             .removed_agents
             .iter()
@@ -64,22 +87,20 @@ impl Registry {
         let jobs = self.job_records();
         let jobs = jobs.map(|(key, value)| Chunk::Job(jobs::to_record(key, value)));
         Box::new(
-            (self.history_limits.map(Chunk::HistoryLimits).into_iter())
-                .chain(maintenance)
-                .chain(self.migration_record().map(Chunk::Migration))
-                .chain(removed_agents)
-                .chain(agents)
-                .chain(frameworks)
-                .chain(completed_frameworks)
-                .chain(executors)
-                .chain(operations)
+            (settings.into_iter().flatten())
+                .chain(removed_agents.map(encode))
+                .chain(agents.map(encode))
+                .chain(frameworks.map(encode))
+                .chain(completed_frameworks.map(encode))
+                .chain(executors.map(encode))
+                .chain(operations.map(encode))
                 .chain(self.task_records())
-                .chain(outcomes)
-                .chain(self.quota_records())
-                .chain(jobs)
-                .chain(self.secrets().cloned().map(Chunk::Secret))
-                .chain(self.pki.records())
-                .chain(self.audit_records().cloned().map(Chunk::Audit)),
+                .chain(outcomes.map(encode))
+                .chain(self.quota_records().map(encode))
+                .chain(jobs.map(encode))
+                .chain(self.secrets().cloned().map(Chunk::Secret).map(encode))
+                .chain(self.pki.records().map(encode))
+                .chain(self.audit_records().cloned().map(Chunk::Audit).map(encode)),
         )
     }
 
@@ -93,76 +114,26 @@ impl Registry {
         quotas.chain(self.weights().map(weight))
     }
 
-    fn task_records(&self) -> impl Iterator<Item = Chunk> {
+    fn task_records(&self) -> impl Iterator<Item = Vec<u8>> {
         let tasks = self
             .frameworks()
             .flat_map(|framework| framework.tasks.values())
-            .map(|task| Chunk::Task(task.to_record(false)));
+            .map(|task| task_record::encode(task, TaskList::Live));
         let unreachable = self
             .frameworks()
             .flat_map(|framework| framework.unreachable_tasks.values())
-            .map(|task| Chunk::UnreachableTask(task.to_record(true)));
+            .map(|task| task_record::encode(task, TaskList::Unreachable));
         let completed = self
             .frameworks()
             .chain(self.completed_frameworks())
-            .flat_map(|framework: &Arc<Framework>| framework.completed_tasks.iter())
-            .map(|task: &Arc<Task>| Chunk::CompletedTask(task.to_record(false)));
+            .flat_map(|framework| framework.completed_tasks.iter())
+            .map(|task| task_record::encode(task, TaskList::Completed));
         tasks.chain(unreachable).chain(completed)
     }
 }
 
-/// An iterator that produces a snapshot's chunks lazily.
-pub struct Chunks<'a> {
-    registry: &'a Registry,
-    /// The remaining records, or `None` before the header is emitted.
-    records: Option<Box<dyn Iterator<Item = Chunk> + 'a>>,
-    hasher: Hasher,
-    count: u64,
-    done: bool,
-}
-
-impl Iterator for Chunks<'_> {
-    type Item = SnapshotChunk;
-
-    fn next(&mut self) -> Option<SnapshotChunk> {
-        if self.done {
-            return None;
-        }
-        let chunk = match &mut self.records {
-            None => {
-                self.records = Some(self.registry.records());
-                Chunk::Header(SnapshotHeader {
-                    format: FORMAT,
-                    cluster_id: self.registry.cluster_id().unwrap_or_default().to_owned(),
-                    applied_index: self.registry.applied(),
-                })
-            }
-            Some(records) => match records.next() {
-                Some(record) => record,
-                None => {
-                    self.done = true;
-                    let hasher = std::mem::replace(&mut self.hasher, Hasher::new(self.registry));
-                    let digest = hasher.finish().0.to_vec().into();
-                    Chunk::Trailer(SnapshotTrailer {
-                        chunks: self.count,
-                        digest,
-                    })
-                }
-            },
-        };
-        self.count += 1;
-        let chunk = SnapshotChunk { chunk: Some(chunk) };
-        self.hasher.add(&chunk);
-        Some(chunk)
-    }
-}
-
-impl std::fmt::Debug for Chunks<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Chunks")
-            .field("count", &self.count)
-            .finish_non_exhaustive()
-    }
+fn encode(chunk: Chunk) -> Vec<u8> {
+    SnapshotChunk { chunk: Some(chunk) }.encode_length_delimited_to_vec()
 }
 
 #[cfg(test)]

@@ -173,24 +173,6 @@ impl Task {
         self.state = self.latest_state;
     }
 
-    pub(crate) fn to_record(&self, unreachable: bool) -> TaskRecord {
-        TaskRecord {
-            info: Some(self.info.whole()),
-            framework_id: self.framework_id.to_string(),
-            state: self.state.into(),
-            latest_state: self.latest_state.into(),
-            statuses: self.statuses.iter().map(PackedStatus::whole).collect(),
-            status_uuid: self.status_uuid.clone(),
-            launch_index: self.launch_index,
-            launched_ms: self.launched_at.0,
-            kill_requested: self.kill.is_some(),
-            kill_policy: self.kill.as_ref().and_then(|kill| kill.policy),
-            group: self.group,
-            unreachable,
-            executor_id: self.executor_id.to_string(),
-        }
-    }
-
     /// Reads a record of a snapshot, or of an agent's report.
     pub(crate) fn from_record(
         record: &TaskRecord,

@@ -36,6 +36,13 @@ impl PackedTaskInfo {
         self.bytes.len()
     }
 
+    /// Returns the parts that together equal prost's encoding of the complete `TaskInfo`.
+    pub(crate) fn encoding(&self) -> [&[u8]; 3] {
+        let (resources, rest) = self.bytes.split_at(self.rest_at);
+        let (required, others) = split_after_required(rest);
+        [required, split_after_required(resources).1, others]
+    }
+
     /// Decodes the complete `TaskInfo`.
     pub fn whole(&self) -> TaskInfo {
         self.unpack(0)
@@ -66,6 +73,18 @@ impl PackedTaskInfo {
     fn unpack(&self, from: usize) -> TaskInfo {
         TaskInfo::decode(self.bytes.slice(from..)).expect("`new` has encoded it")
     }
+}
+
+/// Splits an encoded `TaskInfo` after its name, task ID and agent ID. These required fields are
+/// always present, each with a key of one byte, and only they precede the resources.
+fn split_after_required(encoded: &[u8]) -> (&[u8], &[u8]) {
+    let mut rest = encoded;
+    for _ in 0..3 {
+        rest = &rest[1..];
+        let length = prost::decode_length_delimiter(&mut rest).expect("`new` has encoded it");
+        rest = &rest[length..];
+    }
+    encoded.split_at(encoded.len() - rest.len())
 }
 
 /// A few fields of `TaskInfo`. The decoder skips the others.
@@ -132,7 +151,7 @@ mod tests {
     fn packed_task_info_round_trips() {
         let resources = |text| Resources::parse(text, "*").unwrap().to_protos();
         let rest = TaskInfo {
-            name: "größe".to_owned(),
+            name: "größe".repeat(30),
             task_id: "t".into(),
             agent_id: "a".into(),
             data: Some(Bytes::from_static(b"\0\xff")),
@@ -150,6 +169,7 @@ mod tests {
             };
             let packed = PackedTaskInfo::new(info.clone());
             assert_eq!(packed.whole(), info);
+            assert_eq!(packed.encoding().concat(), info.encode_to_vec());
             assert_eq!(packed.without_resources(), rest);
         }
     }

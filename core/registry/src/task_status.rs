@@ -46,6 +46,10 @@ impl PackedStatus {
         self.bytes.len()
     }
 
+    pub(crate) fn encoding(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Decodes the complete status.
     pub fn whole(&self) -> TaskStatus {
         TaskStatus::decode(&*self.bytes).expect("`new` has encoded it")
