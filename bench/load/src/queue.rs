@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use caprock_jobs::queue::{Order, Rules};
+use caprock_jobs::spec::Span;
 use caprock_jobs::{Jobs, Spec, Submission};
 use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
@@ -19,7 +20,7 @@ const NOW: Millis = Millis(1_000_000);
 /// The number of repetitions of each measurement. The shortest time counts.
 const ROUNDS: usize = 3;
 const AGENTS: usize = 100;
-const OPERATIONS: [&str; 10] = [
+const OPERATIONS: [&str; 13] = [
     "submit all in one request",
     "submit all one by one",
     "status of one job",
@@ -30,6 +31,9 @@ const OPERATIONS: [&str; 10] = [
     "drain, FCFS with backfill",
     "drain, SJF",
     "drain, fair",
+    "drain of jobs that all differ, FCFS with backfill",
+    "drain of jobs that all differ, SJF",
+    "drain of jobs that all differ, fair",
 ];
 
 /// Measures a queue of `jobs` jobs and one a quarter as long. If the cost is linear, the ratio of
@@ -109,21 +113,28 @@ fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
     };
     let (first, fitting, small) = (offer(1.0)?, offer(1.0)?, offer(0.5)?);
     ensure!(jobs.load() == (size - 2, 2), "exactly two jobs must start");
-    let [fcfs, sjf, fair] = [Order::Fcfs, Order::Sjf, Order::Fair].map(|order| drain(size, order));
-    Ok([
-        together, separately, status, list, first, fitting, small, fcfs?, sjf?, fair?,
-    ])
+    let mut times = vec![together, separately, status, list, first, fitting, small];
+    let mut different = specs(size, 1.0);
+    for (seconds, spec) in (1..).zip(different.iter_mut().rev()) {
+        spec.duration = Some(Span::secs(seconds));
+    }
+    for specs in [specs(size, 1.0), different] {
+        for order in [Order::Fcfs, Order::Sjf, Order::Fair] {
+            times.push(drain(specs.clone(), order)?);
+        }
+    }
+    Ok(times[..].try_into()?)
 }
 
 /// Returns the CPU time for running a whole queue, with one offer for each job.
-fn drain(size: usize, order: Order) -> Result<Duration> {
-    let mut jobs = Jobs::default();
+fn drain(specs: Vec<Spec>, order: Order) -> Result<Duration> {
+    let (mut jobs, size) = (Jobs::default(), specs.len());
     jobs.set_rules(Rules {
         order,
         backfill: true,
     })?;
     let submission = Submission {
-        specs: specs(size, 1.0),
+        specs,
         principal: None,
         key: "key".into(),
     };

@@ -16,6 +16,7 @@ mod fairness;
 mod gangs;
 mod gathering;
 mod guarantees;
+mod lanes;
 mod offers;
 mod phases;
 mod placement;
@@ -39,7 +40,6 @@ mod versions;
 mod victims;
 mod wall_clock;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -155,8 +155,8 @@ pub struct Jobs {
     unfinished_runs: usize,
     /// Runs that can start now.
     ready: BTreeSet<(JobId, Index)>,
-    /// The batch jobs with runs in `ready`, by priority.
-    ready_batch: BTreeSet<(Reverse<i32>, JobId)>,
+    /// The batch jobs with runs in `ready`, in the order of each policy and by class.
+    lanes: lanes::Lanes,
     classes: classes::Classes,
     /// A lower bound of the resources that any batch run in `ready` needs, or `None` if it must be
     /// recomputed.

@@ -71,6 +71,9 @@ pub struct Item {
     pub gang: usize,
     /// Whether a node can take only one task of the job.
     pub exclusive: bool,
+    /// Whether the item stands for batch runs that were left out. None of them is placed before it,
+    /// and none needs less than its demand.
+    pub is_cut: bool,
 }
 
 impl Item {
@@ -311,8 +314,8 @@ pub struct Planned {
     pub starts: Vec<(usize, usize)>,
     /// The gang that lacks only offers, and the nodes whose offers it needs.
     pub gathers: Option<(usize, Vec<usize>)>,
-    /// Whether no batch run that is queued after these items could start on any node.
-    pub is_blocked: bool,
+    /// Whether a run that was left out might start, which makes this result invalid.
+    pub is_incomplete: bool,
 }
 
 /// Places sorted items.
@@ -330,11 +333,15 @@ pub fn plan(
     let offered = open.clone();
     // A gang also has to know which of the other nodes are kept for earlier runs.
     let mut closed = vec![false; nodes.len()];
-    let mut gathers = None;
+    let (mut gathers, mut is_incomplete) = (None, false);
     let mut rejected: Vec<&Item> = Vec::new();
     let mut rejected_job = None;
     let mut turns = Turns::new(rules.order, items, placement);
     while let Some((position, item)) = turns.next(placement) {
+        if item.is_cut && !open.is_empty() {
+            is_incomplete = nodes.iter().any(|node| node.has_room(item));
+            open.clear();
+        }
         if (!item.service && open.is_empty())
             || (rejected_job == Some((item.job, item.version)) && item.only.is_none())
             || rejected.iter().any(|other| is_harder(item, other))
@@ -409,11 +416,10 @@ pub fn plan(
             open.clear();
         }
     }
-    let is_blocked = open.is_empty();
     Planned {
         starts,
         gathers,
-        is_blocked,
+        is_incomplete,
     }
 }
 

@@ -90,12 +90,14 @@ impl Classes {
         self.members.values()
     }
 
-    /// Returns the jobs with this name that share their class.
-    pub fn shared_with_name(&self, name: &str) -> Vec<JobId> {
+    /// Returns the jobs with this name, and whether each shares its class.
+    pub fn with_name(&self, name: &str) -> Vec<(JobId, bool)> {
         let named = self
             .by_job
             .range((name.to_owned(), 0)..=(name.to_owned(), JobId::MAX));
-        let shared = named.filter(|(_, class)| matches!(class, Class::Shared { .. }));
-        shared.map(|((_, id), _)| *id).collect()
+        let is_shared = |class: &Class| matches!(class, Class::Shared { .. });
+        named
+            .map(|((_, id), class)| (*id, is_shared(class)))
+            .collect()
     }
 }

@@ -197,7 +197,7 @@ impl Jobs {
         };
         let name = job.spec.name.clone();
         if !self.learnt.contains_key(&name) {
-            self.note_measured(&name);
+            self.regroup(&name, true);
         }
         let took = task.ran_for(now);
         let learnt = self.learnt.entry(name.clone()).or_insert(Learnt {
@@ -214,6 +214,7 @@ impl Jobs {
             let oldest = self.learnt.iter().min_by_key(|(_, learnt)| learnt.at);
             if let Some(name) = oldest.map(|(name, _)| name.clone()) {
                 self.learnt.remove(&name);
+                self.regroup(&name, false);
                 self.changed.insert(Key::Learnt(name));
             }
         }

@@ -144,8 +144,7 @@ impl<'a> Explainer<'a> {
         }
         let rivals = self.rivals.get_or_init(|| {
             let (usage, mut rivals) = (jobs.usage(), Rivals::new());
-            let waiting = jobs.ready_batch.iter();
-            for job in waiting.filter_map(|(_, id)| jobs.jobs.get(id)) {
+            for job in jobs.lanes.all().filter_map(|id| jobs.jobs.get(&id)) {
                 let users = rivals.entry((jobs.role_of(&job.spec), job.spec.priority));
                 let share = usage.get(job.owner()).copied().unwrap_or(0.0);
                 users.or_default().insert(job.owner(), share);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::lending::{as_revocable, lendable};
-use caprock_model::{AgentId, Millis, Quantities, Resources, sizes};
+use caprock_model::{AgentId, Millis, Resources, sizes};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
 use caprock_proto::mesos::v1::{Filters, Offer, OfferId, TaskInfo};
@@ -21,7 +21,7 @@ use crate::task::{self, Place, volumes};
 const REFUSED_SECONDS: f64 = 1.0;
 /// Maximum number of runs of one job that are matched against one set of offers.
 const BATCH_MAX: usize = 2_000;
-/// The number of runs from the head of the queue that are tried first. The next constant is the
+/// The number of runs from the head of each lane that are tried first. The next constant is the
 /// factor by which this number grows with each further attempt.
 const HEAD_RUNS: usize = 64;
 const HEAD_GROWTH: usize = 16;
@@ -156,11 +156,10 @@ impl Jobs {
     pub(super) fn choose_runs(
         &mut self,
         now: Millis,
-        (role, pass): (&str, Pass),
+        scope: (&str, Pass),
         rooms: &[Room],
     ) -> Chosen {
         let smallest = self.smallest_demand();
-        let fits = |free: &Quantities| free.contains(&smallest);
         let each = rooms.iter().map(|it| times(&it.free.counts(), &smallest));
         let most = each.fold(0, usize::saturating_add);
         if most == 0 && self.ready_services().next().is_none() {
@@ -168,22 +167,19 @@ impl Jobs {
         }
         let mut limit = HEAD_RUNS;
         loop {
-            let (mut runs, is_partial) = self.head(role, limit, most);
-            if pass == Pass::Revocable {
-                runs.retain(|(id, _)| self.jobs.get(id).is_some_and(Job::may_borrow));
-            }
-            for (id, index) in &runs {
+            let head = self.head(scope, limit, most);
+            for (id, index) in &head.runs {
                 if let Some(run) = self.run_mut(*id, *index) {
                     run.considered_at.get_or_insert(now);
                 }
             }
-            let (chosen, left) = self.place(now, (role, pass), &runs, rooms);
-            if !is_partial {
+            let chosen = self.place(now, scope, &head, rooms);
+            if head.cuts.is_empty() {
                 // The cached lower bound of the demand may be too low by now. Recomputing it costs
                 // no more than this pass over all classes.
                 self.smallest = None;
             }
-            if !is_partial || !(runs.is_empty() || left.iter().any(fits)) {
+            if let Some(chosen) = chosen {
                 return chosen;
             }
             limit *= HEAD_GROWTH;

@@ -10,6 +10,7 @@ use super::borrowing;
 use super::fairness::Shares;
 use super::guarantees::Ledger;
 use super::offers::Room;
+use super::ready::Head;
 use super::usage::{Usage, Used};
 use crate::cluster::{Host, Quota};
 use crate::constraint::Constraints;
@@ -268,17 +269,16 @@ impl Placement for Round<'_> {
 }
 
 impl Jobs {
-    /// Chooses offers for runs. Also returns the offered resources that remain for later batch
-    /// runs.
+    /// Chooses offers for runs. Returns `None` if a run that the head leaves out might start.
     pub(super) fn place(
         &self,
         now: Millis,
         (role, pass): (&str, Pass),
-        runs: &[(JobId, Index)],
+        Head { runs, cuts }: &Head,
         rooms: &[Room],
-    ) -> (Chosen, Vec<Quantities>) {
+    ) -> Option<Chosen> {
         if runs.is_empty() {
-            return (Chosen::default(), Vec::new());
+            return Some(Chosen::default());
         }
         let hosts = self.hosts_for(role);
         let mut offered = BTreeMap::new();
@@ -286,8 +286,20 @@ impl Jobs {
             offered.entry(&room.offer.agent_id.value).or_insert(at);
         }
         let room_of = |agent: &String| offered.get(agent).map(|at| &rooms[*at]);
-        let (mut round, mut nodes, items) = self.prepare(now, (role, pass, &hosts), runs, room_of);
+        let (mut round, mut nodes, mut items) =
+            self.prepare(now, (role, pass, &hosts), runs, room_of);
+        let mut marked = 0;
+        for item in &mut items {
+            if cuts.contains(&(item.job, item.index)) {
+                (item.is_cut, item.demand) = (true, self.smallest.clone().unwrap_or_default());
+                marked += 1;
+            }
+        }
         let planned = queue::plan(self.common.rules, now, &items, &mut nodes, &mut round);
+        // A run that is tied to a missing agent has no item, so it cannot mark a cut.
+        if planned.is_incomplete || marked < cuts.len() {
+            return None;
+        }
         let room = |node: &usize| offered.get(&round.hosts[*node].0.to_owned()).copied();
         let mut starts = Vec::new();
         for tasks in planned.starts.chunk_by(|one, other| one.0 == other.0) {
@@ -299,13 +311,7 @@ impl Jobs {
         let gathers = planned
             .gathers
             .map(|(item, wanted)| (items[item].job, wanted.iter().filter_map(room).collect()));
-        let open = nodes
-            .into_iter()
-            .filter(|node| node.offered && !planned.is_blocked);
-        (
-            Chosen { starts, gathers },
-            open.map(|node| node.free).collect(),
-        )
+        Some(Chosen { starts, gathers })
     }
 
     /// Describes the cluster and the runs of a role to the queue. The items are sorted.
@@ -388,6 +394,7 @@ impl Jobs {
                     || only.is_some(),
                 only,
                 gang: if spec.gang { job.runs.len() } else { 0 },
+                is_cut: false,
                 exclusive: spec.one_per_agent || !rules.fixed_ports.is_empty(),
             });
         }

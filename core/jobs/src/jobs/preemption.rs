@@ -143,15 +143,9 @@ impl Jobs {
             .and_then(|(it, _)| it.checked_add(1));
         let claimed = self.preemption.claimants.keys().filter_map(priority);
         let floor = claimed.chain(above).min()?;
-        let services = self.services.iter().filter(|id| self.has_ready(**id));
-        let waiting = self
-            .ready_batch
-            .first()
-            .map(|(_, id)| id)
-            .into_iter()
-            .chain(services);
+        let waiting = self.lanes.all().take(1).chain(self.ready_services());
         waiting
-            .filter_map(priority)
+            .filter_map(|id| priority(&id))
             .any(|it| it >= floor)
             .then_some(floor)
     }

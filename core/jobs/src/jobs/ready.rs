@@ -2,34 +2,41 @@
 //! scanning all of these runs. Speed matters because other frameworks cannot use the offered
 //! resources until the runner has answered.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use caprock_model::Quantities;
 
 use super::classes::Class;
+use super::placement::Pass;
 use super::{Jobs, runs_of};
-use crate::job::{Index, JobId};
-use crate::queue::Order;
+use crate::job::{Index, Job, JobId};
 use crate::task;
+
+/// The runs that are matched against a set of offers.
+#[derive(Debug, Default)]
+pub(super) struct Head {
+    pub runs: Vec<(JobId, Index)>,
+    /// The runs that stand for the rest of their lanes, which was left out.
+    pub cuts: BTreeSet<(JobId, Index)>,
+}
 
 impl Jobs {
     pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
         if self.run(id, index).is_none_or(|run| run.live.is_some()) {
             return;
         }
+        let is_first = !self.has_ready(id);
         self.ready.insert((id, index));
         self.revive = true;
         let Some(job) = self.jobs.get(&id).filter(|job| !job.is_service()) else {
             return;
         };
-        if self.ready_batch.insert((Reverse(job.spec.priority), id)) {
+        if is_first {
             let known = self.smallest.take();
             self.smallest = known.map(|known| least(known, &task::demand(&job.spec)));
-            self.classes.insert(
-                job,
-                Class::of(job, self.learnt.contains_key(&job.spec.name)),
-            );
+            let is_measured = self.learnt.contains_key(&job.spec.name);
+            self.classes.insert(job, Class::of(job, is_measured));
+            self.lanes.insert(job, is_measured);
         }
         if self
             .run(id, index)
@@ -39,18 +46,23 @@ impl Jobs {
         }
     }
 
-    /// Regroups the ready jobs of a name whose duration was measured for the first time.
-    pub(super) fn note_measured(&mut self, name: &str) {
-        let ids = self.classes.shared_with_name(name);
-        for job in ids.iter().filter_map(|id| self.jobs.get(id)) {
-            self.classes.insert(job, Class::of(job, true));
+    /// Regroups the ready jobs of a name whose measured duration is new, or was forgotten.
+    pub(super) fn regroup(&mut self, name: &str, is_measured: bool) {
+        for (id, is_shared) in self.classes.with_name(name) {
+            let Some(job) = self.jobs.get(&id) else {
+                continue;
+            };
+            self.lanes.insert(job, is_measured);
+            if is_shared {
+                self.classes.insert(job, Class::of(job, is_measured));
+            }
         }
     }
 
     pub(super) fn remove_ready(&mut self, id: JobId, index: Index) {
         self.ready.remove(&(id, index));
         if let Some(job) = self.jobs.get(&id).filter(|_| !self.has_ready(id)) {
-            self.ready_batch.remove(&(Reverse(job.spec.priority), id));
+            self.lanes.remove(job);
             self.classes.remove(job);
         }
     }
@@ -78,56 +90,42 @@ impl Jobs {
         batch.copied().chain(self.ready_services())
     }
 
-    /// Returns the first `limit` startable runs of a role in queue order, or else all runs that
-    /// can affect a placement. Also returns whether such runs may have been left out. `most` is an
-    /// upper bound of the number of batch launches.
-    pub(super) fn head(
-        &self,
-        role: &str,
-        limit: usize,
-        most: usize,
-    ) -> (Vec<(JobId, Index)>, bool) {
+    /// Returns the ready services, and the first `limit` runs of each lane or enough runs of each
+    /// class, whichever are fewer. `most` is an upper bound of the number of batch launches.
+    pub(super) fn head(&self, (role, pass): (&str, Pass), limit: usize, most: usize) -> Head {
+        let may_use = |id| pass == Pass::Regular || self.jobs.get(&id).is_some_and(Job::may_borrow);
+        let startable = |id| {
+            may_use(id)
+                .then(|| self.startable(id, role))
+                .into_iter()
+                .flatten()
+        };
+        let mut runs: BTreeSet<_> = self.ready_services().flat_map(startable).collect();
+        let mut cuts = BTreeSet::new();
         // One more run of a class than can start shows whether it blocks the others.
         let needed = most.saturating_add(1);
-        // The ranks of services, and all ranks under the other policies, change while their runs
-        // are queued.
-        if self.common.rules.order != Order::Fcfs
-            || self.ready_services().next().is_some()
-            || self.classes.iter().len().saturating_mul(needed) < limit
-        {
-            let has_role = |id| {
-                self.jobs
-                    .get(id)
-                    .is_some_and(|job| self.role_of(&job.spec) == role)
-            };
-            let mut runs = BTreeSet::new();
-            for class in self
-                .classes
-                .iter()
-                .filter(|class| class.first().is_some_and(has_role))
-            {
-                runs.extend(
-                    class
-                        .iter()
-                        .flat_map(|id| self.startable(*id, role))
-                        .take(needed),
-                );
+        let lanes = || self.lanes.of(self.common.rules.order);
+        if self.classes.iter().len().saturating_mul(needed) < lanes().count() * limit {
+            let has_role = |job: &Job| self.role_of(&job.spec) == role;
+            let is_relevant = |id: &JobId| may_use(*id) && self.jobs.get(id).is_some_and(has_role);
+            for class in self.classes.iter() {
+                if class.first().is_some_and(is_relevant) {
+                    runs.extend(class.iter().copied().flat_map(startable).take(needed));
+                }
             }
             // Unlike the rest of its class, a claimant may use earmarked resources.
             for id in self.preemption.claimants() {
-                runs.extend(self.startable(id, role).take(needed));
+                runs.extend(startable(id).take(needed));
             }
-            runs.extend(
-                self.ready_services()
-                    .flat_map(|id| self.startable(id, role)),
-            );
-            return (runs.into_iter().collect(), false);
+        } else {
+            for lane in lanes() {
+                let mut lane = lane.flat_map(startable);
+                runs.extend(lane.by_ref().take(limit));
+                cuts.extend(lane.next());
+            }
         }
-        let jobs = self.ready_batch.iter();
-        let runs = jobs.flat_map(|(_, id)| self.startable(*id, role));
-        let runs: Vec<_> = runs.take(limit).collect();
-        let is_partial = runs.len() == limit;
-        (runs, is_partial)
+        let runs = runs.union(&cuts).copied().collect();
+        Head { runs, cuts }
     }
 
     /// Returns the ready runs of a job that are in this role and that `max_running` and

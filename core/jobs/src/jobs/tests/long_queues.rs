@@ -9,6 +9,7 @@ use super::world::{World, spec};
 use crate::job::JobId;
 use crate::jobs::offers::Room;
 use crate::jobs::placement::Pass;
+use crate::jobs::ready::Head;
 use crate::spec::Span;
 use crate::{Order, Rules, Spec};
 
@@ -70,7 +71,10 @@ fn started_and_cancelled_jobs_leave_the_index() {
     for id in 201..=300 {
         world.jobs.cancel(world.now, &format!("job-{id}")).unwrap();
     }
-    assert!(world.jobs.ready_batch.is_empty());
+    assert_eq!(
+        ORDERS.map(|order| world.jobs.lanes.of(order).count()),
+        [0; 3]
+    );
     assert_eq!(world.jobs.classes.iter().len(), 0);
 }
 
@@ -105,13 +109,30 @@ fn no_policy_examines_the_tail_of_similar_jobs() {
     }
 }
 
+#[test]
+fn no_policy_examines_the_middle_of_jobs_that_all_differ() {
+    let first = [[1, 2, 3], [298, 299, 300], [1, 2, 3]];
+    for (order, first) in ORDERS.into_iter().zip(first) {
+        let (mut world, backfill) = (World::new(&[3]), true);
+        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        let specs = (1..=300).map(|id| Spec {
+            duration: Some(Span::secs(1_000 - id)),
+            ..spec(&format!("job-{id}"), "ok 5")
+        });
+        world.submit_all(specs.collect()).unwrap();
+        world.run(1);
+        assert_eq!(running(&world), first);
+        assert!(!was_examined(&world, 150), "{order:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn classes_start_the_same_runs_as_the_whole_queue(
+    fn classes_and_lanes_start_the_same_runs_as_the_whole_queue(
         (order, backfill) in (0..3usize, any::<bool>()),
-        jobs in prop::collection::vec((1..4u32, 0..2i32, 0..6usize, 0..4usize), 1..120),
+        jobs in prop::collection::vec((1..4u32, 0..2i32, 0..6usize, 0..9u8), 1..120),
         (seconds, offered) in (1..12u8, 1..5u32),
     ) {
         let mut world = World::new(&[4, 3]);
@@ -119,14 +140,22 @@ proptest! {
         for (cpus, priority, name, kind) in jobs {
             world.submit(&format!("job-{name}"), &format!("ok {}", name + 1), |spec| {
                 (spec.cpus, spec.priority) = (cpus.into(), priority);
-                spec.user = ["ann", "bob"][kind % 2].to_owned();
-                spec.duration = (kind == 3).then_some(Span::secs(2));
+                spec.user = ["ann", "bob"][usize::from(kind % 2)].to_owned();
+                spec.duration = (3..6).contains(&kind).then_some(Span::secs(kind.into()));
+                spec.time_limit = (kind > 6).then_some(Span::secs(kind.into()));
             });
         }
         world.run(seconds.into());
         let (jobs, rooms) = (&mut world.jobs, offer_of(offered));
-        let all: Vec<_> = jobs.ready.iter().copied().collect();
-        let expected = jobs.place(world.now, SCOPE, &all, &rooms).0.starts;
+        let all = Head { runs: jobs.ready.iter().copied().collect(), ..Head::default() };
+        let expected = jobs.place(world.now, SCOPE, &all, &rooms).unwrap().starts;
+        jobs.smallest_demand();
+        for limit in 1..5 {
+            let head = jobs.head(SCOPE, limit, usize::MAX);
+            if let Some(chosen) = jobs.place(world.now, SCOPE, &head, &rooms) {
+                prop_assert_eq!(&chosen.starts, &expected);
+            }
+        }
         prop_assert_eq!(jobs.choose_runs(world.now, SCOPE, &rooms).starts, expected);
     }
 }
