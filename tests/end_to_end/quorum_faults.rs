@@ -138,6 +138,14 @@ async fn member_whose_state_differs_is_named_by_every_leader() -> Result<()> {
             .ok_or("member 1 leads")
     })
     .await;
+    // As a follower, it leaves reads to the leader.
+    for _ in 0..20 {
+        let weights = eventually("the weights", async || {
+            let answer = wire::get(&cluster.masters[0].address(), "/weights").await?;
+            anyhow::Ok(serde_json::from_slice::<serde_json::Value>(&answer.body)?)
+        });
+        assert_eq!(weights.await[0]["weight"], 3.0);
+    }
     succeeds(&cluster, "quorum remove 1 --yes").await;
     cluster.masters.remove(0);
     shows(&cluster, "events", "resolved: the state of member 1").await;

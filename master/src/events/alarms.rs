@@ -29,12 +29,17 @@ pub(crate) struct Alarms {
 
 impl Alarms {
     pub fn recorded(registry: &Registry) -> Self {
+        Self::recorded_with_prefix(registry, "")
+    }
+
+    fn recorded_with_prefix(registry: &Registry, prefix: &str) -> Self {
         let mut alarms = Self::default();
         let kinds = registry.audit_kinds();
         let own = kinds.filter(|(kind, _)| kind.strip_prefix(KIND_PREFIX) == Some("alarm"));
         for record in own.flat_map(|(_, records)| records.iter()) {
             if let Some(event) = &record.event
                 && let Some(name) = event.attributes.get("alarm")
+                && name.starts_with(prefix)
             {
                 match event.action == "raised" {
                     true => alarms.raised.insert(name.clone(), record.text.clone()),
@@ -76,7 +81,9 @@ impl Alarms {
 
 /// Returns the members for which an alarm records that their state differs.
 pub(crate) fn differing_members(registry: &Registry) -> BTreeSet<u64> {
-    let raised = Alarms::recorded(registry).raised.into_keys();
+    let raised = Alarms::recorded_with_prefix(registry, STATE_DIFFERS)
+        .raised
+        .into_keys();
     let id = |name: String| name.strip_prefix(STATE_DIFFERS)?.parse().ok();
     raised.filter_map(id).collect()
 }
