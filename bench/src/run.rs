@@ -144,6 +144,10 @@ impl Bench {
         let counts = &bench.world.counts;
         bench.start.calls_failed = counts.calls_failed.load(Ordering::Relaxed);
         bench.start.reconnects = counts.sessions_broken.load(Ordering::Relaxed);
+        bench.say(&format!(
+            "filled, with {} failed calls and {} broken sessions",
+            bench.start.calls_failed, bench.start.reconnects
+        ));
         let mut span = start::SPAN;
         if bench.options.rests {
             bench.wait_until_idle().await?;
@@ -162,7 +166,11 @@ impl Bench {
         if bench.options.rests {
             let (cluster, timeout) = (&bench.cluster, bench.options.timeout);
             let p99 = writes::p99_ms(&cluster.addresses[leader], &cluster.admin, timeout);
-            bench.start.write_p99_ms = Some(Box::pin(p99).await?);
+            let [outside, during] = Box::pin(p99).await?;
+            bench.start.write_p99_ms = Some([outside, during]);
+            bench.say(&format!(
+                "write p99 {outside:.1} ms, during a snapshot {during:.1} ms"
+            ));
         }
         Ok(bench)
     }

@@ -40,6 +40,9 @@ pub const FIGURES: [(&str, &str); 12] = [
 /// The failover phases to show, as indexes into [`PHASES`].
 const SHOWN: [usize; 4] = [0, 1, 2, 5];
 
+/// The number of tasks for which the timeout is extended by its original length.
+const TASKS_PER_TIMEOUT: f64 = 250_000.0;
+
 /// Runs the benchmark with this many agents.
 ///
 /// # Errors
@@ -50,6 +53,10 @@ pub async fn measure(options: Options, agents: usize, tasks_per_agent: usize) ->
     let options = Options {
         agents,
         tasks,
+        // A restarted master first restores its snapshot.
+        timeout: options
+            .timeout
+            .mul_f64(1.0 + tasks as f64 / TASKS_PER_TIMEOUT),
         ..options
     };
     let report = run(options).await;
