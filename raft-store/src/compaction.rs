@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use crate::blocking::blocking;
 use crate::db::Db;
 use crate::node::Node;
 use crate::replication::Replicas;
-use crate::state::blocking;
-use crate::{MemberId, simulation};
+use crate::{MemberId, determinism};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of samples of the log size (marks) that are recorded per budget. It determines how
@@ -201,7 +201,7 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
 
 async fn reclaim_space(db: Weak<Db>, purged: u64) {
     // A simulated crash copies the directory, so its files must not change in the background.
-    if simulation::is_simulated() {
+    if determinism::is_simulated() {
         return;
     }
     let reclaim = move || match db.upgrade() {

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::damage::{self, Synced};
 use crate::error::REPLACE;
-use crate::{OpenError, simulation};
+use crate::{OpenError, determinism};
 
 pub(crate) const LOG: &str = "log";
 pub(crate) const META: &str = "meta";
@@ -210,7 +210,7 @@ fn make_private(path: &Path) {
 
 fn database_options() -> rocksdb::Options {
     let mut options = rocksdb::Options::default();
-    if simulation::is_simulated() {
+    if determinism::is_simulated() {
         // A simulated disk is in memory, where preallocation is slow. The option name is a
         // constant.
         let without = options.get_options_from_string("allow_fallocate=false");
@@ -225,7 +225,7 @@ fn database_options() -> rocksdb::Options {
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 * 1024 * 1024);
     options.set_max_background_jobs(2);
-    if simulation::is_simulated() {
+    if determinism::is_simulated() {
         // Writes that are not synced stay in memory, so that a simulated crash loses them.
         options.set_manual_wal_flush(true);
         if faults::is(Fault::TornRefused) {
@@ -251,7 +251,7 @@ fn family_options(name: &str) -> rocksdb::Options {
     tables.set_block_cache(&rocksdb::Cache::new_lru_cache(4 * 1024 * 1024));
     options.set_block_based_table_factory(&tables);
     // A simulated crash copies the directory, so its files must not change in the background.
-    options.set_disable_auto_compactions(simulation::is_simulated());
+    options.set_disable_auto_compactions(determinism::is_simulated());
     options
 }
 

@@ -16,13 +16,13 @@ use caprock_proto::caprock::raft as pb;
 use openraft::errors::{InitializeError, RaftError};
 use pb::join_response::Verdict;
 
+use crate::blocking::blocking;
 use crate::convert::ConvertError;
 use crate::identity::random_id;
 use crate::network::{AdmitJoin, Lane, Throttle, header};
 use crate::node::Node;
 use crate::options::describe_members;
 use crate::peers::{self, Peers};
-use crate::state::blocking;
 use crate::types::Command;
 use crate::{Leader, MemberId, OpenError, ProposeError, epoch, rollback};
 

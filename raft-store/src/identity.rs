@@ -11,7 +11,7 @@ use prost::Message;
 use rocksdb::WriteBatch;
 
 use crate::db::{Db, META};
-use crate::{MemberId, OpenError, simulation};
+use crate::{MemberId, OpenError, determinism};
 
 /// The format that this version writes, and the newest one that it reads.
 pub(crate) const FORMAT: u32 = 1;
@@ -263,7 +263,7 @@ pub(crate) fn put(db: &Db, batch: &mut WriteBatch, value: &StoreIdentity) {
 
 /// Generates a random ID for a disk or a cluster.
 pub(crate) fn random_id() -> String {
-    if let (Some(high), Some(low)) = (simulation::random(), simulation::random()) {
+    if let (Some(high), Some(low)) = (determinism::random(), determinism::random()) {
         return uuid::Uuid::from_u64_pair(high, low).to_string();
     }
     uuid::Uuid::new_v4().to_string()

@@ -32,17 +32,19 @@
 //! depend on `node`, so `offline` can use them without a running member.
 //!
 //! `convert` defines what is on the wire and on disk. `file` is a snapshot outside of any member,
-//! `offline` changes the directory of a member that is stopped. Through `runtime` and
-//! `simulation` a simulator controls randomness, disk delays and the network.
+//! `offline` changes the directory of a member that is stopped. Through `runtime`, `determinism`
+//! and `simulation` a simulator controls randomness, disk delays and the network.
 
 mod acks;
 mod addresses;
+mod blocking;
 mod compaction;
 mod contradiction;
 mod convert;
 mod damage;
 mod db;
 mod departure;
+mod determinism;
 mod digest;
 mod early_election;
 mod epoch;

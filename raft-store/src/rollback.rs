@@ -18,10 +18,10 @@ use caprock_model::faults::{self, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
+use crate::blocking::blocking;
 use crate::identity::{Loss, MemberIdentity};
 use crate::log::LogView;
 use crate::node::Node;
-use crate::state::blocking;
 use crate::{MemberId, OpenError, peers};
 
 /// By member, the highest committed index that it has acknowledged.

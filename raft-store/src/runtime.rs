@@ -7,7 +7,7 @@ use openraft::impls::TokioRuntime;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::simulation;
+use crate::determinism;
 
 /// Tokio's runtime, with a random number generator that `simulation::enter` can seed.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl AsyncRuntime for Runtime {
     /// Creates a generator. Only election timeouts use this, so creating one each time is cheap
     /// enough.
     fn thread_rng() -> StdRng {
-        match simulation::random() {
+        match determinism::random() {
             Some(number) => StdRng::seed_from_u64(number),
             None => StdRng::from_rng(&mut TokioRuntime::thread_rng()),
         }

@@ -8,10 +8,10 @@ use caprock_proto::caprock::raft as pb;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 
+use crate::blocking::blocking;
 use crate::file::Encoder;
 use crate::node::Node;
 use crate::snapshot::Generation;
-use crate::state::blocking;
 use crate::{LogIndex, ProposeError};
 
 /// How long a snapshot may take to be written.

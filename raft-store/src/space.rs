@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::node::Node;
-use crate::{OpenError, simulation};
+use crate::{OpenError, determinism};
 
 /// A member stops when the free space falls below this. RocksDB preallocates some of it for its
 /// log.
@@ -53,7 +53,7 @@ impl DiskSpace {
 /// Checks that the disk has enough free space for the member to run.
 pub(crate) fn check(data_dir: &Path) -> Result<(), OpenError> {
     let shortage = match DiskSpace::on(data_dir) {
-        Ok(room) if !simulation::is_simulated() => room.shortage(),
+        Ok(room) if !determinism::is_simulated() => room.shortage(),
         // Opening the directory reports any other problem.
         _ => None,
     };
@@ -68,7 +68,7 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), OpenError> {
 
 /// Transfers leadership and stops the member when the disk is almost full.
 pub(crate) async fn run(node: Arc<Node>) {
-    if simulation::is_simulated() {
+    if determinism::is_simulated() {
         return;
     }
     loop {

@@ -31,8 +31,8 @@ use crate::status::{Status, keep_published};
 use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
-    compaction, early_election, formation, heartbeat_pause, joint, leadership, peers, replication,
-    rollback, simulation, space, timeouts,
+    compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership, peers,
+    replication, rollback, simulation, space, timeouts,
 };
 
 /// The parts of an open data directory.
@@ -53,7 +53,7 @@ impl Node {
     ) -> Result<Arc<Self>, OpenError> {
         options.validate()?;
         let disk = options.clone();
-        let opened = if simulation::is_simulated() {
+        let opened = if determinism::is_simulated() {
             open_disk(&disk)?
         } else {
             let opened = tokio::task::spawn_blocking(move || open_disk(&disk)).await;

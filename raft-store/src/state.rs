@@ -15,13 +15,14 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::watch;
 
 use crate::MemberId;
+use crate::blocking::blocking;
 use crate::compaction::{Deferral, LogSizes};
 use crate::convert::{
     log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership_from_proto,
 };
+use crate::determinism;
 use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
 use crate::machine::{Committed, ErasedMachine, FrozenState};
-use crate::simulation;
 use crate::snapshot::{Generation, Pace, SnapshotStore};
 use crate::types::{
     ClusterState, Command, LogId, Membership, Reply, SnapshotMeta, StoredMembership, TypeConfig,
@@ -138,7 +139,7 @@ impl StateStore {
 
     /// Does nothing, except in a build with injected faults.
     fn inject_faults(&mut self, batch: &mut Batch) -> io::Result<()> {
-        let rare = || simulation::random().is_some_and(|number| number % 100 == 0);
+        let rare = || determinism::random().is_some_and(|number| number % 100 == 0);
         if faults::is(Fault::ApplySkipped) && rare() {
             batch.commands.pop();
             batch.responders.pop();
@@ -455,18 +456,4 @@ pub(crate) fn snapshot_meta(
             meta.membership.as_ref(),
         )?,
     })
-}
-
-/// Runs disk work on a blocking thread.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    if let Some(time) = simulation::work_time() {
-        tokio::time::sleep(time).await;
-        return work().map_err(|error| io::Error::other(format!("{error:#}")));
-    }
-    let result = tokio::task::spawn_blocking(work)
-        .await
-        .map_err(io::Error::other)?;
-    result.map_err(|error| io::Error::other(format!("{error:#}")))
 }

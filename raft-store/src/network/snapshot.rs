@@ -16,9 +16,9 @@ use super::Lane;
 use super::client::{Failure, Peer};
 use super::flow::{BULK_TIMEOUT, Flow};
 use super::pieces::{Arrivals, Assembly};
+use crate::blocking::blocking;
 use crate::convert::ConvertError;
 use crate::snapshot::{Generation, SnapshotStore};
-use crate::state::blocking;
 use pb::snapshot_request::Part;
 
 /// Small chunks travel together up to this size.

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::simulation;
+use crate::determinism;
 
 /// The pause after a chunk, as a multiple of the time that the chunk took.
 const PAUSE_FACTOR: u32 = 2;
@@ -27,7 +27,7 @@ impl Pace {
 
     /// Blocks the thread after a chunk.
     pub(crate) fn pause(&mut self) {
-        if self.started.elapsed() < PACED_MAX && !simulation::is_simulated() {
+        if self.started.elapsed() < PACED_MAX && !determinism::is_simulated() {
             std::thread::sleep((self.resumed.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
             self.resumed = Instant::now();
         }
