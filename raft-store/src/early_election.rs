@@ -8,19 +8,16 @@
 //! early.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tonic::Streaming;
 
-use crate::departure::{Departure, Departures};
+use crate::departure::Departure;
 use crate::network::{Lane, header};
 use crate::node::Node;
-use crate::readiness::CatchUp;
 use crate::{Leader, Status};
 
 /// A margin that is added to the lease, so that it has expired on the other members too.
@@ -35,61 +32,6 @@ const SETTLE: Duration = Duration::from_millis(2);
 const HEARTBEATS_BEFORE_PROBE: u32 = 2;
 /// The delay between attempts to connect to the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-
-/// Counts the messages from the leader, and records when the last one arrived.
-#[derive(Debug)]
-pub(crate) struct Contact {
-    messages: AtomicU64,
-    latest: Mutex<Instant>,
-    /// The last term whose leader has resigned.
-    resigned: watch::Sender<u64>,
-    pub(crate) catch_up: CatchUp,
-    pub(crate) departures: Departures,
-}
-
-impl Default for Contact {
-    fn default() -> Self {
-        Self {
-            messages: AtomicU64::new(0),
-            latest: Mutex::new(Instant::now()),
-            resigned: watch::Sender::default(),
-            catch_up: CatchUp::default(),
-            departures: Departures::default(),
-        }
-    }
-}
-
-impl Contact {
-    pub(crate) fn heard(&self) {
-        self.messages.fetch_add(1, Ordering::Relaxed);
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
-    pub(crate) fn resigned(&self, term: u64) {
-        self.resigned.send_replace(term);
-    }
-
-    pub(crate) fn silence(&self) -> Duration {
-        let latest = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        latest.elapsed()
-    }
-
-    fn count(&self) -> u64 {
-        self.messages.load(Ordering::Relaxed)
-    }
-
-    /// Waits until no message has arrived for the duration `silence`.
-    async fn lost_for(&self, silence: Duration) {
-        loop {
-            let latest = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-            let end = latest + silence;
-            if end <= Instant::now() {
-                return;
-            }
-            tokio::time::sleep_until(end).await;
-        }
-    }
-}
 
 /// A follower's view at one point in time.
 #[derive(Debug, Clone, Copy)]
@@ -120,7 +62,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 }
 
 async fn after_resignations(node: &Node) {
-    let mut resigned = node.contact.resigned.subscribe();
+    let mut resigned = node.contact.resignations();
     while resigned.changed().await.is_ok() {
         let term = *resigned.borrow_and_update();
         if term == node.metrics().current_term

@@ -3,12 +3,16 @@
 //! soon as a peer reports the new one. A removed member stops in the same way, because no leader
 //! contacts it any more.
 
-use crate::OpenError;
+use caprock_proto::caprock::raft as pb;
+
 use crate::node::Node;
-use crate::peers::Peers;
+use crate::{MemberId, OpenError};
 
 /// Returns the reason why this member must stop, if a peer of its cluster reports one.
-pub(crate) fn out_of_date(node: &Node, peers: &Peers) -> Option<OpenError> {
+pub(crate) fn out_of_date(
+    node: &Node,
+    peers: &[(MemberId, pb::IdentifyResponse)],
+) -> Option<OpenError> {
     let (cluster_id, found) = (node.identity.cluster_id(), node.identity.epoch());
     if found == 0 {
         return None;

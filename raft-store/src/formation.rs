@@ -24,7 +24,7 @@ use crate::node::Node;
 use crate::options::describe_members;
 use crate::peers::{self, Peers};
 use crate::types::Command;
-use crate::{Leader, MemberId, OpenError, ProposeError, epoch, rollback};
+use crate::{Leader, MemberId, OpenError, ProposeError, epoch, supervision};
 
 /// The interval between rounds of peer queries.
 const ROUND: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
             cluster_id,
         });
     }
-    if let Some(error) = rollback::verdict(node).await {
+    if let Some(error) = supervision::loss_error(node).await {
         return Err(error);
     }
     let mut others = peers

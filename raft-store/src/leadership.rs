@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::status::{Role, Status};
+use crate::status::{Leadership, Role, Status};
 use crate::{Leader, ProposeError, formation};
 
 /// How often a leader checks its lease.
@@ -20,70 +20,6 @@ const TICK: Duration = Duration::from_millis(20);
 /// The number of lease periods without a lease of its own, or without a message from the leader,
 /// after which a member publishes that no leader is known.
 const LEASES: u32 = 4;
-
-/// This member's view of the cluster's leadership.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Leadership {
-    /// No leader is known.
-    #[default]
-    Unknown,
-    /// Another member is the leader.
-    Following(Leader),
-    /// This member was elected, and is applying the entries of earlier terms.
-    Preparing,
-    /// This member has caught up. It becomes the leader once the application calls `Store::serve`.
-    Ready {
-        /// The term in which it was elected.
-        term: u64,
-        /// Distinguishes leaderships of this process within one term. A leader that loses and
-        /// regains its quorum leads the same term twice.
-        serial: u64,
-    },
-    /// This member is the leader.
-    Leading {
-        /// This member's ID and address.
-        leader: Leader,
-        /// The term, as in `Ready`.
-        term: u64,
-        /// The serial number, as in `Ready`.
-        serial: u64,
-    },
-    /// This member is stopping: it neither leads nor follows.
-    Stopped,
-}
-
-impl Leadership {
-    /// Returns the serving leader, which may be this member.
-    pub fn leader(&self) -> Option<&Leader> {
-        match self {
-            Self::Following(leader) | Self::Leading { leader, .. } => Some(leader),
-            Self::Unknown | Self::Preparing | Self::Ready { .. } | Self::Stopped => None,
-        }
-    }
-
-    /// Returns the term that this member leads.
-    pub fn leading_term(&self) -> Option<u64> {
-        match self {
-            Self::Leading { term, .. } => Some(*term),
-            _ => None,
-        }
-    }
-
-    /// Returns whether this member was elected and does not serve yet.
-    pub fn is_preparing(&self) -> bool {
-        matches!(self, Self::Preparing | Self::Ready { .. })
-    }
-
-    /// Returns the term and serial number of this member's leadership, once it has caught up.
-    pub fn own(&self) -> Option<(u64, u64)> {
-        match self {
-            Self::Ready { term, serial } | Self::Leading { term, serial, .. } => {
-                Some((*term, *serial))
-            }
-            _ => None,
-        }
-    }
-}
 
 /// Publishes leadership changes until this member stops.
 pub(crate) async fn run(node: Arc<Node>) {
@@ -165,17 +101,6 @@ async fn prepare(node: &Node, term: u64) -> Result<(), ProposeError> {
 }
 
 impl Node {
-    /// Publishes a change, unless the state is already `Stopped`.
-    fn publish_leadership(&self, now: Leadership) {
-        self.leadership.send_if_modified(|published| {
-            let changed = *published != now && *published != Leadership::Stopped;
-            if changed {
-                *published = now;
-            }
-            changed
-        });
-    }
-
     /// Publishes this member as the leader, if it still holds the leadership with this serial
     /// number.
     pub(crate) fn serve(&self, serial: u64) {
@@ -199,10 +124,5 @@ impl Node {
                 }
                 _ => false,
             });
-    }
-
-    /// Publishes that this member neither leads nor follows from now on.
-    pub(crate) fn resign(&self) {
-        self.publish_leadership(Leadership::Stopped);
     }
 }

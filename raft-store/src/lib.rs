@@ -22,11 +22,15 @@
 //! |---|---|
 //! | membership | `identity`, `formation`, `membership`, `joint`, `epoch` |
 //! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
-//! | leases and reads | `acks`, `reads`, `heartbeat_pause`, `resignation` |
-//! | elections | `timeouts`, `early_election`, `transfer` |
-//! | log and state | `log`, `state`, `snapshot`, `compaction`, `network`, `replication` |
+//! | leases and reads | `acks`, `lease`, `reads`, `read_rounds`, `heartbeat_pause`, `resignation` |
+//! | elections | `timeouts`, `contact`, `early_election`, `transfer` |
+//! | log and state | `log`, `state`, `snapshot`, `network`, `replication` |
+//! | size of the log | `compaction`, `deferral`, `log_sizes` |
 //! | disks | `db`, `damage` (lost writes), `rollback` and `contradiction` (older copies), `space` |
-//! | health | `readiness` |
+//! | health | `readiness`, `monitor`, `supervision` |
+//!
+//! A module whose state `Node` holds does not import `node`. Tasks that need the whole member are
+//! in modules of their own.
 //!
 //! The storage modules (`db`, `identity`, `log`, `snapshot` and those that they import) do not
 //! depend on `node`, so `offline` can use them without a running member.
@@ -39,10 +43,12 @@ mod acks;
 mod addresses;
 mod blocking;
 mod compaction;
+mod contact;
 mod contradiction;
 mod convert;
 mod damage;
 mod db;
+mod deferral;
 mod departure;
 mod determinism;
 mod digest;
@@ -56,14 +62,18 @@ mod identity;
 mod joint;
 mod latencies;
 mod leadership;
+mod lease;
 mod log;
+mod log_sizes;
 mod machine;
 mod membership;
+mod monitor;
 mod network;
 mod node;
 pub mod offline;
 mod options;
 mod peers;
+mod read_rounds;
 mod readiness;
 mod reads;
 mod replication;
@@ -95,7 +105,6 @@ pub use departure::{Departure, LastContact};
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
 pub use file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use latencies::Latencies;
-pub use leadership::Leadership;
 pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
 pub use readiness::NotReady;
@@ -103,7 +112,7 @@ pub use replication::{Replication, ReplicationState};
 pub use resignation::Resignation;
 pub use snapshot::CHUNK_BYTES_MAX;
 pub use space::wait_for_free_space;
-pub use status::{MemberStatus, Role, Status};
+pub use status::{Leadership, MemberStatus, Role, Status};
 pub use store::{Proposed, Store};
 
 /// The default log filter for openraft, which would otherwise warn about every heartbeat that a

@@ -1,11 +1,14 @@
 //! A running member, which owns the engine. Nothing here is generic, so that the crates that use
 //! this one do not compile it again.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::faults::{self, Fault};
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -15,23 +18,24 @@ use tokio::time::Instant;
 
 use crate::acks::Acks;
 use crate::addresses::Addresses;
-use crate::compaction::Deferral;
+use crate::contact::Contact;
 use crate::contradiction::Landmark;
-use crate::early_election::Contact;
+use crate::deferral::Deferral;
 use crate::identity::MemberIdentity;
+use crate::lease::{followed_at, lease_left};
 use crate::log::{LogView, Syncs};
 use crate::machine::AnyOutcome;
 use crate::network::Channels;
-use crate::reads::Rounds;
+use crate::read_rounds::Rounds;
 use crate::replication::Replicas;
 use crate::revisions::Revisions;
 use crate::rollback::Rollback;
 use crate::snapshot::SnapshotStore;
 use crate::state::Raft;
-use crate::status::Status;
+use crate::status::{self, Role, Status};
 use crate::timeouts::Timeouts;
-use crate::types::{ClusterState, Command, CommittedLeaderId};
-use crate::{Leadership, LogIndex, MemberId, Options, ProposeError};
+use crate::types::{ClusterState, Command, CommittedLeaderId, Metrics};
+use crate::{Leader, Leadership, LogIndex, MemberId, Options, ProposeError};
 
 /// How long `shutdown` waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -258,5 +262,133 @@ impl Node {
                  the process exits"
             );
         }
+    }
+}
+
+// The following methods derive this member's view of the cluster, and publish it.
+impl Node {
+    /// Returns a copy of the latest metrics, because borrowing them would block openraft.
+    pub(crate) fn metrics(&self) -> Metrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    pub(crate) fn known_leader(&self) -> Option<Leader> {
+        status::leader(&self.metrics(), &self.addresses)
+    }
+
+    /// Returns the leader, unless it is this member.
+    pub(crate) fn other_leader(&self) -> Option<Leader> {
+        let leader = self.known_leader();
+        leader.filter(|leader| leader.member_id != self.id())
+    }
+
+    pub(crate) fn contacts(&self) -> BTreeMap<MemberId, Duration> {
+        let heard = self.metrics().heartbeat.unwrap_or_default();
+        let heard = heard.into_iter().filter(|(id, _)| *id != self.id());
+        heard
+            .filter_map(|(id, at)| Some((id, at?.elapsed())))
+            .collect()
+    }
+
+    pub(crate) fn has_quorum_lease(&self) -> bool {
+        if faults::is(Fault::LeaseForever) && self.leads() {
+            return true;
+        }
+        let world = self.options.world.as_ref();
+        let missed = world.map_or(Duration::ZERO, |world| world.missed_time());
+        !self.is_stopped()
+            && !self.is_transferring()
+            && lease_left(
+                &self.raft.metrics().borrow_watched(),
+                &self.acks,
+                self.timeouts.longest_lease(),
+                Instant::now() - missed,
+            )
+            .is_some()
+    }
+
+    /// Returns whether a quorum has acknowledged this leader so recently that an expired lease will
+    /// probably be renewed. That is enough to accept a proposal, which is safe without a lease.
+    pub(crate) fn is_followed(&self) -> bool {
+        let now = Instant::now();
+        let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);
+        let stated = Duration::from_millis(self.timeouts.stated_ms());
+        let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease().max(stated));
+        (is_recent && !self.is_transferring()) || self.has_quorum_lease()
+    }
+
+    /// Returns whether this leader has started a leadership transfer in this term. Its lease is
+    /// then invalid, because the target may be elected at any time. Even if the transfer fails,
+    /// openraft accepts no proposals until the next election.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.transfer_term.load(Ordering::Acquire)
+            == self.raft.metrics().borrow_watched().current_term
+    }
+
+    /// Recomputes the status.
+    pub(crate) fn current_status(&self) -> Status {
+        let metrics = self.metrics();
+        let mut status = status::describe(
+            &metrics,
+            &self.addresses,
+            &self.cluster.borrow().clone(),
+            self.has_quorum_lease(),
+        );
+        status.disk_full = self.disk_full.load(Ordering::Acquire);
+        if *self.stopping.borrow() {
+            // openraft's final metrics may still show this member as the leader.
+            status.role = Role::Stopped;
+            status.leader = None;
+            status.is_ready_to_lead = false;
+            status.failure = self.refusal.get().cloned().or(status.failure);
+        }
+        status
+    }
+
+    pub(crate) fn publish_status(&self) -> Status {
+        let status = self.current_status();
+        self.member_addresses.send_if_modified(|published| {
+            let addresses = status.members.iter().map(|member| &member.address);
+            let changed = !published.iter().eq(addresses.clone());
+            if changed {
+                *published = addresses.cloned().collect();
+            }
+            changed
+        });
+        self.status.send_if_modified(|published| {
+            let changed = *published != status;
+            if changed {
+                published.clone_from(&status);
+            }
+            changed
+        });
+        status
+    }
+
+    /// Returns the lowest revision among the members. A member that has never been in contact is
+    /// ignored: this member queries all others at startup, and members that start later query this
+    /// one.
+    pub(crate) fn common_revision(&self) -> u32 {
+        let cluster = self.cluster.borrow();
+        let others = cluster.members.iter().filter(|id| **id != self.id());
+        others
+            .filter_map(|id| self.revisions.of(*id))
+            .fold(self.options.revision, u32::min)
+    }
+
+    /// Publishes a change, unless the state is already `Stopped`.
+    pub(crate) fn publish_leadership(&self, now: Leadership) {
+        self.leadership.send_if_modified(|published| {
+            let changed = *published != now && *published != Leadership::Stopped;
+            if changed {
+                *published = now;
+            }
+            changed
+        });
+    }
+
+    /// Publishes that this member neither leads nor follows from now on.
+    pub(crate) fn resign(&self) {
+        self.publish_leadership(Leadership::Stopped);
     }
 }

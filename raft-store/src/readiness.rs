@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::{Leadership, LogIndex, MemberId, ReplicationState};
+use crate::{Leadership, MemberId, ReplicationState};
 
 /// A follower is caught up if it has applied everything that was committed this long ago, or four
 /// leases ago if that is longer. A busy follower is always a few entries behind.
@@ -35,51 +34,6 @@ pub enum NotReady {
     /// This member is shutting down.
     #[error("stopping")]
     Stopping,
-}
-
-/// Tracks how far a follower's state is behind the leader's.
-#[derive(Debug, Default)]
-pub(crate) struct CatchUp(Mutex<Progress>);
-
-#[derive(Debug, Default)]
-struct Progress {
-    /// The newest commit index from a leader, and when it was received.
-    newest: Option<(u64, Instant)>,
-    /// An earlier value of `newest` that has not been applied yet.
-    goal: Option<(u64, Instant)>,
-    /// Everything that was committed at this time has been applied.
-    current_as_of: Option<Instant>,
-}
-
-impl CatchUp {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Records the commit index in a message from the leader.
-    pub(crate) fn note_committed(&self, index: u64, now: Instant) {
-        let mut progress = self.progress();
-        let highest = progress.newest.map_or(index, |(known, _)| known.max(index));
-        progress.newest = Some((highest, now));
-    }
-
-    /// Records how far this member has applied the log.
-    pub(crate) fn note_applied(&self, applied: LogIndex) {
-        let mut progress = self.progress();
-        for (index, at) in [progress.goal, progress.newest].into_iter().flatten() {
-            if applied.0 >= index {
-                progress.current_as_of = Some(at);
-                progress.goal = None;
-            } else {
-                progress.goal.get_or_insert((index, at));
-            }
-        }
-    }
-
-    fn is_current(&self, now: Instant, staleness_max: Duration) -> bool {
-        let as_of = self.progress().current_as_of;
-        as_of.is_some_and(|at| now.duration_since(at) <= staleness_max)
-    }
 }
 
 impl Node {
@@ -112,7 +66,7 @@ impl Node {
         let leads = self.leadership.borrow().leading_term().is_some();
         match leads && self.has_quorum_lease() {
             true => Some(Instant::now()),
-            false => self.contact.catch_up.progress().current_as_of,
+            false => self.contact.catch_up.current_as_of(),
         }
     }
 
@@ -168,24 +122,5 @@ mod tests {
         assert_eq!(tolerance(&[up_to(4)], &up_to(4)), 1);
         assert_eq!(tolerance(&[up_to(5)], &up_to(5)), 2);
         assert_eq!(tolerance(&[up_to(3), up_to(4)], &up_to(3)), 0);
-    }
-
-    #[test]
-    fn busy_follower_is_current_and_stuck_follower_is_not() {
-        let (catch_up, start) = (CatchUp::default(), Instant::now());
-        let at = |seconds: u64| start + Duration::from_secs(seconds);
-        assert!(!catch_up.is_current(at(0), STALENESS_MAX));
-        for second in 1..=10 {
-            catch_up.note_committed(second * 100, at(second));
-            catch_up.note_applied(LogIndex(second * 100 - 5));
-        }
-        assert!(catch_up.is_current(at(10), STALENESS_MAX));
-        for second in 11..=13 {
-            catch_up.note_committed(1_000, at(second));
-            catch_up.note_applied(LogIndex(995));
-        }
-        assert!(!catch_up.is_current(at(13), STALENESS_MAX));
-        catch_up.note_applied(LogIndex(1_000));
-        assert!(catch_up.is_current(at(13), STALENESS_MAX));
     }
 }

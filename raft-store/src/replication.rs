@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::MemberId;
-use crate::node::Node;
+use crate::types::Metrics;
 
-const TICK: Duration = Duration::from_millis(250);
+pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// A member is behind if it lacks an entry that is this many ticks old.
 const TICKS_BEHIND: usize = 8;
 /// It has caught up when it has the entries that are this many ticks old.
@@ -284,33 +284,29 @@ impl Replicas {
         matched < self.abandoned_before.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn reports(&self) -> BTreeMap<MemberId, Replication> {
-        let members = self.members();
-        members
-            .iter()
-            .map(|(id, replica)| (*id, replica.report.clone()))
-            .collect()
-    }
-}
-
-/// Updates the reports while this member leads.
-pub(crate) async fn run(node: Arc<Node>) {
-    let silence_max = SILENCE_MAX.max(Duration::from_millis(node.options.lease_ms()) * 4);
-    let (replicas, mut log_ends) = (&node.replicas, VecDeque::new());
-    loop {
-        tokio::time::sleep(TICK).await;
-        let metrics = node.metrics();
-        let Some(progress) = metrics.replication.filter(|_| node.leads()) else {
-            replicas.members().clear();
+    /// Updates the reports once per `TICK`, or clears them if this member is not the leader.
+    /// `contacts` has the time since each member's last response. The caller keeps `log_ends`
+    /// between ticks.
+    pub(crate) fn tick(
+        &self,
+        metrics: &Metrics,
+        leads: bool,
+        contacts: &BTreeMap<MemberId, Duration>,
+        lease: Duration,
+        log_ends: &mut VecDeque<u64>,
+    ) {
+        let Some(progress) = metrics.replication.as_ref().filter(|_| leads) else {
+            self.members().clear();
             log_ends.clear();
-            continue;
+            return;
         };
         log_ends.push_front(metrics.last_log_index.unwrap_or(0));
         log_ends.truncate(TICKS_BEHIND + 1);
-        let (contacts, contradictions) = (node.contacts(), replicas.contradictions().clone());
-        let mut members = replicas.members();
+        let silence_max = SILENCE_MAX.max(lease * 4);
+        let contradictions = self.contradictions().clone();
+        let mut members = self.members();
         members.retain(|id, _| progress.contains_key(id));
-        for (id, matched) in progress.iter().filter(|(id, _)| **id != node.id()) {
+        for (id, matched) in progress.iter().filter(|(id, _)| **id != metrics.id) {
             let replica = members.entry(*id).or_insert_with(Replica::new);
             if let Some(index) = contradictions.get(id) {
                 replica.heartbeat_failure = Some(format!(
@@ -323,12 +319,20 @@ pub(crate) async fn run(node: Arc<Node>) {
                 matched: matched.map_or(0, |id| id.index()),
                 silence: contacts.get(id).copied(),
                 silence_max,
-                log_ends: &log_ends,
+                log_ends,
             });
             if replica.report.state != before {
                 log_change(*id, &replica.report);
             }
         }
+    }
+
+    pub(crate) fn reports(&self) -> BTreeMap<MemberId, Replication> {
+        let members = self.members();
+        members
+            .iter()
+            .map(|(id, replica)| (*id, replica.report.clone()))
+            .collect()
     }
 }
 

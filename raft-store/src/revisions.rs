@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::MemberId;
-use crate::node::Node;
 
 /// The revisions that other members have reported in requests and responses.
 #[derive(Debug, Default)]
@@ -20,21 +19,8 @@ impl Revisions {
         }
     }
 
-    fn of(&self, member: MemberId) -> Option<u32> {
+    pub(crate) fn of(&self, member: MemberId) -> Option<u32> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&member).copied()
-    }
-}
-
-impl Node {
-    /// Returns the lowest revision among the members. A member that has never been in contact is
-    /// ignored: this member queries all others at startup, and members that start later query this
-    /// one.
-    pub(crate) fn common_revision(&self) -> u32 {
-        let cluster = self.cluster.borrow();
-        let others = cluster.members.iter().filter(|id| **id != self.id());
-        others
-            .filter_map(|id| self.revisions.of(*id))
-            .fold(self.options.revision, u32::min)
     }
 }

@@ -15,14 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use caprock_model::faults::{self, Fault};
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::blocking::blocking;
+use crate::MemberId;
 use crate::identity::{Loss, MemberIdentity};
 use crate::log::LogView;
-use crate::node::Node;
-use crate::{MemberId, OpenError, peers};
 
 /// By member, the highest committed index that it has acknowledged.
 pub(crate) type Acknowledged = BTreeMap<MemberId, u64>;
@@ -96,6 +93,15 @@ impl Rollback {
         *highest = term.max(*highest);
     }
 
+    /// Records, on the leader, that `member`, whose ID is bound to its disk, has stored the log up
+    /// to `matched`. Only committed entries count.
+    pub(crate) fn note_matched(&self, member: MemberId, matched: u64, committed: u64) {
+        let mut known = self.known();
+        if matched > known.unbound_until.get(&member).copied().unwrap_or(0) {
+            known.raise(member, matched.min(committed));
+        }
+    }
+
     /// Makes this member stop.
     pub(crate) fn note_loss(&self, loss: Loss) {
         self.lost.send_if_modified(|lost| {
@@ -148,6 +154,11 @@ impl Rollback {
         *self.lost.borrow()
     }
 
+    /// Returns a receiver for the first loss that is detected.
+    pub(crate) fn losses(&self) -> watch::Receiver<Option<Loss>> {
+        self.lost.subscribe()
+    }
+
     /// Returns whether a log of `member` that ends at `last_index` lacks an acknowledged entry.
     pub(crate) fn lacks_entries(&self, member: MemberId, last_index: u64) -> bool {
         let acknowledged = self.known().acknowledged.get(&member).copied();
@@ -169,59 +180,5 @@ impl Rollback {
 
     pub(crate) fn is_reported(&self, member: MemberId) -> bool {
         self.known().reported.contains(&member)
-    }
-}
-
-impl Node {
-    /// Records, on the leader, the committed entries that each member has acknowledged.
-    pub(crate) fn record_acknowledgements(&self) {
-        let receiver = self.raft.metrics();
-        let (progress, committed) = {
-            let metrics = receiver.borrow_watched();
-            (metrics.replication.clone(), metrics.local_committed)
-        };
-        let (Some(progress), Some(committed)) = (progress, committed) else {
-            return;
-        };
-        let bound: BTreeSet<MemberId> = self.cluster.borrow().disks.keys().copied().collect();
-        let mut known = self.rollback.known();
-        for (member, matched) in progress {
-            let matched = matched.map_or(0, |id| id.index());
-            let unbound_until = known.unbound_until.get(&member).copied().unwrap_or(0);
-            if bound.contains(&member) && matched > unbound_until {
-                known.raise(member, matched.min(committed.index()));
-            }
-        }
-    }
-}
-
-/// Returns the error with which this member must stop if it has detected a loss. In that case it
-/// also marks the directory and notifies the other members.
-pub(crate) async fn verdict(node: &Node) -> Option<OpenError> {
-    let loss = node.rollback.loss()?;
-    node.raft.runtime_config().elect(false);
-    if let Loss::Contradicted(index) = loss {
-        // This concerns the whole cluster, so it is logged even if it only prevents a start.
-        tracing::error!(
-            index,
-            "the leader lacks committed entries; acknowledged changes were lost"
-        );
-    }
-    let identity = node.identity.clone();
-    let mark = move || identity.set_loss(loss);
-    if let Err(error) = blocking(mark).await {
-        tracing::error!(%error, "cannot mark the data directory as rolled back");
-    }
-    // The request carries the report, so the responses are ignored.
-    peers::query_all(node).await;
-    Some(loss.error(node.options.data_dir.clone()))
-}
-
-/// Stops this member as soon as a message shows that data was lost.
-pub(crate) async fn run(node: Arc<Node>) {
-    let mut lost = node.rollback.lost.subscribe();
-    let detected = lost.wait_for(Option::is_some).await.is_ok();
-    if detected && let Some(error) = verdict(&node).await {
-        node.refuse(error.to_string()).await;
     }
 }

@@ -12,27 +12,28 @@ use tonic::service::Routes;
 
 use crate::acks::Acks;
 use crate::addresses::Addresses;
-use crate::compaction::{Deferral, LogSizes};
+use crate::contact::Contact;
 use crate::contradiction::Landmark;
 use crate::db::Db;
-use crate::early_election::Contact;
+use crate::deferral::Deferral;
 use crate::identity::MemberIdentity;
 use crate::log::LogStore;
+use crate::log_sizes::LogSizes;
 use crate::machine::ErasedMachine;
 use crate::network::{Channels, MESSAGE_BYTES_MAX, Network, Service};
 use crate::node::Node;
-use crate::reads::Rounds;
+use crate::read_rounds::Rounds;
 use crate::replication::Replicas;
 use crate::revisions::Revisions;
 use crate::rollback::Rollback;
 use crate::snapshot::SnapshotStore;
 use crate::state::{Raft, StateStore};
-use crate::status::{Status, keep_published};
+use crate::status::Status;
 use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
-    compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership, peers,
-    replication, rollback, simulation, space, timeouts,
+    compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership,
+    monitor, peers, simulation, space, supervision, timeouts,
 };
 
 /// The parts of an open data directory.
@@ -152,23 +153,27 @@ impl Node {
             node.shutdown().await;
             return Err(error);
         }
-        node.spawn(keep_published(node.clone()));
+        node.spawn(monitor::publish_status(node.clone()));
         node.spawn(leadership::run(node.clone()));
         node.spawn(formation::run(node.clone()));
         node.spawn(early_election::run(node.clone()));
-        node.spawn(timeouts::run(node.clone()));
+        node.spawn(timeouts::run(
+            node.timeouts.clone(),
+            node.raft.clone(),
+            node.acks.clone(),
+        ));
         node.spawn(peers::run(node.clone()));
         node.spawn(joint::run(node.clone()));
         node.spawn(heartbeat_pause::run(node.clone()));
         node.spawn(space::run(node.clone()));
-        node.spawn(rollback::run(node.clone()));
-        node.spawn(replication::run(node.clone()));
+        node.spawn(supervision::stop_on_loss(node.clone()));
+        node.spawn(monitor::track_replication(node.clone()));
         node.spawn(compaction::run(node.clone(), sizes, db));
         Ok(node)
     }
 
     pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
-        let task = crate::supervision::run(self.clone(), task);
+        let task = supervision::run(self.clone(), task);
         let handle = tokio::spawn(task).abort_handle();
         self.tasks
             .lock()

@@ -16,12 +16,13 @@ use tokio::sync::watch;
 
 use crate::MemberId;
 use crate::blocking::blocking;
-use crate::compaction::{Deferral, LogSizes};
 use crate::convert::{
     log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership_from_proto,
 };
+use crate::deferral::Deferral;
 use crate::determinism;
 use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
+use crate::log_sizes::LogSizes;
 use crate::machine::{Committed, ErasedMachine, FrozenState};
 use crate::snapshot::{Generation, Pace, SnapshotStore};
 use crate::types::{

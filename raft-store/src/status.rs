@@ -1,25 +1,11 @@
-//! Publishes the status of this member and its view of the others.
+//! Describes this member and its view of the others. `monitor` and `leadership` publish the values.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use caprock_model::faults::{self, Fault};
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::ServerState;
 use openraft::vote::RaftLeaderId;
-use openraft::{Instant as _, ServerState};
-use tokio::time::Instant;
 
-use crate::acks::Acks;
 use crate::addresses::Addresses;
-use crate::node::Node;
 use crate::types::{ClusterState, LogId, Metrics};
 use crate::{Leader, LogIndex, MemberId};
-
-/// How often the status is published while the leader is stable. Only the log indexes change then,
-/// and they change several times per entry.
-const STEADY_PACE: Duration = Duration::from_millis(20);
 
 /// A member's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,47 +84,72 @@ impl Status {
     }
 }
 
+/// This member's view of the cluster's leadership.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Leadership {
+    /// No leader is known.
+    #[default]
+    Unknown,
+    /// Another member is the leader.
+    Following(Leader),
+    /// This member was elected, and is applying the entries of earlier terms.
+    Preparing,
+    /// This member has caught up. It becomes the leader once the application calls `Store::serve`.
+    Ready {
+        /// The term in which it was elected.
+        term: u64,
+        /// Distinguishes leaderships of this process within one term. A leader that loses and
+        /// regains its quorum leads the same term twice.
+        serial: u64,
+    },
+    /// This member is the leader.
+    Leading {
+        /// This member's ID and address.
+        leader: Leader,
+        /// The term, as in `Ready`.
+        term: u64,
+        /// The serial number, as in `Ready`.
+        serial: u64,
+    },
+    /// This member is stopping: it neither leads nor follows.
+    Stopped,
+}
+
+impl Leadership {
+    /// Returns the serving leader, which may be this member.
+    pub fn leader(&self) -> Option<&Leader> {
+        match self {
+            Self::Following(leader) | Self::Leading { leader, .. } => Some(leader),
+            Self::Unknown | Self::Preparing | Self::Ready { .. } | Self::Stopped => None,
+        }
+    }
+
+    /// Returns the term that this member leads.
+    pub fn leading_term(&self) -> Option<u64> {
+        match self {
+            Self::Leading { term, .. } => Some(*term),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this member was elected and does not serve yet.
+    pub fn is_preparing(&self) -> bool {
+        matches!(self, Self::Preparing | Self::Ready { .. })
+    }
+
+    /// Returns the term and serial number of this member's leadership, once it has caught up.
+    pub fn own(&self) -> Option<(u64, u64)> {
+        match self {
+            Self::Ready { term, serial } | Self::Leading { term, serial, .. } => {
+                Some((*term, *serial))
+            }
+            _ => None,
+        }
+    }
+}
+
 fn index(id: Option<&LogId>) -> LogIndex {
     LogIndex(id.map_or(0, LogId::index))
-}
-
-fn leads(metrics: &Metrics) -> bool {
-    metrics.state == ServerState::Leader
-        && metrics.current_leader == Some(metrics.id)
-        && metrics.running_state.is_ok()
-}
-
-fn is_only_voter(metrics: &Metrics) -> bool {
-    // `voter_ids` would allocate, and this runs for every request.
-    let configs = metrics.membership_config.membership().get_joint_config();
-    let mut voters = configs.iter().flatten().peekable();
-    voters.peek().is_some() && voters.all(|id| *id == metrics.id)
-}
-
-/// Returns the send time of the newest message that a quorum has acknowledged, or `None` if this
-/// member is not the leader. A leader without other voters returns `now`.
-pub(crate) fn followed_at(metrics: &Metrics, acks: &Acks, now: Instant) -> Option<Instant> {
-    if !leads(metrics) {
-        return None;
-    }
-    if is_only_voter(metrics) {
-        return Some(now);
-    }
-    let voters = metrics.membership_config.membership().get_joint_config();
-    acks.of_quorum(metrics.current_term, Some(metrics.id), voters, now)
-}
-
-/// Returns the remaining time of this leader's lease, if it has one.
-fn lease_left(metrics: &Metrics, acks: &Acks, longest: Duration, now: Instant) -> Option<Duration> {
-    if !leads(metrics) {
-        return None;
-    }
-    if is_only_voter(metrics) {
-        return Some(longest);
-    }
-    let voters = metrics.membership_config.membership().get_joint_config();
-    let end = acks.lease_end(metrics.current_term, metrics.id, voters, now + longest)?;
-    (end > now).then(|| end - now)
 }
 
 fn role(metrics: &Metrics) -> Role {
@@ -181,14 +192,14 @@ fn members(metrics: &Metrics, addresses: &Addresses) -> Vec<MemberStatus> {
     membership.nodes().map(describe).collect()
 }
 
-fn leader(metrics: &Metrics, addresses: &Addresses) -> Option<Leader> {
+pub(crate) fn leader(metrics: &Metrics, addresses: &Addresses) -> Option<Leader> {
     let member_id = metrics.current_leader?;
     let node = metrics.membership_config.get_node(&member_id)?;
     let address = addresses.of(member_id, &node.addr);
     Some(Leader { member_id, address })
 }
 
-fn describe(
+pub(crate) fn describe(
     metrics: &Metrics,
     addresses: &Addresses,
     cluster: &ClusterState,
@@ -225,183 +236,5 @@ fn failure(fatal: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Option<
     match fatal {
         openraft::errors::Fatal::Stopped => None,
         other => Some(other.to_string()),
-    }
-}
-
-impl Node {
-    /// Returns a copy of the latest metrics, because borrowing them would block openraft.
-    pub(crate) fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow_watched().clone()
-    }
-
-    pub(crate) fn known_leader(&self) -> Option<Leader> {
-        leader(&self.metrics(), &self.addresses)
-    }
-
-    /// Returns the leader, unless it is this member.
-    pub(crate) fn other_leader(&self) -> Option<Leader> {
-        let leader = self.known_leader();
-        leader.filter(|leader| leader.member_id != self.id())
-    }
-
-    pub(crate) fn contacts(&self) -> BTreeMap<MemberId, Duration> {
-        let heard = self.metrics().heartbeat.unwrap_or_default();
-        let heard = heard.into_iter().filter(|(id, _)| *id != self.id());
-        heard
-            .filter_map(|(id, at)| Some((id, at?.elapsed())))
-            .collect()
-    }
-
-    pub(crate) fn has_quorum_lease(&self) -> bool {
-        if faults::is(Fault::LeaseForever) && self.leads() {
-            return true;
-        }
-        let world = self.options.world.as_ref();
-        let missed = world.map_or(Duration::ZERO, |world| world.missed_time());
-        !self.is_stopped()
-            && !self.is_transferring()
-            && lease_left(
-                &self.raft.metrics().borrow_watched(),
-                &self.acks,
-                self.timeouts.longest_lease(),
-                Instant::now() - missed,
-            )
-            .is_some()
-    }
-
-    /// Returns whether a quorum has acknowledged this leader so recently that an expired lease will
-    /// probably be renewed. That is enough to accept a proposal, which is safe without a lease.
-    pub(crate) fn is_followed(&self) -> bool {
-        let now = Instant::now();
-        let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);
-        let stated = Duration::from_millis(self.timeouts.stated_ms());
-        let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease().max(stated));
-        (is_recent && !self.is_transferring()) || self.has_quorum_lease()
-    }
-
-    /// Returns whether this leader has started a leadership transfer in this term. Its lease is
-    /// then invalid, because the target may be elected at any time. Even if the transfer fails,
-    /// openraft accepts no proposals until the next election.
-    fn is_transferring(&self) -> bool {
-        self.transfer_term.load(Ordering::Acquire)
-            == self.raft.metrics().borrow_watched().current_term
-    }
-
-    /// Recomputes the status.
-    pub(crate) fn current_status(&self) -> Status {
-        let metrics = self.metrics();
-        let mut status = describe(
-            &metrics,
-            &self.addresses,
-            &self.cluster.borrow().clone(),
-            self.has_quorum_lease(),
-        );
-        status.disk_full = self.disk_full.load(Ordering::Acquire);
-        if *self.stopping.borrow() {
-            // openraft's final metrics may still show this member as the leader.
-            status.role = Role::Stopped;
-            status.leader = None;
-            status.is_ready_to_lead = false;
-            status.failure = self.refusal.get().cloned().or(status.failure);
-        }
-        status
-    }
-
-    pub(crate) fn publish_status(&self) -> Status {
-        let status = self.current_status();
-        self.member_addresses.send_if_modified(|published| {
-            let addresses = status.members.iter().map(|member| &member.address);
-            let changed = !published.iter().eq(addresses.clone());
-            if changed {
-                *published = addresses.cloned().collect();
-            }
-            changed
-        });
-        self.status.send_if_modified(|published| {
-            let changed = *published != status;
-            if changed {
-                published.clone_from(&status);
-            }
-            changed
-        });
-        status
-    }
-}
-
-/// Publishes each change, and wakes up when the lease ends, which the engine does not report.
-pub(crate) async fn keep_published(node: Arc<Node>) {
-    let mut metrics = node.raft.metrics();
-    let mut cluster = node.cluster.clone();
-    let (mut before, mut was_followed) = (Status::default(), false);
-    let mut server = node.raft.server_metrics();
-    loop {
-        metrics.borrow_and_update();
-        server.borrow_and_update();
-        node.record_acknowledgements();
-        let status = node.publish_status();
-        log_changes(&before, &status);
-        let is_followed = node.is_followed();
-        if was_followed && !is_followed && status.is_leader() && !node.is_transferring() {
-            tracing::warn!(
-                member = status.member_id,
-                term = status.term,
-                "this leader has lost its quorum and stopped serving; check the other members"
-            );
-        }
-        was_followed = is_followed;
-        if status.role == Role::Stopped {
-            if let Some(failure) = &status.failure {
-                tracing::error!(
-                    member = status.member_id,
-                    failure,
-                    "the replicated log stopped"
-                );
-            }
-            return;
-        }
-        let follows = status.role == Role::Follower && status.leader.is_some();
-        if follows || (status.has_quorum_lease && status.is_ready_to_lead) {
-            // A vote or a membership change ends the pause early.
-            let _paused = tokio::time::timeout(STEADY_PACE, server.changed()).await;
-        }
-        let longest = node.timeouts.longest_lease();
-        let wake = match lease_left(&node.metrics(), &node.acks, longest, Instant::now()) {
-            Some(left) if status.has_quorum_lease => left,
-            None if status.has_quorum_lease => STEADY_PACE,
-            _ => Duration::from_secs(1),
-        };
-        tokio::select! {
-            changed = metrics.changed() => if changed.is_err() {
-                crate::supervision::engine_ended(&node).await;
-                node.publish_status();
-                return;
-            },
-            _ = cluster.changed() => {}
-            () = tokio::time::sleep(wake) => {}
-        }
-        before = status;
-    }
-}
-
-/// Logs elections.
-fn log_changes(before: &Status, now: &Status) {
-    let (member, term) = (now.member_id, now.term);
-    if now.is_ready_to_lead && !before.is_ready_to_lead {
-        tracing::info!(
-            member,
-            term,
-            index = now.applied_index.0,
-            "this member is now the leader"
-        );
-    }
-    if before.is_leader() && !now.is_leader() {
-        tracing::info!(member, term, "this member is no longer the leader");
-    }
-    match &now.leader {
-        Some(leader) if before.leader.as_ref() != Some(leader) && !now.is_leader() => {
-            tracing::info!(member, term, leader = leader.member_id, "following");
-        }
-        None if before.leader.is_some() => tracing::info!(member, term, "no leader is known"),
-        _ => {}
     }
 }

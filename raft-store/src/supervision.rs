@@ -1,12 +1,16 @@
 //! Stops the member when one of its tasks or the Raft engine panics. It would otherwise keep
 //! running without that part, for example as a leader that never notices the loss of its quorum.
+//! It also stops a member that has lost data (see `rollback`).
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures::FutureExt;
 
+use crate::blocking::blocking;
+use crate::identity::Loss;
 use crate::node::Node;
+use crate::{OpenError, peers};
 
 const ADVICE: &str = "restart this member, and report the panic in its log as a bug";
 
@@ -24,5 +28,36 @@ pub(crate) async fn engine_ended(node: &Node) {
     if !is_stopping && node.metrics().running_state.is_ok() {
         let reason = format!("the Raft engine panicked; {ADVICE}");
         node.refuse(reason).await;
+    }
+}
+
+/// Returns the error with which this member must stop if it has detected a loss. In that case it
+/// also marks the directory and notifies the other members.
+pub(crate) async fn loss_error(node: &Node) -> Option<OpenError> {
+    let loss = node.rollback.loss()?;
+    node.raft.runtime_config().elect(false);
+    if let Loss::Contradicted(index) = loss {
+        // This concerns the whole cluster, so it is logged even if it only prevents a start.
+        tracing::error!(
+            index,
+            "the leader lacks committed entries; acknowledged changes were lost"
+        );
+    }
+    let identity = node.identity.clone();
+    let mark = move || identity.set_loss(loss);
+    if let Err(error) = blocking(mark).await {
+        tracing::error!(%error, "cannot mark the data directory as rolled back");
+    }
+    // The request carries the report, so the responses are ignored.
+    peers::query_all(node).await;
+    Some(loss.error(node.options.data_dir.clone()))
+}
+
+/// Stops this member as soon as a message shows that data was lost.
+pub(crate) async fn stop_on_loss(node: Arc<Node>) {
+    let mut lost = node.rollback.losses();
+    let detected = lost.wait_for(Option::is_some).await.is_ok();
+    if detected && let Some(error) = loss_error(&node).await {
+        node.refuse(error.to_string()).await;
     }
 }

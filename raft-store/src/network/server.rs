@@ -20,11 +20,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::pieces::{Arrivals, Assembly, with_receipts};
 use super::snapshot::{receive_snapshot, start_of};
+use crate::contact::Contact;
 use crate::convert::{
     ConvertError, entry_from_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
-use crate::early_election::Contact;
 use crate::identity::{Loss, MemberIdentity};
 use crate::log::LogView;
 use crate::rollback::Rollback;

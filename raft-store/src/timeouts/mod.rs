@@ -25,9 +25,9 @@ use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node::Node;
+use crate::acks::Acks;
+use crate::lease::followed_at;
 use crate::state::Raft;
-use crate::status::followed_at;
 use crate::types::{TypeConfig, Vote};
 use crate::{MemberId, Options};
 use estimate::Estimate;
@@ -231,12 +231,11 @@ fn milliseconds(duration: Duration) -> u64 {
 }
 
 /// Measures delays while this member leads, and its own stalls while it follows.
-pub(crate) async fn run(node: Arc<Node>) {
-    let timeouts = &node.timeouts;
+pub(crate) async fn run(timeouts: Arc<Timeouts>, raft: Raft, acks: Arc<Acks>) {
     if !timeouts.is_adaptive {
         return;
     }
-    let metrics = node.raft.metrics();
+    let metrics = raft.metrics();
     let (mut term, mut since, mut estimate) = (0, Instant::now(), Estimate::default());
     loop {
         let due = Instant::now() + TICK;
@@ -247,7 +246,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         let followed = {
             let metrics = metrics.borrow_watched();
-            followed_at(&metrics, &node.acks, now).map(|at| (metrics.current_term, at))
+            followed_at(&metrics, &acks, now).map(|at| (metrics.current_term, at))
         };
         let timeout = followed.map_or(estimate::INITIAL, |(current, at)| {
             if current != term {
