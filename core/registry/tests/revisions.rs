@@ -175,3 +175,19 @@ fn every_field_of_the_log_declares_its_revision() {
         );
     }
 }
+
+#[test]
+fn every_revision_has_a_row_in_the_manual() {
+    let page = include_str!("../../../docs/reference/formats.md");
+    let mut sections = page.split("\n## ");
+    let section = sections.find(|it| it.starts_with("Log revisions\n"));
+    let rows = section.expect("the section on log revisions").lines();
+    let documented: Vec<u32> = rows
+        .filter_map(|row| row.split('|').nth(1)?.trim().parse().ok())
+        .collect();
+    let expected: Vec<u32> = (1..=REVISION).collect();
+    assert_eq!(
+        documented, expected,
+        "docs/reference/formats.md needs one row for each log revision"
+    );
+}

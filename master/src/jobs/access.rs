@@ -86,22 +86,75 @@ impl JobAccess {
     /// over anything that the job would replace. The runner has no principal, so the leader does
     /// not check the runner's calls.
     pub fn check_spec(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
+        // The pattern has no `..`, so that a new field forces a decision about its ACL.
+        let Spec {
+            name,
+            image_user,
+            priority,
+            // `check_user` covers this field.
+            user: _,
+            // These are checked below, through `role_of`, `is_stateful` and `secret_names`.
+            role: _,
+            volumes: _,
+            secrets: _,
+            image_secret: _,
+            files: _,
+            sidecars: _,
+            // These have no ACL action.
+            command: _,
+            image: _,
+            cpus: _,
+            mem: _,
+            disk: _,
+            gpus: _,
+            ports: _,
+            count: _,
+            env: _,
+            fetch: _,
+            labels: _,
+            retries: _,
+            backoff: _,
+            time_limit: _,
+            duration: _,
+            lost_after: _,
+            after: _,
+            schedule: _,
+            time_zone: _,
+            overlap: _,
+            service: _,
+            args: _,
+            named_ports: _,
+            stop_grace: _,
+            max_running: _,
+            constraints: _,
+            spread: _,
+            one_per_agent: _,
+            every_agent: _,
+            network: _,
+            container_ports: _,
+            stop_signal: _,
+            force_pull: _,
+            resource_pool: _,
+            port_variables: _,
+            gang: _,
+            preemptible: _,
+        } = spec;
         let principal = self.principal.as_deref();
         let denies =
             |action, object: &str| !self.acls.common.allows(action, principal, Some(object));
         let mut owners = jobs.users_of_replaced(spec).into_iter();
         if owners.any(|user| !self.acls.may_run_job(principal, user)) {
-            return Err(Forbidden::Name(spec.name.clone()));
+            return Err(Forbidden::Name(name.clone()));
         }
-        if spec.image_user && self.check_user("root").is_err() {
+        if *image_user && self.check_user("root").is_err() {
             return Err(Forbidden::ImageUser);
         }
         let mut secrets = spec.secret_names().map(|(_, name)| name);
         if let Some(name) = secrets.find(|name| denies(Action::UseSecrets, name)) {
             return Err(Forbidden::Secret(name.to_owned()));
         }
-        if spec.priority > 0 && denies(Action::UsePriorities, &spec.priority.to_string()) {
-            return Err(Forbidden::Priority(spec.priority));
+        if *priority > 0 && denies(Action::UsePriorities, &priority.to_string()) {
+            return Err(Forbidden::Priority(*priority));
         }
         let role = jobs.role_of(spec);
         if role != jobs.default_role() && denies(Action::RegisterFrameworks, role) {
