@@ -111,7 +111,7 @@ impl OperationHandler<'_> {
             cx.metrics.count(metrics::DROPPED_MESSAGES);
             return cx.accepted(admitted.request);
         };
-        let pending_status = PendingOperationStatus {
+        let status_update = PendingOperationStatus {
             request: Some(admitted.request),
             agent: operation.agent_id.clone(),
             framework: Some(framework.clone()),
@@ -119,7 +119,7 @@ impl OperationHandler<'_> {
             status: status.clone(),
             ended: None,
         };
-        self.forget_operation(cx, pending_status);
+        self.forget_operation(cx, status_update);
     }
 }
 

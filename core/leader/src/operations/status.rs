@@ -84,7 +84,7 @@ impl OperationHandler<'_> {
         let listener = operation.framework_id.clone().filter(|framework| {
             operation.id().is_some() && cx.registry.framework(framework).is_some()
         });
-        let pending_status = PendingOperationStatus {
+        let status_update = PendingOperationStatus {
             request: None,
             agent: agent.clone(),
             framework: listener,
@@ -93,19 +93,19 @@ impl OperationHandler<'_> {
             ended: operation.is_pending().then(|| operation.info.r#type()),
         };
         let recorded = operation.status.as_ref().and_then(status_uuid);
-        match &pending_status.framework {
-            None => self.forget_operation(cx, pending_status),
-            Some(framework) if recorded == status_uuid(&pending_status.status) => {
-                let event = event::operation_status(pending_status.status);
+        match &status_update.framework {
+            None => self.forget_operation(cx, status_update),
+            Some(framework) if recorded == status_uuid(&status_update.status) => {
+                let event = event::operation_status(status_update.status);
                 self.sessions.send(cx, framework, event);
             }
             Some(_) => {
                 let command = RecordOperation {
                     agent_id: agent.to_string(),
                     operation_uuid: uuid.to_bytes(),
-                    status: Some(pending_status.status.clone()),
+                    status: Some(status_update.status.clone()),
                 };
-                let pending = Pending::RecordOperation(Box::new(pending_status));
+                let pending = Pending::RecordOperation(Box::new(status_update));
                 self.proposals
                     .propose(cx, Command::RecordOperation(command), pending);
             }
@@ -116,14 +116,14 @@ impl OperationHandler<'_> {
     pub(crate) fn operation_recorded(
         &mut self,
         cx: &mut StepContext<'_>,
-        pending_status: &PendingOperationStatus,
+        status_update: &PendingOperationStatus,
         verdict: &Verdict,
     ) {
         // Otherwise the operation was removed in the meantime, or the agent will resend the status.
-        if let (Verdict::Applied(_), Some(framework)) = (verdict, &pending_status.framework) {
-            pending_status.count(cx.metrics);
-            self.allocation.mark_dirty(cx, &pending_status.agent);
-            let event = event::operation_status(pending_status.status.clone());
+        if let (Verdict::Applied(_), Some(framework)) = (verdict, &status_update.framework) {
+            status_update.count(cx.metrics);
+            self.allocation.mark_dirty(cx, &status_update.agent);
+            let event = event::operation_status(status_update.status.clone());
             self.sessions.send(cx, framework, event);
         }
     }
@@ -132,14 +132,14 @@ impl OperationHandler<'_> {
     pub(crate) fn forget_operation(
         &mut self,
         cx: &mut StepContext<'_>,
-        pending_status: PendingOperationStatus,
+        status_update: PendingOperationStatus,
     ) {
         let command = AcknowledgeOperation {
-            agent_id: pending_status.agent.to_string(),
-            operation_uuid: pending_status.uuid.to_bytes(),
-            status: Some(pending_status.status.clone()),
+            agent_id: status_update.agent.to_string(),
+            operation_uuid: status_update.uuid.to_bytes(),
+            status: Some(status_update.status.clone()),
         };
-        let pending = Pending::AcknowledgeOperation(Box::new(pending_status));
+        let pending = Pending::AcknowledgeOperation(Box::new(status_update));
         self.proposals
             .propose(cx, Command::AcknowledgeOperation(command), pending);
     }
@@ -147,7 +147,7 @@ impl OperationHandler<'_> {
     pub(crate) fn operation_forgotten(
         &mut self,
         cx: &mut StepContext<'_>,
-        pending_status: &PendingOperationStatus,
+        status_update: &PendingOperationStatus,
         verdict: &Verdict,
     ) {
         let PendingOperationStatus {
@@ -157,7 +157,7 @@ impl OperationHandler<'_> {
             uuid,
             status,
             ..
-        } = pending_status;
+        } = status_update;
         if let Verdict::NotCommitted | Verdict::Unknown = verdict {
             if let Some(request) = request {
                 cx.unavailable(*request);
@@ -166,7 +166,7 @@ impl OperationHandler<'_> {
         }
         // Otherwise it was already removed and counted.
         if let Verdict::Applied(_) = verdict {
-            pending_status.count(cx.metrics);
+            status_update.count(cx.metrics);
         }
         if let Some(request) = request {
             cx.accepted(*request);
