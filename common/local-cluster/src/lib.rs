@@ -8,6 +8,7 @@ mod launcher;
 mod net;
 mod ports;
 mod process;
+pub mod raw_http;
 mod small_disk;
 mod wait;
 

@@ -12,9 +12,8 @@ use std::net::SocketAddr;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use caprock_local_cluster::raw_http::Connection;
 use caprock_master::{FollowerMode, MasterConfig};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -224,6 +223,14 @@ impl Answer {
     }
 }
 
+/// Indexes headers by their names in lower case.
+fn by_name(headers: Vec<(String, String)>) -> BTreeMap<String, String> {
+    let headers = headers.into_iter();
+    headers
+        .map(|(name, value)| (name.to_ascii_lowercase(), value))
+        .collect()
+}
+
 /// Sends one request on a new connection.
 pub async fn request(
     to: SocketAddr,
@@ -233,22 +240,16 @@ pub async fn request(
     body: &[u8],
 ) -> anyhow::Result<Answer> {
     let exchange = async {
-        let mut connection = Connection::send(to, method, path, headers, body).await?;
-        let (status, headers) = connection.head().await?;
-        let mut body = Vec::new();
-        if headers
-            .get("transfer-encoding")
-            .is_some_and(|coding| coding == "chunked")
-        {
-            while let Some(chunk) = connection.chunk().await? {
-                body.extend_from_slice(&chunk);
-            }
+        let (address, request) = (to.to_string(), format!("{method} {path}"));
+        let mut connection = Connection::open(&address, &request, headers, body).await?;
+        let head = connection.head().await?;
+        let body = if head.header("transfer-encoding") == Some("chunked") {
+            connection.chunks().await?
         } else {
-            let length = headers
-                .get("content-length")
-                .map_or(0, |length| length.parse().unwrap());
-            body = connection.exactly(length).await?;
-        }
+            let length = head.header("content-length").unwrap_or("0");
+            connection.exactly(length.parse()?).await?
+        };
+        let (status, headers) = (head.status, by_name(head.headers));
         Ok(Answer {
             status,
             headers,
@@ -268,18 +269,22 @@ pub struct Stream {
 impl Stream {
     /// Subscribes with this `FrameworkInfo`.
     pub async fn subscribe(to: SocketAddr, call: &str) -> Self {
+        Self::open(to, "POST /api/v1/scheduler", call).await
+    }
+
+    async fn open(to: SocketAddr, request: &str, call: &str) -> Self {
         let headers = [
             ("Content-Type", "application/json"),
             ("Accept", "application/json"),
             ("Connection", "close"),
         ];
-        let path = "/api/v1/scheduler";
-        let sent = Connection::send(to, "POST", path, &headers, call.as_bytes()).await;
+        let sent = Connection::open(&to.to_string(), request, &headers, call.as_bytes()).await;
         let mut connection = sent.unwrap();
         let head = tokio::time::timeout(TIMEOUT, connection.head())
             .await
             .unwrap();
-        let (status, headers) = head.unwrap();
+        let head = head.unwrap();
+        let (status, headers) = (head.status, by_name(head.headers));
         Self {
             status,
             headers,
@@ -318,78 +323,6 @@ impl Stream {
     }
 }
 
-struct Connection {
-    stream: TcpStream,
-    buffer: Vec<u8>,
-}
-
-impl Connection {
-    async fn send(
-        to: SocketAddr,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: &[u8],
-    ) -> anyhow::Result<Self> {
-        let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\n");
-        for (name, value) in headers {
-            head += &format!("{name}: {value}\r\n");
-        }
-        head += &format!("Content-Length: {}\r\n\r\n", body.len());
-        let mut stream = TcpStream::connect(to).await?;
-        stream.write_all(head.as_bytes()).await?;
-        stream.write_all(body).await?;
-        Ok(Self {
-            stream,
-            buffer: Vec::new(),
-        })
-    }
-
-    async fn fill(&mut self) -> anyhow::Result<()> {
-        let mut piece = vec![0; 16_384];
-        let read = self.stream.read(&mut piece).await?;
-        anyhow::ensure!(read > 0, "the connection was closed");
-        self.buffer.extend_from_slice(&piece[..read]);
-        Ok(())
-    }
-
-    async fn line(&mut self) -> anyhow::Result<String> {
-        loop {
-            if let Some(end) = self.buffer.windows(2).position(|pair| pair == b"\r\n") {
-                let line: Vec<u8> = self.buffer.drain(..end + 2).collect();
-                return Ok(String::from_utf8(line[..end].to_vec())?);
-            }
-            self.fill().await?;
-        }
-    }
-
-    async fn exactly(&mut self, length: usize) -> anyhow::Result<Vec<u8>> {
-        while self.buffer.len() < length {
-            self.fill().await?;
-        }
-        Ok(self.buffer.drain(..length).collect())
-    }
-
-    async fn head(&mut self) -> anyhow::Result<(u16, BTreeMap<String, String>)> {
-        let status = self.line().await?.split(' ').nth(1).unwrap().parse()?;
-        let mut headers = BTreeMap::new();
-        loop {
-            let line = self.line().await?;
-            let Some((name, value)) = line.split_once(": ") else {
-                return Ok((status, headers));
-            };
-            headers.insert(name.to_ascii_lowercase(), value.to_owned());
-        }
-    }
-
-    async fn chunk(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        let length = usize::from_str_radix(self.line().await?.trim(), 16)?;
-        let chunk = self.exactly(length).await?;
-        self.line().await?;
-        Ok((length > 0).then_some(chunk))
-    }
-}
-
 pub fn subscribe(name: &str, id: Option<&str>, failover_timeout: f64) -> String {
     let mut info = serde_json::json!({
         "user": "root", "name": name, "failover_timeout": failover_timeout,
@@ -409,21 +342,5 @@ pub fn call(kind: &str, framework_id: &str) -> String {
 
 /// Opens the operator's event stream.
 pub async fn events(to: SocketAddr) -> Stream {
-    let headers = [
-        ("Content-Type", "application/json"),
-        ("Accept", "application/json"),
-    ];
-    let body = br#"{"type":"SUBSCRIBE"}"#;
-    let mut connection = Connection::send(to, "POST", "/api/v1", &headers, body)
-        .await
-        .unwrap();
-    let head = tokio::time::timeout(TIMEOUT, connection.head())
-        .await
-        .unwrap();
-    let (status, headers) = head.unwrap();
-    Stream {
-        status,
-        headers,
-        connection,
-    }
+    Stream::open(to, "POST /api/v1", r#"{"type":"SUBSCRIBE"}"#).await
 }
