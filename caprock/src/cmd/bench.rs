@@ -48,7 +48,7 @@ fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
                     baseline: true,
                     ..size
                 }),
-                Err(error) => eprintln!("warning: the baseline has failed {error:#}"),
+                Err(error) => eprintln!("warning: the baseline failed {error:#}"),
             }
         }
     }
@@ -111,7 +111,7 @@ impl Row for SizeRow {
         "ATTACHED IN",
         "LEADER",
         "FOLLOWER",
-        "CPU AT REST",
+        "IDLE CPU",
         "NEW LEADER",
         "OFFER",
         "LAUNCH",

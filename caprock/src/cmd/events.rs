@@ -35,7 +35,9 @@ async fn show(flags: &EventsFlags) -> anyhow::Result<()> {
     history.incomplete.iter().for_each(warn_of_evictions);
     if !history.has_leader {
         let member = history.member;
-        eprintln!("warning: no master that answers has a leader; showing what member {member} has");
+        eprintln!(
+            "warning: no reachable master has a leader; showing the events of member {member}"
+        );
     }
     if history.more {
         eprintln!(
@@ -241,7 +243,7 @@ async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
         let cause = match error {
             Some(error) if !is_passing(&error) => return Err(error.into()),
             Some(error) => error.to_string(),
-            None => format!("{address} has ended the stream"),
+            None => format!("{address} closed the stream"),
         };
         if has_streamed && std::mem::take(&mut is_current) {
             eprintln!("reconnecting: {}", visible(&cause));

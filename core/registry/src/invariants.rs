@@ -16,7 +16,7 @@ impl Registry {
         self.check_indexes(&mut faults);
         for (id, agent) in &self.agents {
             faults.check(agent.id == *id, || {
-                format!("agent {id}: kept under another id")
+                format!("agent {id}: stored under a different ID")
             });
             self.check_agent_tasks(agent, &mut faults);
             self.check_executors(agent, &mut faults);
@@ -25,7 +25,7 @@ impl Registry {
         }
         for (id, framework) in &self.frameworks {
             faults.check(framework.id == *id, || {
-                format!("framework {id}: kept under another id")
+                format!("framework {id}: stored under a different ID")
             });
             self.check_framework(framework, &mut faults);
             self.check_framework_sums(framework, &mut faults);
@@ -58,14 +58,14 @@ impl Registry {
         faults.0.extend(self.pki.check());
         for (id, _) in removed_agents.iter() {
             faults.check(self.agent(id).is_none(), || {
-                format!("agent {id}: removed and not")
+                format!("agent {id}: both removed and registered")
             });
         }
         for (registration, id) in registrations {
             let agent = self.agent(id);
             let fits = agent.is_some_and(|agent| agent.registration_id == *registration);
             faults.check(fits, || {
-                format!("registration {registration}: not that of agent {id}")
+                format!("registration {registration}: does not belong to agent {id}")
             });
         }
     }
@@ -81,7 +81,7 @@ impl Registry {
                 });
             let task = tasks.and_then(|tasks| tasks.get(task_id));
             faults.check(task.is_some_and(|task| task.agent_id == *id), || {
-                format!("agent {id}: lists task {framework_id}/{task_id}, which is not its own")
+                format!("agent {id}: lists task {framework_id}/{task_id}, which it does not run")
             });
         }
         let in_frameworks: usize = self
@@ -96,18 +96,18 @@ impl Registry {
             .count();
         let listed = agent.tasks.size();
         faults.check(in_frameworks == listed, || {
-            format!("agent {id}: lists {listed} tasks, its frameworks {in_frameworks}")
+            format!("agent {id}: lists {listed} tasks, but its frameworks list {in_frameworks}")
         });
     }
 
     fn check_executors(&self, agent: &Agent, faults: &mut Faults) {
         let id = &agent.id;
         faults.check(agent.deactivated || agent.drain.is_none(), || {
-            format!("agent {id}: drains, and is active")
+            format!("agent {id}: is draining, but is not deactivated")
         });
         let may_have = agent.is_reachable() || agent.executors.is_empty();
         faults.check(may_have, || {
-            format!("agent {id}: unreachable, with executors")
+            format!("agent {id}: is unreachable, but has executors")
         });
         for ((framework_id, executor_id), executor) in &agent.executors {
             let key = (id.clone(), executor_id.clone());
@@ -119,7 +119,7 @@ impl Registry {
                 && executor.framework_id == *framework_id
                 && executor.agent_id == *id;
             faults.check(sound, || {
-                format!("executor {framework_id}/{executor_id} on {id}: not its framework's")
+                format!("executor {framework_id}/{executor_id} on {id}: record is inconsistent")
             });
         }
     }
@@ -143,7 +143,7 @@ impl Registry {
             )
         });
         faults.check(agent.overlapping || !expected.overlapping, || {
-            format!("agent {id}: users overlap, and it does not know")
+            format!("agent {id}: users overlap, but `overlapping` is not set")
         });
     }
 
@@ -161,7 +161,7 @@ impl Registry {
         {
             let sound = task.id == *task_id && task.framework_id == *id;
             faults.check(sound, || {
-                format!("task {id}/{task_id}: kept under another id")
+                format!("task {id}/{task_id}: stored under a different ID")
             });
             check_statuses(task, faults);
         }
@@ -169,11 +169,14 @@ impl Registry {
             let agent = self.agent(&task.agent_id);
             let reachable = agent.is_some_and(|agent| agent.is_reachable());
             faults.check(reachable, || {
-                format!("task {id}/{}: its agent is not there", task.id)
+                format!("task {id}/{}: its agent is missing or unreachable", task.id)
             });
             let sound = !is_terminal(task.state) || task.latest_state == task.state;
             faults.check(sound, || {
-                format!("task {id}/{}: ended, and goes on", task.id)
+                format!(
+                    "task {id}/{}: is terminal, but its latest state differs",
+                    task.id
+                )
             });
         }
         for task in framework.unreachable_tasks.values() {
@@ -185,7 +188,7 @@ impl Registry {
                     .contains(&(since, task.id.clone()))
             });
             faults.check(ordered, || {
-                format!("task {id}/{}: not in order of time", task.id)
+                format!("task {id}/{}: missing from the index by time", task.id)
             });
         }
         let limit = self.limits.unreachable_tasks_per_framework;
@@ -220,7 +223,7 @@ impl Registry {
             match self.executor_of(id, agent_id, executor_id) {
                 Some(executor) => charge(agent_id, &executor.resources),
                 None => faults.add(format!(
-                    "framework {id}: lists executor {executor_id} on {agent_id}, which is not there"
+                    "framework {id}: lists executor {executor_id} on {agent_id}, which is missing"
                 )),
             }
         }
@@ -269,7 +272,7 @@ impl Registry {
             let id = &framework.id;
             let once = seen.insert(id) && self.framework(id).is_none();
             faults.check(once, || {
-                format!("framework {id}: completed twice, or not at all")
+                format!("framework {id}: completed twice, or still registered")
             });
             let idle = framework.tasks.is_empty()
                 && framework.unreachable_tasks.is_empty()
@@ -277,7 +280,9 @@ impl Registry {
                 && framework.used.is_empty()
                 && framework.is_completed()
                 && !framework.subscribed;
-            faults.check(idle, || format!("framework {id}: completed, and goes on"));
+            faults.check(idle, || {
+                format!("framework {id}: is completed, but still active")
+            });
         }
         let max = self.limits.completed_frameworks;
         faults.check(seen.len() <= max, || {
@@ -292,7 +297,10 @@ impl Registry {
             for task in framework.completed_tasks.iter() {
                 let ended = task.end_was_reported() && task.framework_id == framework.id;
                 faults.check(ended, || {
-                    format!("task {}/{}: completed, and goes on", framework.id, task.id)
+                    format!(
+                        "task {}/{}: is completed, but not terminal or misfiled",
+                        framework.id, task.id
+                    )
                 });
             }
         }
@@ -306,7 +314,7 @@ fn check_operations(agent: &Agent) -> Vec<String> {
         .iter()
         .filter(|(uuid, operation)| operation.uuid != **uuid || operation.agent_id != *id);
     let mut found: Vec<String> = misplaced
-        .map(|(uuid, _)| format!("agent {id}: operation {uuid} is not its own"))
+        .map(|(uuid, _)| format!("agent {id}: operation {uuid} has a wrong UUID or agent ID"))
         .collect();
     if let Err(error) = validate::resources::unique_persistence_ids(&agent.total) {
         found.push(format!("agent {id}: {error}"));
@@ -318,7 +326,7 @@ fn check_statuses(task: &Task, faults: &mut Faults) {
     let states: BTreeSet<i32> = task.statuses.iter().map(|status| status.state).collect();
     faults.check(states.len() == task.statuses.len(), || {
         format!(
-            "task {}/{}: two statuses of one state",
+            "task {}/{}: two statuses have the same state",
             task.framework_id, task.id
         )
     });
@@ -391,10 +399,10 @@ mod tests {
         let mut registry = Cluster::with_running_task().registry;
         let tasks = agent(&mut registry).tasks.clone();
         agent(&mut registry).tasks = crate::Set::new_sync();
-        assert!(faults(&registry).contains("lists 0 tasks, its frameworks 1"));
+        assert!(faults(&registry).contains("lists 0 tasks, but its frameworks list 1"));
         agent(&mut registry).tasks = tasks;
         framework(&mut registry).tasks = Map::new_sync();
-        assert!(faults(&registry).contains("lists task f1/t1, which is not its own"));
+        assert!(faults(&registry).contains("lists task f1/t1, which it does not run"));
     }
 
     #[test]
@@ -405,7 +413,9 @@ mod tests {
         framework(&mut registry)
             .tasks
             .insert_mut(task.id.clone(), task);
-        assert!(faults(&registry).contains("task f1/t1: ended, and goes on"));
+        assert!(
+            faults(&registry).contains("task f1/t1: is terminal, but its latest state differs")
+        );
     }
 
     #[test]
@@ -415,10 +425,10 @@ mod tests {
         let mut registry = cluster.registry;
         let executors = agent(&mut registry).executors.clone();
         agent(&mut registry).executors = Map::new_sync();
-        assert!(faults(&registry).contains("lists executor e1 on a1, which is not there"));
+        assert!(faults(&registry).contains("lists executor e1 on a1, which is missing"));
         agent(&mut registry).executors = executors;
         framework(&mut registry).executors = crate::Set::new_sync();
-        assert!(faults(&registry).contains("executor f1/e1 on a1: not its framework's"));
+        assert!(faults(&registry).contains("executor f1/e1 on a1: record is inconsistent"));
     }
 
     #[test]
@@ -426,7 +436,7 @@ mod tests {
         let mut cluster = Cluster::with_running_task();
         cluster.apply(unreachable("a1"));
         framework(&mut cluster.registry).unreachable_order = crate::Set::new_sync();
-        assert!(faults(&cluster.registry).contains("task f1/t1: not in order of time"));
+        assert!(faults(&cluster.registry).contains("task f1/t1: missing from the index by time"));
     }
 
     #[test]
@@ -435,6 +445,6 @@ mod tests {
         registry
             .registrations
             .insert_mut("x".into(), AgentId::from("a9"));
-        assert!(faults(&registry).contains("registration x: not that of agent a9"));
+        assert!(faults(&registry).contains("registration x: does not belong to agent a9"));
     }
 }

@@ -74,6 +74,9 @@ impl From<Result<Outcome, Rejection>> for Outcome {
 }
 
 /// The reason why a command, or part of it, was rejected.
+///
+/// The text is stored in the replicated state if the entry has an idempotency key. Rewording a
+/// rejection of such an entry makes members of different versions diverge.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("The log belongs to cluster {0}")]
@@ -127,7 +130,7 @@ pub enum Rejection {
     UnreachableTask(TaskId),
     #[error("Task {0} runs on agent {1}")]
     OtherAgent(TaskId, AgentId),
-    #[error("Task {0} has ended with {name} already", name = .1.as_str_name())]
+    #[error("Task {0} is already terminal ({name})", name = .1.as_str_name())]
     TaskEnded(TaskId, TaskState),
     #[error("The acknowledged update is not the last one of task {0}, or does not end it")]
     NotTheLastUpdate(TaskId),
@@ -182,7 +185,7 @@ pub enum Rejection {
     AuthoritiesChanged,
     #[error("The join token is unknown or has been revoked")]
     UnknownToken,
-    #[error("The join token has ended")]
+    #[error("The join token has expired")]
     TokenEnded,
     #[error("The join token has been used as often as it may be")]
     TokenUsed,
@@ -236,6 +239,6 @@ mod tests {
              available cpus:1"
         );
         let ended = Rejection::TaskEnded(TaskId::from("t"), TaskState::TaskLost);
-        assert_eq!(ended.to_string(), "Task t has ended with TASK_LOST already");
+        assert_eq!(ended.to_string(), "Task t is already terminal (TASK_LOST)");
     }
 }

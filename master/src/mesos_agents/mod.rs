@@ -117,7 +117,7 @@ impl MesosAgents {
             .await
             .is_err()
         {
-            tracing::warn!("some Mesos agents were not told that this master stops");
+            tracing::warn!("some Mesos agents were not notified of this master's shutdown");
         }
     }
 

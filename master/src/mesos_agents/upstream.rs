@@ -113,7 +113,7 @@ impl Session {
             let error = format!("{error:#}");
             match code {
                 Some(Code::PermissionDenied | Code::FailedPrecondition | Code::Unimplemented) => {
-                    tracing::warn!(%agent, address, error, "the leader refuses a Mesos agent");
+                    tracing::warn!(%agent, address, error, "the leader rejected a Mesos agent");
                 }
                 _ => tracing::debug!(%agent, address, error, "session of a Mesos agent ended"),
             }
@@ -148,7 +148,7 @@ async fn relay(
     let mut incoming = client.open(request).await?.into_inner();
     while let Some(message) = incoming.message().await?.map(Box::new) {
         let sent = received.send(message).await.ok();
-        sent.context("the conversation has ended")?;
+        sent.context("the session with the leader is closed")?;
     }
     Ok(())
 }

@@ -115,7 +115,7 @@ impl MemberRow {
             return "its state differs from the others'; see `caprock events`".to_owned();
         }
         if self.role == DEPOSED {
-            return "led an earlier term, and has not heard of the newer one".to_owned();
+            return "led an earlier term, and is unaware of the current one".to_owned();
         }
         if let Some(report) = self.replication.as_ref().filter(|it| it.state != "current") {
             return report.description.clone();
@@ -136,8 +136,8 @@ impl MemberRow {
 /// Describes the effect of a membership change in progress, which the leader finishes by itself.
 pub fn vote_change(voter: bool) -> &'static str {
     match voter {
-        true => "is getting a vote (change under way)",
-        false => "is losing its vote (change under way)",
+        true => "is being promoted to voter",
+        false => "is being demoted to non-voter",
     }
 }
 
@@ -415,6 +415,6 @@ mod tests {
         row.voter = Some(true);
         assert_eq!(row.remark(), "");
         row.vote_changes = true;
-        assert_eq!(row.remark(), "is getting a vote (change under way)");
+        assert_eq!(row.remark(), "is being promoted to voter");
     }
 }
