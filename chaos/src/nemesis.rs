@@ -138,7 +138,7 @@ impl Kind {
                 Some("only the proxies can do it, not --netns (it would need netem)")
             }
             Kind::RotateCa if world.settings.netns => {
-                Some("its commands have to come from the machine of the masters: not with --netns")
+                Some("not supported with --netns: its commands must run on a master's host")
             }
             Kind::CarelessClient if world.settings.requires_tls() => {
                 Some("its clients do not use TLS")

@@ -298,7 +298,7 @@ impl fmt::Display for Report {
             }
         }
         for missing in &self.missing {
-            writeln!(f, "without {missing}")?;
+            writeln!(f, "skipped {missing}")?;
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ async fn work(world: &Arc<World>) -> Result<()> {
     whole.context("the cluster did not start")?;
     for kind in &world.settings.nemeses {
         if let Some(why) = kind.missing(world) {
-            eprintln!("without {}: {why}", kind.name());
+            eprintln!("skipping {}: {why}", kind.name());
             let event = "missing".to_owned();
             let detail = format!("{}: {why}", kind.name());
             let what = What::Process {
@@ -124,7 +124,7 @@ async fn progress(world: Arc<World>, started: Instant) {
         last = calls;
         let leader = world.leader().unwrap_or_else(|| "nobody".to_owned());
         eprintln!(
-            "{:>5} s of {}: {} faults, {calls} calls ({rate:.0}/s), {ended} tasks ended, \
+            "{:>5} s of {}: {} faults, {calls} calls ({rate:.0}/s), {ended} terminal tasks, \
              {open} open, {leader} leads",
             started.elapsed().as_secs(),
             world.settings.seconds,

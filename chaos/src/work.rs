@@ -107,7 +107,7 @@ impl Work {
         for task in background {
             let left = SETTLE.saturating_sub(started.elapsed());
             if tokio::time::timeout(left, task).await.is_err() {
-                detail.push("an operator's call does not end".to_owned());
+                detail.push("an operator call did not return".to_owned());
             }
         }
         for scheduler in &self.schedulers {

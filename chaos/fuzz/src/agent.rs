@@ -101,7 +101,7 @@ impl Harness {
         let acts = |effect: &Effect| matches!(effect, Effect::Launch(_) | Effect::Signal { .. });
         assert!(
             obeys || !effects.iter().any(acts),
-            "{standing:?} was obeyed"
+            "an order was applied despite {standing:?}"
         );
         if effects
             .iter()

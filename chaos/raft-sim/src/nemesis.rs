@@ -313,7 +313,7 @@ impl Nemesis {
     /// Isolates a member, replacing any other partition.
     fn cut_off(&mut self, sim: &Sim<'_>, member: MemberId, now_ms: u64) {
         let until_ms = now_ms + self.rng.between(CUT_OFF_MS.0, CUT_OFF_MS.1);
-        self.note(format!("m{member} and nobody else is cut off"));
+        self.note(format!("only m{member} is cut off"));
         self.world.freeze(None);
         self.network.heal(sim, &self.present);
         let others = self.others(member);

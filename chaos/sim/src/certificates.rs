@@ -74,7 +74,7 @@ impl World {
             // Members reject the agent's connections, so it never learns that it was marked gone.
             // An operator wipes the machine instead.
             self.wipe_agent(agent);
-            return self.end_agent(agent, "it was given up");
+            return self.end_agent(agent, "it was marked gone");
         }
         if id.is_empty() || is_young || gone || revoked || !reached {
             return;

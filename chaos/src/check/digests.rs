@@ -20,7 +20,9 @@ pub fn check(records: &[Record]) -> Finding {
     let mut violations = Vec::new();
     if digests.len() as u64 != masters {
         let reported: Vec<&str> = digests.iter().map(|d| d.0).collect();
-        violations.push(format!("{masters} members, and digests of {reported:?}"));
+        violations.push(format!(
+            "{masters} members, but digests only from {reported:?}"
+        ));
     }
     for pair in digests.windows(2) {
         let ((a, at, one), (b, other_at, other)) = (pair[0], pair[1]);

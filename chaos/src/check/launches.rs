@@ -6,7 +6,7 @@ use super::Finding;
 use crate::history::{Fact, Op, Outcome, Record, TaskKind, What};
 use crate::work::book::is_terminal;
 
-const PROMISE: &str = "accepted launches take place once, none is lost, nothing healthy ends";
+const PROMISE: &str = "accepted tasks start exactly once, and no healthy task is terminated";
 
 /// The history of one task.
 #[derive(Debug, Default)]
@@ -83,19 +83,19 @@ fn problem(story: &TaskHistory<'_>) -> Option<&'static str> {
         return (story.starts > 0 || story.end.is_some()).then_some("never launched");
     };
     if accept == Outcome::Fail && story.starts > 0 {
-        return Some("refused, and started");
+        return Some("started although its launch was rejected");
     }
     match (story.starts, story.end.map(|(state, _)| state)) {
-        (0, Some("TASK_FINISHED")) => Some("never started, and finished"),
-        (0, None) if accept == Outcome::Ok => Some("accepted, and nothing was heard of it"),
+        (0, Some("TASK_FINISHED")) => Some("finished without having started"),
+        (0, None) if accept == Outcome::Ok => Some("accepted, but no status update arrived"),
         (0, _) => None,
-        (_, None) => Some("started, and its end was never told"),
+        (_, None) => Some("started, but no terminal status was reported"),
         (_, Some("TASK_FINISHED")) => {
             let stays = matches!(story.kind, Some(TaskKind::Long | TaskKind::Victim));
-            stays.then_some("finished, although it never does")
+            stays.then_some("finished although it should run forever")
         }
         (_, Some("TASK_KILLED")) if story.killed => None,
-        (_, Some(_)) => Some("healthy, and ended"),
+        (_, Some(_)) => Some("terminated although it was healthy"),
     }
 }
 
@@ -135,7 +135,11 @@ mod tests {
         assert_eq!(of(Outcome::Ok, 1, None), 1, "silent");
         assert_eq!(of(Outcome::Fail, 1, Some("TASK_FINISHED")), 1, "refused");
         assert_eq!(of(Outcome::Ok, 1, Some("TASK_LOST")), 1, "healthy, lost");
-        assert_eq!(of(Outcome::Ok, 1, Some("TASK_KILLED")), 1, "nobody asked");
+        assert_eq!(
+            of(Outcome::Ok, 1, Some("TASK_KILLED")),
+            1,
+            "no kill was requested"
+        );
         assert_eq!(of(Outcome::Ok, 0, Some("TASK_FINISHED")), 1, "invented");
         assert_eq!(of(Outcome::Ok, 1, Some("TASK_UNKNOWN")), 1, "denied");
     }

@@ -54,7 +54,7 @@ pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
             let value = life.value;
             return Err((
                 life.first_read,
-                format!("{value:?} was read and never written"),
+                format!("{value:?} was read but never written"),
             ));
         };
         if life.first_read < written {
@@ -82,7 +82,8 @@ pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
         let around = place.checked_sub(1).map(|p| held[p]);
         if let Some(around) = around.filter(|h| life.first_end < h.last_begin) {
             let (value, other) = (life.value, around.value);
-            let text = format!("{value:?} came and went while {other:?} was the value");
+            let text =
+                format!("{value:?} was written and overwritten while {other:?} was the value");
             return Err((life.last_begin, text));
         }
     }

@@ -4,7 +4,7 @@ use super::Finding;
 use crate::clock::seconds;
 use crate::history::{Fact, Phase, Record, What};
 
-const PROMISE: &str = "no process ends by itself, panics, or does not stop";
+const PROMISE: &str = "no process exits unexpectedly, panics, or ignores SIGTERM";
 /// How long after a disk was full a master may still exit because of it.
 const AFTER_NS: u64 = 15_000_000_000;
 const FULL_DISK: &str = "full-disk";

@@ -6,7 +6,7 @@ use super::Finding;
 use crate::history::{Fact, Record, What};
 use crate::work::book::is_terminal;
 
-const PROMISE: &str = "reconciliation at the end names the tasks that run, and no others";
+const PROMISE: &str = "the final reconciliation reports exactly the running tasks";
 const REASON: &str = "REASON_RECONCILIATION";
 
 pub fn check(records: &[Record]) -> Finding {

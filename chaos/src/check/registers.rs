@@ -92,7 +92,7 @@ fn of_key(calls: &[Done<'_>], key: &str, violations: &mut Vec<String>) -> Vec<Ca
                     Some((_, Outcome::Fail, _)) => {
                         if let Some(at) = read.get(value) {
                             let at = seconds(*at);
-                            violations.push(format!("{key}: {value} was refused; read at {at:.3}"));
+                            violations.push(format!("{key}: rejected {value} was read at {at:.3}"));
                         }
                     }
                     Some((_, Outcome::Unknown, _)) | None => {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::Finding;
 use crate::history::{Fact, Op, Outcome, Record, What};
 
-const PROMISE: &str = "no acknowledged reservation or volume is lost, none comes back";
+const PROMISE: &str = "no acknowledged reservation or volume is lost, and no removed one reappears";
 
 /// The expected state of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,9 @@ pub fn check(records: &[Record]) -> Finding {
     for (element, state) in &known {
         match (state, found.contains(element)) {
             (Known::There, false) if was_read => violations.push(format!("{element} is missing")),
-            (Known::Gone, true) => violations.push(format!("{element} is there again")),
+            (Known::Gone, true) => {
+                violations.push(format!("{element} reappeared after its removal"));
+            }
             _ => {}
         }
     }
@@ -112,6 +114,6 @@ mod tests {
             assert_eq!(of(&[(true, Unknown)], there), 0);
             assert_eq!(of(&[(true, Ok), (false, Unknown)], there), 0);
         }
-        assert_eq!(of(&[], true), 1, "out of nothing");
+        assert_eq!(of(&[], true), 1, "never requested");
     }
 }

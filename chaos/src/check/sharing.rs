@@ -35,7 +35,7 @@ fn problem(job: &Competitor) -> Option<&'static str> {
     } else if !job.preemptible && job.started.iter().any(|attempts| attempts.len() > 1) {
         Some("a task was evicted without consent")
     } else if job.gang && job.finished.iter().any(|own| own.iter().max() != last) {
-        Some("a gang succeeded in parts")
+        Some("a gang succeeded only partially")
     } else {
         None
     }

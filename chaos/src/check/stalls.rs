@@ -5,7 +5,7 @@ use crate::clock::seconds;
 use crate::history::{Record, What};
 use crate::report::faults;
 
-const PROMISE: &str = "a fault that leaves a majority stalls nothing for longer than the limit";
+const PROMISE: &str = "no stall exceeds the limit while a majority is available";
 /// The default limit, for histories that do not record one.
 const LIMIT_SECONDS: f64 = 5.0;
 /// These faults leave no majority, or slow everything down.

@@ -7,7 +7,7 @@ use crate::clock::seconds;
 use crate::history::{Record, What};
 use crate::work::pymesos;
 
-const PROMISE: &str = "streams are intact: one SUBSCRIBED, no error, no silence, no needless end";
+const PROMISE: &str = "streams are intact: one SUBSCRIBED, and no error, silence or needless close";
 /// The longest allowed silence. Heartbeats come every 15 seconds, and a client may treat two missed
 /// ones as a dead stream.
 const SILENCE_NS: u64 = 35_000_000_000;

@@ -7,7 +7,7 @@ use crate::clock::seconds;
 use crate::history::{Record, Update, What};
 use crate::work::book::is_terminal;
 
-const PROMISE: &str = "updates of a task never go back, and no healthy agent is unreachable";
+const PROMISE: &str = "task states never regress, and no healthy agent is unreachable";
 
 /// A task's most advanced state, and the update that reported it.
 struct Furthest<'a> {
@@ -54,12 +54,12 @@ fn goes_back(before: &Furthest<'_>, rank: u8, update: &Update) -> Option<&'stati
     let is_same = update.uuid.is_some() && update.uuid == before.update.uuid;
     if is_same {
         // An update is resent until its acknowledgement reaches the agent.
-        return (before.update.state != update.state).then_some("one uuid, two states");
+        return (before.update.state != update.state).then_some("one UUID has two states");
     }
     if rank < before.rank {
         // An update for an earlier state may still be repeated, but only by its agent.
         let is_repeated = update.uuid.is_some() && !is_terminal(&before.update.state);
-        return (!is_repeated).then_some("a state that is over");
+        return (!is_repeated).then_some("the state regressed");
     }
     let two_ends = rank == before.rank
         && is_terminal(&update.state)
@@ -67,7 +67,7 @@ fn goes_back(before: &Furthest<'_>, rank: u8, update: &Update) -> Option<&'stati
         // The master forgets a task once its terminal update is acknowledged.
         && update.state != "TASK_UNKNOWN"
         && update.state != "TASK_LOST";
-    two_ends.then_some("two ends")
+    two_ends.then_some("two terminal states")
 }
 
 fn rank(state: &str) -> u8 {

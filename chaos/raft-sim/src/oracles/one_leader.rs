@@ -39,7 +39,7 @@ impl Oracle for OneLeader {
         let known = *self.leaders.entry(view.term).or_insert(leader);
         if known != leader {
             bail!(
-                "term {} is led by m{known} and by m{leader}, says m{member}",
+                "term {} is led by m{known} and by m{leader}, reports m{member}",
                 view.term
             );
         }

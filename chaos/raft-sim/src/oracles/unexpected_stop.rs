@@ -17,7 +17,7 @@ pub(super) struct NoUnexpectedStop {
 
 impl Oracle for NoUnexpectedStop {
     fn name(&self) -> &'static str {
-        "nobody stops by itself"
+        "no member stops unexpectedly"
     }
 
     fn observe(&mut self, event: &Event, _history: &History) -> Result<()> {

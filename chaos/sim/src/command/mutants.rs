@@ -7,7 +7,7 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[cfg_attr(
     not(feature = "fault-injection"),
-    allow(dead_code, reason = "the build says that it has no faults")
+    allow(dead_code, reason = "this build has no injected faults")
 )]
 pub struct Mutants {
     /// Maximum number of seeds to try per fault

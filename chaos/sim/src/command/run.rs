@@ -70,10 +70,10 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
                 if let Some(directory) = &args.failures
                     && let Err(error) = store(directory, seed, violation)
                 {
-                    *unwritten.lock().expect("nobody panics with the lock") = Some(error);
+                    *unwritten.lock().expect("the lock is not poisoned") = Some(error);
                 }
             }
-            let mut reported = reported.lock().expect("nobody panics with the lock");
+            let mut reported = reported.lock().expect("the lock is not poisoned");
             if reported.elapsed() >= PROGRESS {
                 *reported = Instant::now();
                 eprintln!("{count} seeds in {} s", started.elapsed().as_secs());
@@ -82,7 +82,7 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     };
     let summary = run_many(&plan);
     print_summary(&summary, started.elapsed());
-    if let Some(error) = unwritten.into_inner().expect("nobody panics with the lock") {
+    if let Some(error) = unwritten.into_inner().expect("the lock is not poisoned") {
         return Err(error);
     }
     Ok(match summary.failures.is_empty() {

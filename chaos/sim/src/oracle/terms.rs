@@ -57,7 +57,7 @@ impl World {
             && !effects.iter().any(is_fenced_off)
         {
             found = Some(format!(
-                "agent {agent} has stored term {stored} and obeys term {order}"
+                "agent {agent} has stored term {stored} but applies an order of term {order}"
             ));
         }
         let writes = effects.iter().filter_map(|effect| match effect {
