@@ -18,7 +18,7 @@ fn sources() -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root()];
     while let Some(directory) = directories.pop() {
-        let entries = std::fs::read_dir(&directory).expect("a readable folder");
+        let entries = std::fs::read_dir(&directory).expect("a readable directory");
         for path in entries.map(|e| e.expect("a readable entry").path()) {
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
             let name = name.unwrap_or_default();

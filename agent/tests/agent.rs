@@ -1,6 +1,6 @@
 //! Tests of a real agent process with real containers and a fake master.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cache;
 mod engine;
@@ -337,7 +337,7 @@ async fn grace_period_applies_to_all_processes() {
         }),
     }));
     text_of(&sandbox.join("told"));
-    until("the shell has ended", || has_exited(&command.to_string()));
+    until("the shell has exited", || has_exited(&command.to_string()));
     fs::write(sandbox.join("go"), "").unwrap();
     world
         .master
@@ -649,7 +649,7 @@ async fn a_check_reports_its_results() {
             .status
             .unwrap()
             .check_status
-            .expect("each update tells the result");
+            .expect("each update reports the result");
         assert_eq!(check.command.unwrap().exit_code, expected);
         if expected == Some(3) {
             fs::write(sandbox(world.work.path(), "t1").join("done"), "").unwrap();
@@ -813,7 +813,7 @@ async fn sessions_do_not_survive_the_agent() {
     let pid = text_of(&sandbox(world.work.path(), "t1").join("pid"));
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
-    assert!(!has_exited(&pid), "nobody could end it");
+    assert!(!has_exited(&pid), "the session outlives the agent");
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
     assert_eq!(world.master.receive_attach().await.tasks.len(), 1);

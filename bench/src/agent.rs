@@ -154,7 +154,7 @@ impl Simulated {
             self.end_tasks();
         }
         self.world
-            .note(format!("agent {} was told to shut down", self.number));
+            .note(format!("agent {} received a shutdown order", self.number));
     }
 
     async fn receive(&mut self, batch: &mut Vec<Message>) {

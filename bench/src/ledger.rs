@@ -73,7 +73,7 @@ impl Ledger {
     }
 
     fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.tasks.lock().expect("nobody panics with this lock")
+        self.tasks.lock().expect("the lock is not poisoned")
     }
 }
 

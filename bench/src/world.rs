@@ -60,7 +60,7 @@ impl World {
 
     /// Reports an unexpected event immediately, and keeps it for the report.
     pub fn note(&self, text: String) {
-        let mut notes = self.notes.lock().expect("nobody panics with this lock");
+        let mut notes = self.notes.lock().expect("the lock is not poisoned");
         if let Some(notes) = notes.as_mut().filter(|notes| notes.len() < NOTES_MAX) {
             (self.progress)(&format!("  ! {text}"));
             notes.push(text);
@@ -83,7 +83,7 @@ impl World {
     }
 
     pub fn take_notes(&self) -> Vec<String> {
-        let mut notes = self.notes.lock().expect("nobody panics with this lock");
+        let mut notes = self.notes.lock().expect("the lock is not poisoned");
         notes.take().unwrap_or_default()
     }
 }

@@ -55,7 +55,7 @@ def test_executor_runs_a_task_and_exchanges_messages(
         )
         assert base64.b64decode(message["message"]["data"]) == b"hello"
         scheduler.teardown()
-    wait_until(ended.exists, "the executor has ended by itself")
+    wait_until(ended.exists, "the executor has exited")
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
@@ -84,7 +84,7 @@ def test_executor_survives_an_agent_restart(tmp_path: Path, kind: str) -> None:
         with cluster.restarted_agent():
             assert run(scheduler, "after") == process
             scheduler.teardown()
-            wait_until(ended.exists, "the executor has ended by itself")
+            wait_until(ended.exists, "the executor has exited")
 
 
 def test_task_can_be_relaunched_after_an_invalid_offer(cluster: Cluster) -> None:

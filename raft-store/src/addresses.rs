@@ -77,7 +77,7 @@ mod tests {
         assert!(addresses.candidates(2).is_empty());
 
         addresses.claim(2, "new:1");
-        assert_eq!(addresses.of(2, "old:1"), "old:1", "nobody has looked there");
+        assert_eq!(addresses.of(2, "old:1"), "old:1", "the claim is unverified");
         assert_eq!(addresses.candidates(2), set(&["new:1"]));
         addresses.answered(2, &set(&["old:1", "told:1"]), Some("old:1"));
         assert_eq!(addresses.of(2, "old:1"), "old:1");

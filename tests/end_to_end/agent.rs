@@ -51,7 +51,7 @@ async fn task_that_exits_while_its_agent_is_down_is_reported() -> Result<()> {
         if done.exists() {
             Ok(())
         } else {
-            Err("it runs")
+            Err("still running")
         }
     })
     .await;

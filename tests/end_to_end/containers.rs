@@ -121,7 +121,7 @@ async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()>
     framework.scheduler().kill("server", None).await?;
     framework.wait_for("server", TaskState::TaskKilled).await?;
     eventually("the end of the port", async || match get(port, "").await {
-        Ok(_) => Err("somebody answers"),
+        Ok(_) => Err("the port still responds"),
         Err(_) => Ok(()),
     })
     .await;

@@ -76,7 +76,7 @@ async fn member_without_quorum_does_not_redirect_to_a_dead_leader() -> Result<()
     cluster.masters[(leader + 2) % 3].kill();
     cluster.masters[leader].kill();
     for path in ["/redirect", "/state"] {
-        eventually("nobody to lead", async || {
+        eventually("the loss of the leader", async || {
             let answer = wire::get(&address, path).await?;
             ensure!(answer.status == 503, "{path} is answered {}", answer.status);
             Ok(())

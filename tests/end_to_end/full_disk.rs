@@ -21,7 +21,7 @@ async fn master_with_a_full_disk_resumes_when_space_is_freed() -> Result<()> {
     framework.wait_for("before", TaskState::TaskRunning).await?;
 
     disk.fill()?;
-    eventually("the master to step back", async || {
+    eventually("the master to suspend itself", async || {
         let log = cluster.masters[0].log();
         let waits = log.contains("this member is suspended until space is freed");
         waits.then_some(()).ok_or(log)

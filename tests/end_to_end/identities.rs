@@ -188,7 +188,7 @@ fn tls_only_cluster_needs_one_extra_command() -> Result<()> {
         let refused = cluster.machines.ask("a1", &nowhere, &ask).await?;
         ensure!(
             !refused.success,
-            "somebody without a certificate was answered"
+            "a client without a certificate got a response"
         );
         for name in ["m1", "m2", "m3", "a1", "a2", "g"] {
             let log =

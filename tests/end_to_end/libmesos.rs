@@ -207,11 +207,13 @@ async fn driver_follows_zookeeper_and_is_released_by_its_previous_master() -> Re
         let records = dir.join(format!("master-{}/drivers", place + 1)).read_dir();
         records.is_ok_and(|mut records| records.next().is_some())
     };
-    let home = (0..3).find(knows_it).context("nobody knows the driver")?;
+    let home = (0..3)
+        .find(knows_it)
+        .context("no master knows the driver")?;
     cluster.masters[home].kill();
     driver.hears("reregistered").await;
     cluster.masters[home].start_again()?;
-    eventually("its former master to forget it", async || {
+    eventually("its previous master to forget it", async || {
         (!knows_it(&home)).then_some(()).ok_or("not yet")
     })
     .await;

@@ -177,10 +177,14 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
         by_follower.goes_on(3).await;
     }
     for removed in &mut cluster.masters[1..] {
-        ensure!(!removed.ended().await.success(), "{} goes on", removed.name);
+        ensure!(
+            !removed.ended().await.success(),
+            "{} exited with 0",
+            removed.name
+        );
         ensure!(
             removed.log().contains("was removed"),
-            "{} says nothing",
+            "{} did not log its removal",
             removed.name
         );
     }

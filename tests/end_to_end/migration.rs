@@ -436,7 +436,7 @@ async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -
     operate(&cluster, &["run", "--name=secure", "--command=true"]).await;
     operate(&cluster, &["agent", "gone", "right", "--yes"]).await;
     eventually("the agent to exit", async || {
-        right.take_end()?.context("it runs")
+        right.take_end()?.context("still running")
     })
     .await;
     Ok(())

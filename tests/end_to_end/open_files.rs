@@ -95,7 +95,7 @@ async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
             .map_err(|e| e.to_string())?;
         idle.extend(connect(&leader, 10).await.map_err(|e| e.to_string())?);
         match answer.status {
-            200 => Err("there is room".to_owned()),
+            200 => Err("the connection was accepted".to_owned()),
             _ => Ok(answer),
         }
     });
@@ -105,7 +105,7 @@ async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
 
     // New clients are accepted once the idle connections are closed. The log, the agents and the
     // scheduler keep working.
-    eventually("room for somebody who matters more", async || {
+    eventually("a new client to be accepted", async || {
         cluster.admin().status(&leader).await
     })
     .await;
@@ -121,7 +121,7 @@ async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
     })
     .await;
     drop(idle);
-    eventually("room again", async || {
+    eventually("connections to be accepted again", async || {
         let answer = wire::get(&leader, "/state").await?;
         ensure!(answer.status == 200, "{answer:?}");
         Ok(())

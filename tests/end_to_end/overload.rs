@@ -38,7 +38,7 @@ async fn closes_a_reader(process: &Process, flag: &str) {
     eventually(flag, async || {
         let log = process.log();
         let names_it = |line: &str| line.contains(CLOSED) && line.contains(&format!("{flag}\""));
-        ensure!(log.lines().any(names_it), "nobody was disconnected");
+        ensure!(log.lines().any(names_it), "no client was disconnected");
         Ok(())
     })
     .await;

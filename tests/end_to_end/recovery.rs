@@ -16,7 +16,7 @@ fn shown(path: &Path) -> String {
 
 /// Waits until a process's log contains this text.
 async fn says(process: &Process, text: &str) {
-    eventually(&format!("{} says '{text}'", process.name), async || {
+    eventually(&format!("{} to log '{text}'", process.name), async || {
         let log = process.log();
         let last = log.lines().last().unwrap_or_default().to_owned();
         if log.contains(text) {
@@ -105,7 +105,7 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     for old in &lost {
         says(&cluster.masters[*old], "recovered without this member").await;
         let status = cluster.masters[*old].ended().await;
-        ensure!(!status.success(), "an old member goes on");
+        ensure!(!status.success(), "an old member exited with 0");
     }
     works(&cluster, &mut framework, "later").await?;
     ensure!(

@@ -111,7 +111,7 @@ async fn disconnected_framework_is_removed_despite_failovers() -> Result<()> {
             .iter()
             .any(|f| f.framework_info.id.as_ref() == Some(&id))
         {
-            return Err("the framework is still there".to_owned());
+            return Err("the framework is still registered".to_owned());
         }
         let tasks = state.get_tasks.unwrap_or_default().tasks;
         if tasks.is_empty() {

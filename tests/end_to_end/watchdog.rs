@@ -79,7 +79,7 @@ async fn a_paused_leader_is_not_reported() -> Result<()> {
     cluster.resume(leader);
     eventually("the end of a deposed leader's watchdog", async || {
         let is_there = std::path::Path::new(&format!("/proc/{watchdog}/exe")).exists();
-        (!is_there).then_some(()).ok_or("it runs")
+        (!is_there).then_some(()).ok_or("still running")
     })
     .await;
     for master in &cluster.masters {
@@ -107,7 +107,10 @@ async fn calls_a_follower(leader: u32) -> Result<bool> {
     let mut pipe = watchdog.stdin.take().context("a pipe")?;
     pipe.write_all(format!("{orders}\n").as_bytes()).await?;
     drop(pipe);
-    eventually("its end", async || watchdog.try_wait()?.context("it runs")).await;
+    eventually("its end", async || {
+        watchdog.try_wait()?.context("still running")
+    })
+    .await;
     Ok(follower.accept().is_ok())
 }
 

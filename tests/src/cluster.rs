@@ -144,7 +144,9 @@ impl Cluster {
                 }
                 serves |= status.serving;
             }
-            serves.then_some(()).ok_or("nobody serves".to_owned())
+            serves
+                .then_some(())
+                .ok_or("no leader is serving".to_owned())
         })
         .await;
     }
@@ -179,7 +181,7 @@ impl Cluster {
                     return Ok(place);
                 }
             }
-            Err("nobody serves")
+            Err("no leader is serving")
         })
         .await
     }
@@ -221,7 +223,7 @@ impl Cluster {
     /// Sends SIGTERM to the leader, checks that it transfers leadership before it exits, and
     /// returns its index.
     pub async fn stop_leader(&mut self) -> usize {
-        eventually("a leader to hand over", async || {
+        eventually("a leadership transfer", async || {
             let leader = self.leader().await;
             let master = &mut self.masters[leader];
             let before = master.log().len();
@@ -233,10 +235,10 @@ impl Cluster {
             }
             // No transfer was needed if an election happened before the signal.
             let tried = log.contains("transferring leadership");
-            assert!(!tried, "it did not hand over: {log}");
+            assert!(!tried, "leadership was not transferred: {log}");
             let again = master.start_again();
             again.map_err(|error| error.to_string())?;
-            Err("it did not hand over".to_owned())
+            Err("leadership was not transferred".to_owned())
         })
         .await
     }

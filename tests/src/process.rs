@@ -102,10 +102,10 @@ impl Process {
 
     /// Waits for the exit of a process that was told to stop.
     pub async fn ended(&mut self) -> ExitStatus {
-        let what = format!("the end of {}", self.name);
+        let what = format!("the exit of {}", self.name);
         eventually(&what, async || {
             let end = self.process.take_end().map_err(|e| e.to_string())?;
-            end.ok_or_else(|| "it runs".to_owned())
+            end.ok_or_else(|| "still running".to_owned())
         })
         .await
     }

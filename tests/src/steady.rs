@@ -82,7 +82,7 @@ impl Steady {
         let wanted = self.finished() + tasks;
         eventually(&format!("{tasks} more tasks"), async || {
             if let Some(failure) = self.progress.failure.get() {
-                panic!("the framework has given up: {failure}");
+                panic!("the framework failed: {failure}");
             }
             let finished = self.finished();
             if finished >= wanted {

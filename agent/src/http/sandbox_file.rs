@@ -310,7 +310,7 @@ mod tests {
             assert_eq!(io::read_to_string(opened.unwrap()).unwrap(), "own");
             let (dir, name) = good.rsplit_once('/').unwrap_or((".", good));
             let stat = file(dir).behind(Path::new(name)).unwrap();
-            assert_eq!(stat.st_mode & 0o170_000, 0o040_000, "{good} is a folder");
+            assert_eq!(stat.st_mode & 0o170_000, 0o040_000, "{good} is a directory");
         }
         for bad in ["other", "aside", "own/out", "circle"] {
             let opened = file(&format!("{bad}/dir/file")).open();

@@ -140,7 +140,7 @@ async fn a_session_in_a_container_ends_with_its_client() {
     };
     until("the command runs", is_there);
     drop(session);
-    until("the session is over", || !is_there());
+    until("the session has exited", || !is_there());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -60,7 +60,7 @@ async fn nested_container_is_launched_awaited_and_removed() {
     let sandbox = super::sandbox(world.work.path(), "t1").canonicalize();
     let sandbox = sandbox.unwrap().join("containers/n1");
     let output = sandbox.join("stdout");
-    until("it tells its sandbox", || {
+    until("it reports its sandbox", || {
         fs::read_to_string(&output).is_ok_and(|text| text == format!("{}\n", sandbox.display()))
     });
     fs::write(sandbox.join("go"), "").unwrap();
@@ -80,7 +80,7 @@ async fn sessions_are_nested_containers() {
     let (_, shown) = call(&world.agent, "GET_CONTAINERS", &json!({}));
     assert!(!shown.contains(r#""value":"s1""#), "{shown}");
     // A process that has just started has almost no memory.
-    until("its resources are told", || {
+    until("its resources are reported", || {
         let all = json!({"show_nested": true});
         let (_, shown) = call(&world.agent, "GET_CONTAINERS", &all);
         let shown: Value = serde_json::from_str(&shown).unwrap();

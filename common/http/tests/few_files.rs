@@ -28,7 +28,7 @@ async fn clients_are_rejected_before_agents() {
         }
         assert!(
             tokio::time::Instant::now() < deadline,
-            "there is always room"
+            "no connection was rejected"
         );
         idle.push(TcpStream::connect(address).await.unwrap());
     };
@@ -48,7 +48,7 @@ async fn clients_are_rejected_before_agents() {
         }
         assert!(
             tokio::time::Instant::now() < deadline,
-            "there is no room again"
+            "connections are still rejected"
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

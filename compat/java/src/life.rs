@@ -198,7 +198,7 @@ mod tests {
                 let _end = End(life);
                 heard.recv().expect("the last words")
             });
-            let stopped = life.stop(|| said.send("bye").expect("somebody hears"));
+            let stopped = life.stop(|| said.send("bye").expect("the receiver is open"));
             assert_eq!(stopped, Status::Stopped);
             assert!(life.lock().ended);
             assert_eq!(joined.join().expect("no panic"), Status::Stopped);

@@ -1,7 +1,7 @@
 //! Tests with real processes in this host's hierarchies. They are skipped, with the reason, if
 //! cgroups are unavailable. `script/test-cgroup2` runs them with v2.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};

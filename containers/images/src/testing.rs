@@ -152,7 +152,7 @@ impl TestImage {
     /// Writes the image as an OCI layout, under a name or a tag.
     pub fn write_layout(&self, dir: &Path, name: &str) {
         let blobs = dir.join("blobs/sha256");
-        fs::create_dir_all(&blobs).expect("a folder");
+        fs::create_dir_all(&blobs).expect("a directory");
         let manifest = self.manifest();
         let config = self.config_file();
         let packed = self.layers.iter().map(|layer| &layer.packed);

@@ -1,6 +1,6 @@
 //! Tests what programs in containers can see and do, with real runtimes.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod machine;
 

@@ -154,7 +154,7 @@ fn one_agent_event(bencher: Bencher<'_, '_>, frameworks: usize) {
         release(&mut allocator, &grants[at]);
         let agent = grants[at].agent.clone();
         let mut again = allocator.cycle(seed, [&agent], &Unrestricted);
-        grants[at] = again.pop().expect("somebody takes it");
+        grants[at] = again.pop().expect("a framework gets the offer");
     });
 }
 

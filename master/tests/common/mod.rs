@@ -1,11 +1,7 @@
 //! In-process masters, each on its own runtime so that it can be stopped abruptly, and a minimal
 //! HTTP client that exposes the wire format.
 #![allow(dead_code, reason = "each test file uses a part of it")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test ends where it fails"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -140,7 +136,7 @@ impl Drop for Cluster {
                 if let Some(ended) = ended {
                     let ended = async { tokio::time::timeout(TIMEOUT, ended).await };
                     let in_time = runtime.block_on(ended).is_ok();
-                    assert!(in_time, "a master that is told to stop does not end");
+                    assert!(in_time, "the master did not stop in time");
                 }
                 runtime.shutdown_timeout(TIMEOUT);
             }));

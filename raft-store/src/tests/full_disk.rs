@@ -60,7 +60,7 @@ async fn log_is_intact_after_a_write_fails_on_a_full_disk() {
     let mut accepted = 1;
     while member.store.propose(large.clone()).await.is_ok() {
         accepted += 1;
-        assert!(accepted < 20, "there is room for all");
+        assert!(accepted < 20, "the disk never filled up");
     }
     let status = member.wait("its end", has_stopped).await;
     assert!(status.disk_full, "{status:?}");

@@ -99,7 +99,10 @@ async fn deaf_leader(with_entries: bool) {
         // The outcome does not matter; the proposal only has to be in flight.
         let moment = Duration::from_millis(500);
         let proposed = tokio::time::timeout(moment, store.propose(command)).await;
-        assert!(!matches!(proposed, Ok(Ok(_))), "nobody has acknowledged it");
+        assert!(
+            !matches!(proposed, Ok(Ok(_))),
+            "no follower acknowledged it"
+        );
     }
     let lost = |status: &crate::Status| !status.has_quorum_lease;
     cluster.members[&old]

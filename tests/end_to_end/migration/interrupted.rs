@@ -117,7 +117,7 @@ async fn events_until(stream: &mut EventStream<Event>, last: &str) -> Result<Vec
     let mut seen = Vec::new();
     let read = async {
         while seen.last().is_none_or(|it| it != last) {
-            let event = stream.next().await?.context("the stream has ended")?;
+            let event = stream.next().await?.context("the stream was closed")?;
             let added = event.framework_added.map(|it| it.framework.framework_info);
             seen.extend(added.map(|info| format!("framework {}", info.name)));
             seen.extend(
@@ -257,7 +257,7 @@ async fn migrate_with_restarts(count: usize) -> Result<()> {
     gone.start_again()?;
     web.wait_for("away", TaskState::TaskRunning).await?;
     eventually("the gone agent to exit", async || {
-        gone.take_end()?.context("it runs")
+        gone.take_end()?.context("still running")
     })
     .await;
     // The old masters return, and must not inherit the lead from a Caprock leader that dies.

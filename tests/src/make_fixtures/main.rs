@@ -2,7 +2,7 @@
 //! states as possible, kills everything, and saves the disks. See `caprock_tests::fixtures`.
 //!
 //! ```text
-//!   caprock-make-fixtures FOLDER      called by script/make-fixtures
+//!   caprock-make-fixtures DIRECTORY   called by script/make-fixtures
 //!   caprock-make-fixtures executor    what the agents run
 //! ```
 //!
@@ -41,7 +41,7 @@ const FAR_NS: i64 = 4_102_444_800_000_000_000;
 #[tokio::main]
 async fn main() -> Result<()> {
     let argument = std::env::args().nth(1);
-    match argument.context("usage: caprock-make-fixtures FOLDER")? {
+    match argument.context("usage: caprock-make-fixtures DIRECTORY")? {
         word if word == "executor" => executor::run().await,
         directory => {
             Box::pin(make(Path::new(&directory))).await?;

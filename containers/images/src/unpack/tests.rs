@@ -78,7 +78,7 @@ impl Given {
         let victim = fs::read_to_string(self.around.path().join("victim")).unwrap();
         assert_eq!(victim, "untouched");
         let beside = fs::read_dir(self.around.path()).unwrap().count();
-        assert_eq!(beside, 2, "the layer has written outside of its folder");
+        assert_eq!(beside, 2, "the layer has written outside its directory");
         unpacked
     }
 

@@ -1,6 +1,6 @@
 //! Network tests, each in its own simulated host.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod faults;
 mod firewall;

@@ -101,7 +101,7 @@ fn pings_are_answered_and_may_ask_to_attach_again() {
     assert_eq!(attaches(&rig.ping(false)).len(), 1);
     assert!(
         attaches(&rig.ping(false)).is_empty(),
-        "one Attach is under way"
+        "one Attach is in flight"
     );
 }
 

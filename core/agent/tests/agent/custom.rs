@@ -308,7 +308,7 @@ fn shutdown_of_a_command_executor_kills_its_task() {
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskKilled]);
     assert!(
         reported_exits(&effects).is_empty(),
-        "command executors are nobody's business"
+        "exits of command executors are not reported"
     );
 }
 

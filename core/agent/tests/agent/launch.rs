@@ -166,7 +166,7 @@ fn reconciliation_reports_unknown_tasks() {
     assert!(seen[0].uuid.is_some());
     assert!(
         launches(&launch_at(&mut rig, task("ghost"), 7)).is_empty(),
-        "it has been given up"
+        "the task was already reported as unknown"
     );
     // A finished task is reported with its terminal state.
     let effects = rig.exited(&container, 0);

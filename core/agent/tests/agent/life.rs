@@ -349,7 +349,7 @@ proptest! {
         }
         world.settle();
         for id in &accepted {
-            prop_assert!(world.acknowledged.contains(id), "the end of {id} was not told");
+            prop_assert!(world.acknowledged.contains(id), "no terminal status for {id}");
         }
         let left: Vec<_> =
             world.rig.disk.keys().filter(|key| matches!(key[0], 0x10..=0x13 | 0x15)).collect();

@@ -175,7 +175,7 @@ fn volume_directories_follow_the_checkpoint() {
     let report = |effect: &Effect| matches!(effect, Effect::ToMaster { .. });
     let place = |what: fn(&Effect) -> bool| effects.iter().position(what).unwrap();
     assert!(place(checkpoint) < place(work), "a crash must not lose it");
-    assert!(place(work) < place(report), "only what is done is told");
+    assert!(place(work) < place(report), "the report follows the work");
     // It is unknown whether the directory was created before the agent went down.
     let effects = rig.restart(alive);
     assert_eq!(made(&effects), ["v"]);

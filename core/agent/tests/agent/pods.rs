@@ -54,7 +54,7 @@ fn group_runs_in_containers_nested_under_the_executor() {
     }
     let effects = rig.exited(&specs[0].container, 0);
     rig.acknowledge_all(&effects);
-    assert!(signals(&effects).is_empty(), "the other one goes on");
+    assert!(signals(&effects).is_empty(), "the other task keeps running");
     let effects = rig.exited(&specs[1].container, 0);
     let exited = to_masters(&effects)
         .into_iter()

@@ -26,7 +26,7 @@ fn running_command_task_survives_a_restart() {
     assert_eq!(
         rig.agent.view().phase,
         Phase::Ready,
-        "there is nobody to wait for"
+        "no executor has to reconnect"
     );
     assert!(statuses(&rig.attach()).is_empty());
     let effects = rig.exited(&container, 0);

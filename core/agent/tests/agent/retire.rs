@@ -26,7 +26,7 @@ fn tasks_are_killed_then_the_agent_unregisters_and_exits() {
     let effects = rig.exited(&container, 15);
     assert!(
         statuses(&effects).is_empty(),
-        "the leader tells the frameworks"
+        "the leader notifies the frameworks"
     );
     assert!(unregistered(&effects) && exited(&effects));
     assert!(

@@ -152,7 +152,7 @@ fn only_state_that_matters_after_a_power_loss_is_synced() {
     let started = rig.started(&container);
     assert!(!outlasts_power(&started), "it does not run any more then");
     let ended = rig.exited(&container, 0);
-    assert!(outlasts_power(&ended), "its end has to be told");
+    assert!(outlasts_power(&ended), "a terminal status must be durable");
     let first = updates(&started).remove(0);
     assert!(!outlasts_power(&rig.acknowledge(&first)));
 }

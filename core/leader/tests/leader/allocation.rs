@@ -381,7 +381,11 @@ fn filters_are_cleared_when_the_agent_changes() {
     come(&mut harness, &[("rack", "r1")]);
     assert!(hosts(&harness, &scheduler).is_empty(), "it is the same");
     come(&mut harness, &[("disk", "ssd"), ("rack", "r1")]);
-    assert_eq!(hosts(&harness, &scheduler).len(), 1, "now it may be wanted");
+    assert_eq!(
+        hosts(&harness, &scheduler).len(),
+        1,
+        "the agent has changed"
+    );
 }
 
 #[test]
@@ -455,7 +459,7 @@ fn allocation_wait_is_measured_from_the_first_request() {
     let scheduler = harness.subscribe(in_roles(&["eng"], &[]));
     harness.pass(100);
     assert!(harness.leader.take_allocation_wait().is_some());
-    assert_eq!(harness.leader.take_allocation_wait(), None, "told once");
+    assert_eq!(harness.leader.take_allocation_wait(), None, "reported once");
     let offers = harness.offers(scheduler.session);
     decline(&mut harness, &scheduler, &offers[..1], 5.0);
     harness.pass(5);

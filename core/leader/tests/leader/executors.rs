@@ -84,7 +84,7 @@ fn the_first_launch_in_the_log_starts_the_executor() {
     let [Order::LaunchGroup(launch)] = &orders[..] else {
         panic!("{orders:?}")
     };
-    assert!(launch.new_executor, "nobody else starts it");
+    assert!(launch.new_executor, "no other launch starts the executor");
     // Only now does the leader learn that the other launch, which would have started the executor,
     // was not committed.
     let result = Err(ProposalFailure::NotCommitted);
@@ -166,6 +166,6 @@ fn launch_with_unknown_outcome_inherits_the_executor_of_a_failed_launch() {
         let [Order::LaunchGroup(launch)] = &orders[..] else {
             panic!("{orders:?}")
         };
-        assert!(launch.new_executor, "nobody else starts it");
+        assert!(launch.new_executor, "no other launch starts the executor");
     }
 }

@@ -373,7 +373,7 @@ fn queued_call_takes_precedence_over_new_offers() {
         TaskState::TaskDropped,
         Reason::InvalidOffers,
     );
-    assert_eq!(failover.ends(), [dropped], "its framework was told of more");
+    assert_eq!(failover.ends(), [dropped], "only t3 is reported as dropped");
 }
 
 /// Regression test: a framework that accepted such an offer anyway was told that its task could

@@ -183,7 +183,7 @@ fn recent_undelivered_launch_is_resent() {
     let agent = harness.connect(empty);
     let orders = harness.orders(agent);
     let [Order::Launch(launch)] = &orders[..] else {
-        panic!("it is not ordered again: {orders:?}")
+        panic!("the launch was not resent: {orders:?}")
     };
     let task = harness
         .registry

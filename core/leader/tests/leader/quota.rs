@@ -283,7 +283,7 @@ fn weight_change_redistributes_all_offers() {
     harness.pass(5);
     harness.take();
     assert_eq!(harness.operate(None, update_weights("c", 2.0)), Reply::Ok);
-    assert_eq!(harness.kinds(a.session), [], "nobody has that role");
+    assert_eq!(harness.kinds(a.session), [], "no framework has that role");
     assert_eq!(harness.operate(None, update_weights(" b ", 5.0)), Reply::Ok);
     let rescinded = [a.session, b.session].map(|session| harness.kinds(session).len());
     assert_eq!(rescinded.iter().sum::<usize>(), 3, "all offers");

@@ -90,7 +90,7 @@ fn returned_tasks_take_the_state_reported_by_the_agent() {
         (returned[0].state, &returned[0].status_uuid[..]),
         (FINISHED, &b"r1"[..])
     );
-    assert!(cluster.agent("a1").used.is_empty(), "it has ended");
+    assert!(cluster.agent("a1").used.is_empty(), "the task is terminal");
     cluster.done(acknowledge("f1", "t1", "r1"));
 }
 

@@ -191,6 +191,6 @@ fn kill_request_is_kept_until_the_task_terminates() {
     assert_eq!(
         cluster.task("t2").unwrap().kill,
         None,
-        "it has ended already"
+        "the task is already terminal"
     );
 }
