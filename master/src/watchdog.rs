@@ -4,7 +4,7 @@
 //! behind it still answers reads.
 //!
 //! ```text
-//!   leader ── a pipe, which closes when it dies ──► watchdog ── resignation ──► followers
+//!   leader ── its death: SIGHUP, then a closed pipe ──► watchdog ── resignation ──► followers
 //! ```
 
 use std::io::{BufRead, IsTerminal};
@@ -14,6 +14,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use caprock_process::parent::Parent;
 use caprock_raft_store::Resignation;
 use caprock_tls::{Material, OwnCertificate, Tls};
 use rustls::pki_types::PrivateKeyDer;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{oneshot, watch};
 
 use crate::machine::RegistryStore;
 
@@ -28,8 +30,7 @@ use crate::machine::RegistryStore;
 pub const ARGUMENT: &str = "watchdog";
 /// How often a leader checks whether members or certificates have changed.
 const REFRESH: Duration = Duration::from_secs(1);
-/// How long to wait to be reparented. The kernel closes a process's files shortly before it
-/// reparents its children.
+/// How long to wait for proof of the leader's exit after a sign of it.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const EXIT_POLL: Duration = Duration::from_micros(500);
 const NOT_BY_HAND: &str = "the watchdog is started by a master and cannot be run by hand";
@@ -151,31 +152,13 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
 /// # Errors
 /// Fails if the input is invalid, or a follower could not be notified.
 pub fn run() -> anyhow::Result<()> {
-    let input = std::io::stdin().lock();
-    anyhow::ensure!(!input.is_terminal(), NOT_BY_HAND);
+    anyhow::ensure!(!std::io::stdin().is_terminal(), NOT_BY_HAND);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    // When the master exits, systemd sends these signals to the remaining processes of its unit.
-    // The watchdog ignores them: it exits by itself as soon as it has notified the followers.
-    let _ignored = runtime.block_on(async {
-        std::io::Result::Ok((
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        ))
-    })?;
-    let Some(line) = last_whole_line(input)? else {
+    let Some(orders) = runtime.block_on(wait_for_exit())? else {
         return Ok(());
     };
-    let orders: Instructions = serde_json::from_slice(&line).context(NOT_BY_HAND)?;
-    // A closed pipe alone proves nothing, because a running master may have closed it.
-    let closed_at = Instant::now();
-    while parent_id() == orders.pid {
-        if closed_at.elapsed() > EXIT_TIMEOUT {
-            return Ok(());
-        }
-        std::thread::sleep(EXIT_POLL);
-    }
     let tls = orders.tls.into_tls()?;
     let failures = runtime.block_on(orders.resignation.deliver(Some(&tls), None));
     let failures = failures.iter();
@@ -188,16 +171,59 @@ pub fn run() -> anyhow::Result<()> {
     }
 }
 
-/// Returns the last complete line, because a leader may die in the middle of a write.
-fn last_whole_line(mut input: impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
-    let mut last = None;
+/// Returns the last instructions once the leader has exited, or `None` if it has closed the pipe
+/// and keeps running.
+async fn wait_for_exit() -> anyhow::Result<Option<Instructions>> {
+    // When the master exits, systemd sends these signals to the remaining processes of its unit.
+    // They must not end the watchdog, which exits as soon as it has notified the followers.
+    let _ignored = signal(SignalKind::terminate())?;
+    let mut hangups = signal(SignalKind::hangup())?;
+    // Without `/proc`, the exit is detected only when the leader's memory has been freed.
+    let parent = Parent::watch().ok();
+    let (lines, mut last_line) = watch::channel(Vec::new());
+    let (closing, mut closed) = oneshot::channel();
+    std::thread::spawn(move || closing.send(read_lines(std::io::stdin().lock(), &lines)));
+    if last_line.changed().await.is_err() {
+        return Ok(closed.await?.map(|()| None)?);
+    }
+    let orders =
+        || serde_json::from_slice::<Instructions>(&last_line.borrow()).context(NOT_BY_HAND);
+    let pid = orders()?.pid;
+    loop {
+        let is_closed = tokio::select! {
+            read = &mut closed => read?.map(|()| true)?,
+            _ = hangups.recv() => false,
+        };
+        // Neither event proves anything: a running master can close the pipe or end a thread.
+        if holds_soon(|| parent.as_ref().is_some_and(Parent::is_exiting) || parent_id() != pid) {
+            return orders().map(Some);
+        }
+        if is_closed {
+            return Ok(None);
+        }
+    }
+}
+
+fn holds_soon(condition: impl Fn() -> bool) -> bool {
+    let begun = Instant::now();
+    while !condition() {
+        if begun.elapsed() > EXIT_TIMEOUT {
+            return false;
+        }
+        std::thread::sleep(EXIT_POLL);
+    }
+    true
+}
+
+/// Publishes only complete lines, because a leader may die in the middle of a write.
+fn read_lines(mut input: impl BufRead, last: &watch::Sender<Vec<u8>>) -> std::io::Result<()> {
     loop {
         let mut line = Vec::new();
         input.read_until(b'\n', &mut line)?;
         if line.last() != Some(&b'\n') {
-            return Ok(last);
+            return Ok(());
         }
-        last = Some(line);
+        last.send_replace(line);
     }
 }
 
@@ -207,9 +233,13 @@ mod tests {
 
     #[test]
     fn incomplete_last_line_is_ignored() {
-        let last = |input: &str| last_whole_line(input.as_bytes()).unwrap();
-        assert_eq!(last("old\nnew\n").unwrap(), b"new\n");
-        assert_eq!(last("old\nne").unwrap(), b"old\n");
-        assert_eq!(last("ol"), None);
+        let last = |input: &str| {
+            let line = watch::Sender::default();
+            read_lines(input.as_bytes(), &line).unwrap();
+            line.send_replace(Vec::new())
+        };
+        assert_eq!(last("old\nnew\n"), b"new\n");
+        assert_eq!(last("old\nne"), b"old\n");
+        assert_eq!(last("ol"), b"");
     }
 }

@@ -1,6 +1,7 @@
 //! A leader's watchdog notifies the other members when the leader's process has exited, and never
 //! otherwise.
 
+use std::net::TcpListener;
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
@@ -8,7 +9,7 @@ use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::process::{Signal, binary, signal_process};
 use caprock_tests::{Cluster, eventually};
 use serde_json::json;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
 const LOG: &str = "--log=info,caprock_master::watchdog=debug";
@@ -26,6 +27,16 @@ async fn new_watchdog(cluster: &Cluster, known: &[u32]) -> (usize, u32) {
         logs.enumerate().find_map(of_master).ok_or("none")
     })
     .await
+}
+
+/// Waits until a watchdog has started to read its pipe, which it does after setting up its signals.
+async fn wait_until_listening(watchdog: u32) {
+    eventually("the watchdog's second thread", async || {
+        let threads = std::fs::read_dir(format!("/proc/{watchdog}/task"))?.count();
+        anyhow::ensure!(threads > 1, "it has one thread");
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -55,14 +66,7 @@ async fn replacement_watchdog_reports_a_killed_leader_under_tls() -> Result<()> 
     both_say(&cluster, "following").await;
 
     // systemd sends SIGTERM to the remaining processes of a unit whose main process has exited.
-    eventually("the watchdog's signal handler", async || {
-        let status = std::fs::read_to_string(format!("/proc/{second}/status"))?;
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-        let mask = u64::from_str_radix(mask.context("no SigCgt")?.trim(), 16)?;
-        anyhow::ensure!(mask & (1 << 14) != 0, "SIGTERM is not caught");
-        Ok(())
-    })
-    .await;
+    wait_until_listening(second).await;
     signal_process(second, Signal::TERM)?;
     cluster.masters[leader].kill();
     both_say(&cluster, TOLD).await;
@@ -75,6 +79,9 @@ async fn a_paused_leader_is_not_reported() -> Result<()> {
     let cluster = Cluster::start_with(3, 0, &[LOG]).await?;
     let (leader, watchdog) = new_watchdog(&cluster, &[]).await;
     cluster.pause(leader);
+    // The kernel also sends this signal when a single thread of the leader exits.
+    wait_until_listening(watchdog).await;
+    signal_process(watchdog, Signal::HUP)?;
     assert_ne!(new_watchdog(&cluster, &[watchdog]).await.0, leader);
     cluster.resume(leader);
     eventually("the end of a deposed leader's watchdog", async || {
@@ -88,10 +95,9 @@ async fn a_paused_leader_is_not_reported() -> Result<()> {
     Ok(())
 }
 
-/// Starts a watchdog for the leader with this PID and closes its pipe. Returns whether the watchdog
-/// then connects to a follower.
-async fn calls_a_follower(leader: u32) -> Result<bool> {
-    let follower = std::net::TcpListener::bind("127.0.0.1:0")?;
+/// Returns a listener in place of a follower, and a watchdog's instructions that name it.
+fn follower_of(leader: u32) -> Result<(TcpListener, String)> {
+    let follower = TcpListener::bind("127.0.0.1:0")?;
     follower.set_nonblocking(true)?;
     let orders = json!({
         "pid": leader,
@@ -101,11 +107,18 @@ async fn calls_a_follower(leader: u32) -> Result<bool> {
         },
         "tls": {"mode": "off", "chain_and_key": null, "authorities": [], "roles": ""},
     });
+    Ok((follower, format!("{orders}\n")))
+}
+
+/// Starts a watchdog for the leader with this PID and closes its pipe. Returns whether the watchdog
+/// then connects to a follower.
+async fn calls_a_follower(leader: u32) -> Result<bool> {
+    let (follower, orders) = follower_of(leader)?;
     let mut watchdog = Command::new(binary());
     let watchdog = watchdog.arg("watchdog").stdin(Stdio::piped());
     let mut watchdog = watchdog.kill_on_drop(true).spawn()?;
     let mut pipe = watchdog.stdin.take().context("a pipe")?;
-    pipe.write_all(format!("{orders}\n").as_bytes()).await?;
+    pipe.write_all(orders.as_bytes()).await?;
     drop(pipe);
     eventually("its end", async || {
         watchdog.try_wait()?.context("still running")
@@ -119,5 +132,24 @@ async fn closed_pipe_is_not_reported_while_the_parent_is_alive() -> Result<()> {
     let parent = std::process::id();
     assert!(!calls_a_follower(parent).await?);
     assert!(calls_a_follower(parent + 1).await?);
+    Ok(())
+}
+
+/// A large leader's pipe closes only after the kernel has freed its memory.
+#[tokio::test]
+async fn killed_parent_is_reported_while_the_pipe_is_still_open() -> Result<()> {
+    let script = r#"exec 3<&0; "$0" watchdog <&3 & echo $!; wait"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(binary()).kill_on_drop(true);
+    let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let (follower, orders) = follower_of(shell.id().context("a PID")?)?;
+    let mut pipe = shell.stdin.take().context("a pipe")?;
+    pipe.write_all(orders.as_bytes()).await?;
+    let mut output = BufReader::new(shell.stdout.take().context("its output")?).lines();
+    let watchdog = output.next_line().await?.context("the watchdog's PID")?;
+    wait_until_listening(watchdog.parse()?).await;
+    shell.kill().await?;
+    eventually("a connection to the follower", async || follower.accept()).await;
+    drop(pipe);
     Ok(())
 }

@@ -7,6 +7,7 @@
 //! | [`supervise`] | restarts a long-lived task that panics, or aborts the process |
 //! | [`open_files`] | the limit of open files, and the reserve for important connections |
 //! | [`memory`] | the memory that the process may use |
+//! | [`parent`] | whether the parent process is exiting |
 //! | [`source`] | files and inline values that flags name |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
@@ -18,6 +19,7 @@ pub mod log_tail;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;
+pub mod parent;
 pub mod source;
 pub mod supervise;
 pub mod threads;
