@@ -2,8 +2,6 @@
 //! is translated to the leader's inputs, so these checks apply to all of them. Calls that free
 //! space, such as kills, acknowledgements and teardowns, are never refused for lack of it.
 
-use std::collections::BTreeSet;
-
 use caprock_model::Role;
 use caprock_model::sizes::{self, LARGE_BYTES, StateFull, StateSpace, TooLarge};
 use caprock_proto::call::OperatorChange;
@@ -186,13 +184,8 @@ impl Proposals {
                 configs.any(|config| grows_quota(cx.registry, config))
             }
             OperatorChange::UpdateWeights(call) => {
-                let known: BTreeSet<&str> = cx
-                    .registry
-                    .weights()
-                    .map(|(role, _)| role.as_str())
-                    .collect();
                 let mut infos = call.weight_infos.iter();
-                infos.any(|info| !known.contains(info.role()))
+                infos.any(|info| !cx.registry.has_weight(info.role()))
             }
             OperatorChange::SetQuota(_) => true,
             OperatorChange::RemoveQuota(_)

@@ -108,6 +108,11 @@ impl Registry {
         self.weights.get(role).copied().unwrap_or(DEFAULT_WEIGHT)
     }
 
+    /// Returns whether a weight was set for a role.
+    pub fn has_weight(&self, role: &str) -> bool {
+        self.weights.contains_key(role)
+    }
+
     /// Returns the weights that were set, by role.
     pub fn weights(&self) -> impl Iterator<Item = (&Role, f64)> {
         self.weights.iter().map(|(role, weight)| (role, *weight))
