@@ -15,9 +15,12 @@ pub struct SmallCall(pub call::Type);
 impl SmallCall {
     /// Returns the type if the request is such a call. The result is kept in the request.
     pub fn of(parts: &mut Parts, body: &[u8], limits: &Limits) -> Option<Self> {
-        if let Some(known) = parts.extensions.get() {
-            return Some(*known);
-        }
+        let known = parts.extensions.get().copied();
+        known.or_else(|| Self::decode(parts, body, limits).map(|call| Self(call.r#type())))
+    }
+
+    /// Returns the whole call if the request is such a call, and keeps its type in the request.
+    pub fn decode(parts: &mut Parts, body: &[u8], limits: &Limits) -> Option<Box<Call>> {
         let is_operator_api = matches!(parts.uri.path(), "/api/v1" | "/master/api/v1");
         if !is_operator_api || body.len() > CALL_BYTES_MAX {
             return None;
@@ -26,7 +29,7 @@ impl SmallCall {
             MediaType::from_content_type(caprock_http::accept::content_type(&parts.headers)?)?;
         let call = caprock_http::call::decode::<Call>(media, body, limits).ok()?;
         parts.extensions.insert(Self(call.r#type()));
-        Some(Self(call.r#type()))
+        Some(Box::new(call))
     }
 
     /// Returns whether the call changes state.

@@ -13,8 +13,9 @@ use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint, Route};
 use caprock_master_api::table::ROUTES;
-use futures::FutureExt;
+use caprock_proto::mesos::v1::master::Call;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use http::{Method, Request};
@@ -112,31 +113,42 @@ impl Server {
         }
         let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
         if !route.leader_only || wants_local_copy(&parts) {
-            return self.dispatch(of_method?, principal, &parts, body).await;
+            return self
+                .dispatch(of_method?, principal, &parts, body, None)
+                .await;
         }
-        let mut small = None;
+        let (mut call, mut small_body) = (None, None);
         if route.endpoint == Endpoint::OperatorApi && is_small_and_plain(&parts, &body) {
             let bytes = body::read(&parts.headers, body, &self.config.limits).await?;
             body = Either::Right(Full::new(bytes.clone()));
-            small =
-                SmallCall::of(&mut parts, &bytes, &self.config.limits).map(|call| (call, bytes));
+            call = SmallCall::decode(&mut parts, &bytes, &self.config.limits);
+            small_body = call.is_some().then_some(bytes);
         }
-        let proof = Proof::needed_for(route.endpoint, &parts.method, small.as_ref().map(|it| it.0));
+        let kind = call.as_ref().map(|call| SmallCall(call.r#type()));
+        let proof = Proof::needed_for(route.endpoint, &parts.method, kind);
         match self.decide(route, &parts, proof).await {
             Decision::Handle => {}
             Decision::HandleAsFollower => {
                 return self
-                    .dispatch(of_method?, principal, &parts, body)
+                    .dispatch(of_method?, principal, &parts, body, call)
                     .await
                     .map(mark_current);
             }
-            Decision::Forward => return self.through_gateway(route, parts, body).boxed().await,
+            Decision::Forward => {
+                drop(call);
+                return match small_body {
+                    Some(bytes) => Ok(self.gateway.forward(parts, bytes).boxed().await),
+                    None => self.through_gateway(route, parts, body).boxed().await,
+                };
+            }
             Decision::Reply(answer) => return Ok(*answer),
         }
-        let answer = self.dispatch(of_method?, principal, &parts, body).await?;
+        let answer = self
+            .dispatch(of_method?, principal, &parts, body, call)
+            .await?;
         // The log has confirmed a successful change, but a rejection may rest on stale state.
         let is_unconfirmed = proof == Proof::Lease && answer.status().is_client_error();
-        let Some((_, bytes)) = small.filter(|_| is_unconfirmed) else {
+        let Some(bytes) = small_body.filter(|_| is_unconfirmed) else {
             return Ok(answer);
         };
         Ok(match self.decide(route, &parts, Proof::Quorum).await {
@@ -176,12 +188,14 @@ impl Server {
         })
     }
 
+    /// `call` is the body of a request to the operator API, if it has been decoded already.
     async fn dispatch(
         &self,
         route: &Route,
         principal: Option<String>,
         parts: &Parts,
         body: RequestBody,
+        call: Option<Box<Call>>,
     ) -> Result<Reply, Box<Reply>> {
         route
             .rule
@@ -205,7 +219,14 @@ impl Server {
                     .await
             }
             Endpoint::OperatorApi => {
-                operator::handle(&self.operator_api, parts, body)
+                let call = match call {
+                    Some(call) => call,
+                    None => {
+                        let read = caprock_http::call::read(&parts.headers, body, limits);
+                        read.map_ok(Box::new).boxed().await?
+                    }
+                };
+                operator::handle(&self.operator_api, parts, call)
                     .boxed()
                     .await
             }

@@ -80,17 +80,9 @@ impl Context<'_> {
     }
 }
 
-/// Answers one request.
-pub async fn handle<B>(api: &Arc<OperatorApi>, parts: &Parts, body: B) -> Reply
-where
-    B: http_body::Body<Data = bytes::Bytes>,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
-    let (headers, limits) = (&parts.headers, &api.config.limits);
-    let call = match request_call::read::<Call, _>(headers, body, limits).await {
-        Ok(call) => Box::new(call),
-        Err(refused) => return *refused,
-    };
+/// Answers one call.
+pub async fn handle(api: &Arc<OperatorApi>, parts: &Parts, call: Box<Call>) -> Reply {
+    let headers = &parts.headers;
     if let Err(error) = validate::call(&call) {
         return reply::bad_request(format!("Failed to validate master::Call: {error}"));
     }
