@@ -155,12 +155,34 @@ impl Db {
             let written = self.put(batch).and_then(|()| self.rocks.flush_wal(true));
             written.inspect(|()| synced.confirm())
         };
-        written.map_err(|error| {
-            if is_disk_full(&error) {
-                self.disk_full.store(true, Ordering::Release);
-            }
-            anyhow!(describe(&error))
-        })
+        written.map_err(|error| self.failure(&error))
+    }
+
+    /// Writes a chunk of a snapshot, which is durable only after `flush_chunks`. In the write-ahead
+    /// log, it would be synced with the next entries and delay them.
+    pub(crate) fn write_chunk(&self, key: &[u8], chunk: &[u8]) -> anyhow::Result<()> {
+        let mut options = WriteOptions::default();
+        options.disable_wal(!determinism::is_simulated());
+        let written = self.rocks.put_cf_opt(self.family(SM), key, chunk, &options);
+        written.map_err(|error| self.failure(&error))
+    }
+
+    /// Makes the written chunks durable.
+    pub(crate) fn flush_chunks(&self) -> anyhow::Result<()> {
+        // A flush deletes files in the background, while a simulated crash may be copying them.
+        // Simulated members therefore keep their chunks in the write-ahead log.
+        if determinism::is_simulated() {
+            return Ok(());
+        }
+        let flushed = self.rocks.flush_cf(self.family(SM));
+        flushed.map_err(|error| self.failure(&error))
+    }
+
+    fn failure(&self, error: &rocksdb::Error) -> anyhow::Error {
+        if is_disk_full(error) {
+            self.disk_full.store(true, Ordering::Release);
+        }
+        anyhow!(describe(error))
     }
 
     fn put(&self, batch: WriteBatch) -> Result<(), rocksdb::Error> {
@@ -209,13 +231,15 @@ fn make_private(path: &Path) {
 }
 
 fn database_options() -> rocksdb::Options {
-    let mut options = rocksdb::Options::default();
+    // Only the chunks of an unfinished snapshot are not durable, and the next start deletes them.
+    let mut text = "avoid_flush_during_shutdown=true".to_owned();
     if determinism::is_simulated() {
-        // A simulated disk is in memory, where preallocation is slow. The option name is a
-        // constant.
-        let without = options.get_options_from_string("allow_fallocate=false");
-        options = without.unwrap_or(options);
+        // A simulated disk is in memory, where preallocation is slow.
+        text += ";allow_fallocate=false";
     }
+    let options = rocksdb::Options::default().get_options_from_string(text);
+    let mut options =
+        options.expect("RocksDB has these options, for which the crate has no setters");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // `meta` is written so rarely that it would keep every old write-ahead log alive.

@@ -1,5 +1,4 @@
-//! Slows down the writing of a snapshot. Its chunks share the write-ahead log with the entries, so
-//! every commit syncs the chunks that were written since the previous one.
+//! Slows down the writing of a snapshot, which competes with commits for the CPUs and the disk.
 
 use std::time::{Duration, Instant};
 

@@ -118,6 +118,7 @@ impl SnapshotStore {
     /// Makes a finished snapshot the current one, durably, unless the current one is newer. Returns
     /// the current one.
     pub(crate) fn commit(&self, generation: Arc<Generation>) -> anyhow::Result<Arc<Generation>> {
+        self.db.flush_chunks()?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(existing) = current.as_ref() {
             let index = |meta: &pb::SnapshotMeta| meta.last_log_id.as_ref().map(|id| id.index);
@@ -137,6 +138,7 @@ impl SnapshotStore {
         generation: &Arc<Generation>,
         batch: WriteBatch,
     ) -> anyhow::Result<()> {
+        self.db.flush_chunks()?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         self.replace(&mut current, generation, batch)
     }
@@ -229,6 +231,26 @@ mod tests {
         let store = SnapshotStore::open(db.clone()).unwrap();
         assert_eq!(text(&store.current().unwrap()), ["c", "d", "e"]);
         assert_eq!(stored_chunks(&db), 3);
+    }
+
+    #[test]
+    fn committed_snapshot_survives_a_crash() {
+        let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let db = Arc::new(Db::open(dir.path()).unwrap().0);
+        let store = SnapshotStore::open(db.clone()).unwrap();
+        store.commit(write(&store, 5, &["a", "b"])).unwrap();
+        // The files are copied while the database is open, as a crash would leave them.
+        let copy = crate::db::path_in(crashed.path());
+        std::fs::create_dir(&copy).unwrap();
+        for file in std::fs::read_dir(db.path()).unwrap() {
+            let file = file.unwrap();
+            // RocksDB deletes obsolete files in the background.
+            if let Err(error) = std::fs::copy(file.path(), copy.join(file.file_name())) {
+                assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
+            }
+        }
+        let store = SnapshotStore::open(Arc::new(Db::open(crashed.path()).unwrap().0)).unwrap();
+        assert_eq!(text(&store.current().unwrap()), ["a", "b"]);
     }
 
     #[test]

@@ -5,10 +5,9 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
-use rocksdb::WriteBatch;
 
 use super::{CHUNK_BYTES_MAX, Generation, key};
-use crate::db::{Db, SM};
+use crate::db::Db;
 use crate::digest::Digest;
 
 pub(crate) struct SnapshotWriter {
@@ -41,10 +40,8 @@ impl SnapshotWriter {
             chunk.len()
         );
         let meta = &mut self.generation.meta;
-        let mut batch = WriteBatch::default();
         let key = key::chunk(meta.generation, meta.chunk_count);
-        batch.put_cf(self.generation.db.family(SM), key, chunk);
-        self.generation.db.write(batch, false)?;
+        self.generation.db.write_chunk(&key, chunk)?;
         self.digest.add(chunk);
         meta.chunk_count += 1;
         meta.byte_count += chunk.len() as u64;
