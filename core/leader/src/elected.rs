@@ -1,7 +1,7 @@
 //! The first step of a term, which completes the state that the standby has prepared.
 
-use caprock_model::FrameworkId;
 use caprock_model::faults::{self, Fault};
+use caprock_model::{DurationMs, FrameworkId};
 
 use crate::context::StepContext;
 use crate::frameworks::removal::failover_timeout;
@@ -20,9 +20,11 @@ impl LeaderState {
             at: cx.now,
             index: cx.registry.applied(),
         });
+        let turns = self.pace.duration(cx.config.reattach_rate);
+        self.announced_by = cx.now + turns;
         self.give_turns(cx);
         cx.wake(
-            cx.now + cx.config.agent_reregister_timeout,
+            self.announced_by + cx.config.agent_reregister_timeout,
             TimerKey::Reregistration,
         );
         if !faults::is(Fault::ForgetDrains) {
@@ -40,7 +42,14 @@ impl LeaderState {
             cx.now + cx.config.allocation_interval,
             TimerKey::AllocateAll,
         );
-        cx.wake(cx.now + cx.config.agent_ping_timeout, TimerKey::PingAgents);
+        // Missing agents are counted with each round of pings. One round must come exactly a ping
+        // timeout after the last turn, so that an alarm precedes the replacement of tasks.
+        let interval = cx.config.agent_ping_timeout;
+        let shift = turns.0.checked_rem(interval.0).filter(|ms| *ms > 0);
+        cx.wake(
+            cx.now + shift.map_or(interval, DurationMs),
+            TimerKey::PingAgents,
+        );
     }
 
     /// Treats every framework as disconnected, because the previous leader's streams are gone. Each

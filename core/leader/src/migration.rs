@@ -100,7 +100,7 @@ impl LeaderState {
     pub(crate) fn expected_since(&self, cx: &StepContext<'_>, agent: &AgentId) -> Millis {
         let is_imported = cx.registry.agent(agent).is_some_and(|it| it.is_imported());
         match cx.registry.migration().phase() {
-            _ if !is_imported => self.elected_at,
+            _ if !is_imported => self.announced_by,
             Phase::Imported => cx.now,
             _ => self.unswitched_at,
         }

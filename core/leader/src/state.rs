@@ -34,6 +34,8 @@ use crate::view::LeaderView;
 pub(crate) struct LeaderState {
     pub term: Term,
     pub elected_at: Millis,
+    /// See [`LeaderView::announced_by`].
+    pub announced_by: Millis,
     /// The master's info. Its ID is the prefix of all IDs generated in this term.
     pub master: Arc<MasterInfo>,
     pub sessions: Sessions,
@@ -84,6 +86,7 @@ impl LeaderState {
         Self {
             term,
             elected_at: now,
+            announced_by: now,
             unswitched_at: now,
             displaced_at: None,
             master: Arc::new(master),
@@ -118,6 +121,7 @@ impl LeaderState {
         LeaderView {
             term: self.term,
             elected_at: self.elected_at,
+            announced_by: self.announced_by,
             master: Arc::clone(&self.master),
             offers: self.offers.view().clone(),
             connected_frameworks: self.sessions.connected().clone(),

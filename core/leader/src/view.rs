@@ -20,6 +20,9 @@ use crate::input::Term;
 pub struct LeaderView {
     pub term: Term,
     pub elected_at: Millis,
+    /// When the last agent gets its turn to attach after the election. An agent that has not
+    /// attached in this term counts as absent only from then on.
+    pub announced_by: Millis,
     pub master: Arc<MasterInfo>,
     /// Outstanding offers.
     pub offers: RedBlackTreeMapSync<OfferId, Arc<OfferView>>,

@@ -66,6 +66,12 @@ impl Pace {
         Some(session)
     }
 
+    /// Returns how long it takes, in whole seconds, to give each waiting stream its turn.
+    pub fn duration(&self, per_second: u32) -> DurationMs {
+        let waiting = i64::try_from(self.waiting.len()).unwrap_or(i64::MAX);
+        DurationMs::from_secs(waiting.checked_div(per_second.into()).unwrap_or(0))
+    }
+
     fn wake_at(&self, now: Millis) -> Option<Millis> {
         let next = Millis(self.next_us.saturating_add(999) / 1_000);
         (!self.waiting.is_empty()).then(|| next.max(now + SLICE))

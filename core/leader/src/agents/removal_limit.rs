@@ -119,7 +119,7 @@ impl LeaderState {
         let is_silent = peer.pings.misses() > tolerated;
         match peer.presence {
             Presence::Attached(_) => is_silent,
-            Presence::Recovered => away(self.elected_at),
+            Presence::Recovered => away(self.announced_by),
             // A silent agent stays missing when its stream eventually breaks.
             Presence::Disconnected { since, .. } => is_silent || away(since),
         }

@@ -127,7 +127,7 @@ impl LeaderState {
             launching: &self.launching,
             exits: &self.exits,
             now: cx.now,
-            awaits_agents: cx.now < self.elected_at + cx.config.agent_reregister_timeout,
+            awaits_agents: cx.now < self.announced_by + cx.config.agent_reregister_timeout,
             events: Vec::new(),
         }
     }

@@ -1,7 +1,8 @@
 //! Tests for how long agents may take to reregister after an election.
 
 use caprock_leader::{AgentSessionId, Config, Input};
-use caprock_model::AgentId;
+use caprock_model::{AgentId, DurationMs};
+use caprock_proto::caprock::session::Hello;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 
@@ -52,6 +53,31 @@ fn reregistration_timeout_starts_at_the_election() {
     harness.pass(1);
     assert_eq!(harness.unreachable_agents(), 2);
     assert_eq!(harness.logged("ALARM"), 0);
+}
+
+#[test]
+fn agents_are_not_missing_before_all_have_had_their_turn() {
+    for (count, alarms, unreachable) in [(60, 1, 0), (2, 0, 2)] {
+        let mut harness = Harness::with(Config {
+            agent_reregister_timeout: DurationMs::from_secs(15),
+            reattach_rate: 1,
+            ..Config::default()
+        });
+        for number in 0..count {
+            harness.agent_as(&name(number), "", AGENT);
+        }
+        harness.step(Input::Deposed);
+        for _ in 0..61 {
+            let (session, hello) = (AgentSessionId(harness.fresh()), Hello::default());
+            harness.step(Input::AgentConnected { session, hello });
+        }
+        harness.elect();
+        let outcome = |harness: &Harness| (harness.logged("ALARM"), harness.unreachable_agents());
+        harness.pass(61_000 + 14_999);
+        assert_eq!(outcome(&harness), (0, 0));
+        harness.pass(1);
+        assert_eq!(outcome(&harness), (alarms, unreachable));
+    }
 }
 
 #[test]
