@@ -1,6 +1,6 @@
 //! The runner as a framework: its description, and its tasks, agents and quota in the registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_leader::LeaderView;
@@ -9,7 +9,7 @@ use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
-use caprock_registry::{Agent, PackedStatus, Registry, Task};
+use caprock_registry::{Agent, Map, PackedStatus, Registry, Task};
 
 use crate::cluster::{self, Guarantee, Host, HostState, Quota};
 use crate::{Jobs, KnownTask};
@@ -152,16 +152,47 @@ impl AgentTracker {
     }
 
     /// Returns the agents that have changed since the last refresh, or `None` if any may have.
-    fn changed(&self, registry: &Registry, view: &LeaderView) -> Option<Vec<AgentId>> {
+    fn changed(&self, registry: &Registry, view: &LeaderView) -> Option<BTreeSet<AgentId>> {
         let (earlier, before) = self.seen.as_ref()?;
-        let has_same_contacts = view.connected_agents.ptr_eq(&before.connected_agents)
-            && view.attached_at.ptr_eq(&before.attached_at)
-            && view.agent_health.ptr_eq(&before.agent_health)
-            && view.silent_agents == before.silent_agents
-            && view.mass_loss == before.mass_loss;
-        let changed = registry.agent_changes_since(earlier)?;
-        has_same_contacts.then(|| changed.into_iter().collect())
+        if view.mass_loss.is_some() != before.mass_loss.is_some() {
+            return None;
+        }
+        let mut changed = registry.agent_changes_since(earlier)?;
+        add_differences(
+            &before.connected_agents,
+            &view.connected_agents,
+            &mut changed,
+        );
+        add_differences(&before.attached_at, &view.attached_at, &mut changed);
+        add_differences(&before.agent_health, &view.agent_health, &mut changed);
+        add_differences(&before.silent_agents, &view.silent_agents, &mut changed);
+        Some(changed)
     }
+}
+
+/// Adds the agents that are in only one of two versions of a map, or have different values.
+fn add_differences<V: PartialEq>(
+    old: &Map<AgentId, V>,
+    new: &Map<AgentId, V>,
+    changed: &mut BTreeSet<AgentId>,
+) {
+    if old.ptr_eq(new) {
+        return;
+    }
+    let mut old = old.iter().peekable();
+    for (id, value) in new {
+        // The versions share most entries, whose IDs need not be read.
+        if old.next_if(|(other, _)| std::ptr::eq(*other, id)).is_some() {
+            continue;
+        }
+        while let Some((removed, _)) = old.next_if(|(other, _)| *other < id) {
+            changed.insert(removed.clone());
+        }
+        if old.next_if(|(other, _)| *other == id) != Some((id, value)) {
+            changed.insert(id.clone());
+        }
+    }
+    changed.extend(old.map(|(removed, _)| removed.clone()));
 }
 
 fn condition_kinds(view: &LeaderView, agent: &AgentId) -> Vec<String> {
@@ -176,9 +207,15 @@ fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis>
     if view.mass_loss.is_some() && agent.is_reachable() {
         return None;
     }
-    match agent.is_reachable() && view.connected_agents.contains_key(&agent.id) {
-        true => view.silent_agents.get(&agent.id).copied(),
-        false => Some(now),
+    if !agent.is_reachable() {
+        Some(now)
+    } else if view.connected_agents.contains_key(&agent.id) {
+        view.silent_agents.get(&agent.id).copied()
+    } else if view.attached_at.contains_key(&agent.id) {
+        Some(now)
+    } else {
+        // The agent may only be waiting for its turn to attach to the new leader.
+        Some(now.max(view.announced_by))
     }
 }
 
@@ -244,4 +281,23 @@ fn refresh_quotas(jobs: &mut Jobs, registry: &Registry, framework: &FrameworkId)
     }
     jobs.set_quotas(quotas);
     jobs.set_guarantees(guarantees);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_added_removed_and_changed_entries_differ() {
+        let entries = ["b", "c", "e", "f", "g", "h"].map(|id| (AgentId::from(id), 1));
+        let old: Map<AgentId, i32> = entries.into_iter().collect();
+        let mut new = old.remove("b").remove("e").remove("h");
+        for (id, value) in [("a", 1), ("d", 1), ("f", 2), ("g", 1)] {
+            new.insert_mut(id.into(), value);
+        }
+        let mut changed = BTreeSet::new();
+        add_differences(&old, &new, &mut changed);
+        let changed: String = changed.iter().map(AgentId::as_str).collect();
+        assert_eq!(changed, "abdefh");
+    }
 }

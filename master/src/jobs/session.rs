@@ -9,7 +9,7 @@ use caprock_jobs::session::{self, Intervals};
 use caprock_jobs::{Jobs, QueueLimits, Record, RestoreError};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
 use caprock_model::FrameworkId;
-use caprock_process::clock;
+use caprock_process::{clock, threads};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
 use caprock_proto::mesos::v1::scheduler::{Event, call};
@@ -292,7 +292,9 @@ impl<'a> Session<'a> {
         let trouble = match answer {
             CallAnswer::Stream(stream) if stream.error.is_none() => {
                 self.stream = Some(stream);
-                return self.core.subscribed(clock::now(), &Cluster(self.master));
+                // The runner reads all agents now, which must not delay the other frameworks.
+                let cluster = Cluster(self.master);
+                return threads::compute(true, || self.core.subscribed(clock::now(), &cluster));
             }
             CallAnswer::Stream(stream)
                 if stream.error == Some(SubscribeError::FrameworkRemoved) =>

@@ -125,3 +125,19 @@ fn runner_follows_each_change_of_the_conditions() {
         assert_eq!(cluster.jobs.hosts[AGENT].conditions, kinds);
     }
 }
+
+#[test]
+fn silence_after_an_election_starts_when_every_agent_has_had_its_turn() {
+    let mut cluster = Cluster::with_silent_agent();
+    cluster.tracker = AgentTracker::default();
+    cluster.view = LeaderView {
+        announced_by: Millis(25_000),
+        ..LeaderView::default()
+    };
+    assert_eq!(cluster.silent_since(30), Some(Millis(25_000)));
+    cluster.view.connected_agents.insert_mut(id(), ());
+    cluster.view.attached_at.insert_mut(id(), Millis(35));
+    assert_eq!(cluster.silent_since(40), None);
+    cluster.view.connected_agents.remove_mut(&id());
+    assert_eq!(cluster.silent_since(50), Some(Millis(50)));
+}
