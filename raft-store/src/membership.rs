@@ -62,6 +62,7 @@ impl Node {
         let status = self.current_status();
         let member = status.members.iter().find(|member| member.id == member_id);
         let refuse = |reason: String| Err(MemberError::Refused { member_id, reason });
+        let purged = self.metrics().purged.map_or(0, |id| id.index());
         match member {
             None => return refuse("it is not a member; add it first".to_owned()),
             Some(member) if member.voter => return Ok(()),
@@ -78,6 +79,14 @@ impl Node {
                         "it is {lag} entries behind the leader; wait until it has caught up, see \
                          LAG in `caprock quorum status`"
                     ));
+                }
+                // A few entries can stand for a large state.
+                Some(_) if member.matched_index.is_some_and(|index| index.0 < purged) => {
+                    return refuse(
+                        "it needs a snapshot from the leader; wait until it has caught up, see \
+                         `caprock quorum status`"
+                            .to_owned(),
+                    );
                 }
                 Some(_) => {}
             },

@@ -90,6 +90,11 @@ async fn snapshot_resumes_after_each_reset_while_the_log_grows() {
     for reached in [1_000_000, 2_000_000] {
         let snapshot = || report(&cluster, 1, 2).snapshot;
         until("progress", || snapshot().is_some_and(|it| it.0 >= reached)).await;
+        let refusal = store.promote(2, u64::MAX, false).await.unwrap_err();
+        assert!(
+            refusal.to_string().contains("needs a snapshot"),
+            "{refusal}"
+        );
         for _ in 0..21 {
             cluster.propose("meanwhile").await;
         }
