@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use caprock_leader::LeaderView;
 use caprock_model::Millis;
 use caprock_process::clock;
 use caprock_process::metrics::Values;
@@ -90,6 +91,13 @@ async fn lead(checks: &AlarmChecks, term: u64) {
         problems.extend(certificates.clone());
         let (registry, view) = (checks.published.registry_to_keep(), checks.published.view());
         problems.extend(agent_conditions::problems(&registry, &view, &alarms.raised));
+        let ping_timeout = Duration::from_millis(checks.config.agent_ping_timeout_ms);
+        problems.extend(of_mass_loss(
+            &view,
+            &alarms.raised,
+            ping_timeout,
+            clock::now(),
+        ));
         let notices = alarms.check(&registry, &problems);
         drop((registry, view));
         if notices.is_empty() {
@@ -135,6 +143,24 @@ fn of_members(checks: &AlarmChecks) -> Problems {
     problems
 }
 
+/// Reports a mass loss of agents. The previous leader's alarm lasts until this one has counted the
+/// missing agents, which it does one ping timeout after the last has had its turn to attach.
+fn of_mass_loss(
+    view: &LeaderView,
+    raised: &BTreeMap<String, String>,
+    ping_timeout: Duration,
+    now: Millis,
+) -> Option<(String, (Severity, String))> {
+    const NAME: &str = "agents_missing";
+    let waited = Duration::from_millis(now.since(view.announced_by).0.try_into().unwrap_or(0));
+    let is_unknown = view.unconfirmed_agents > 0 && waited < ping_timeout + TICK;
+    let message = match view.mass_loss {
+        Some(count) => format!("{count} agents went missing at the same time"),
+        None => raised.get(NAME).filter(|_| is_unknown)?.clone(),
+    };
+    Some((NAME.to_owned(), (Severity::Error, message)))
+}
+
 /// Finds the members whose state differs. An alarm lasts until this leader has compared the member,
 /// or the member is removed.
 fn of_digests(checks: &AlarmChecks, term: u64, alarms: &Alarms) -> Problems {
@@ -155,10 +181,6 @@ fn of_leader(checks: &AlarmChecks) -> Problems {
         problems.insert(name.to_owned(), (severity, message));
     };
     let (member, config) = (checks.member.id, &checks.config);
-    if let Some(count) = checks.published.view().mass_loss {
-        let message = format!("{count} agents went missing at the same time");
-        add("agents_missing", Severity::Error, message);
-    }
     let rivals = crate::mesos_agents::takeover::rivals(&checks.takeover, &checks.published);
     if let Some(first) = rivals.addresses.first().filter(|_| rivals.leads) {
         let message = format!("the old Mesos master {first} has taken over in ZooKeeper");
@@ -221,4 +243,28 @@ fn of_certificates(registry: &Registry, now_ms: i64) -> Problems {
         )
     });
     first.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alarm_of_the_previous_leader_lasts_until_the_agents_are_counted() {
+        let none = BTreeMap::new();
+        let raised = BTreeMap::from([("agents_missing".to_owned(), "6 agents".to_owned())]);
+        let is_raised = |unconfirmed_agents, raised, now| {
+            let view = LeaderView {
+                announced_by: Millis(25_000),
+                unconfirmed_agents,
+                ..LeaderView::default()
+            };
+            of_mass_loss(&view, raised, Duration::from_secs(15), Millis(now)).is_some()
+        };
+        assert!(is_raised(6, &raised, 6_000));
+        assert!(is_raised(6, &raised, 40_000));
+        assert!(!is_raised(6, &raised, 41_000));
+        assert!(!is_raised(0, &raised, 6_000));
+        assert!(!is_raised(6, &none, 6_000));
+    }
 }
