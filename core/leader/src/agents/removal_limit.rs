@@ -64,7 +64,10 @@ impl LeaderState {
         if self.removal_limit.counted_at != Some(cx.now) {
             self.check_mass_loss(cx);
         }
-        if self.removal_limit.alarm.is_some() {
+        // An agent that has reconnected may be waiting for its turn to attach.
+        let known = cx.registry.agent(agent);
+        let is_waiting = known.is_some_and(|known| self.agents.waiting_session(known).is_some());
+        if self.removal_limit.alarm.is_some() || is_waiting {
             // A ping or this timer will detect the missing agent again.
             let at = cx.now + cx.config.agent_ping_timeout;
             return cx.wake(at, TimerKey::AgentDeadline(agent.to_string()));

@@ -81,6 +81,28 @@ fn agents_are_not_missing_before_all_have_had_their_turn() {
 }
 
 #[test]
+fn returned_agent_is_not_marked_unreachable_while_it_waits_for_its_turn() {
+    let config = Config {
+        reattach_rate: 1,
+        ..Config::default()
+    };
+    let mut harness = after_election(config, 1, 1);
+    harness.pass(10 * MINUTE - 1_000);
+    for agent_id in ["w", "x", "y", "z", harness.only_agent().as_str()] {
+        let session = AgentSessionId(harness.fresh());
+        let hello = Hello {
+            agent_id: agent_id.to_owned(),
+            ..Hello::default()
+        };
+        harness.step(Input::AgentConnected { session, hello });
+    }
+    harness.pass(15_000);
+    assert_eq!(harness.unreachable_agents(), 0);
+    harness.pass(1_000);
+    assert_eq!(harness.unreachable_agents(), 1, "it did not use its turn");
+}
+
+#[test]
 fn tasks_of_a_missing_agent_are_reported_when_its_timeout_expires() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
