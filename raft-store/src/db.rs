@@ -208,7 +208,7 @@ pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
 
 /// Creates the directory and syncs the entry of every new directory in its path. Otherwise a synced
 /// file could be lost together with its directory.
-fn create_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     std::fs::create_dir_all(path)?;

@@ -53,6 +53,7 @@ impl Node {
         machine: Box<dyn ErasedMachine>,
     ) -> Result<Arc<Self>, OpenError> {
         options.validate()?;
+        crate::offline::check_finished(&options.data_dir)?;
         let disk = options.clone();
         let opened = if determinism::is_simulated() {
             open_disk(&disk)?

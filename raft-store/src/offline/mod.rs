@@ -12,6 +12,7 @@ mod restore;
 mod survey;
 
 pub use recover::{Recovered, recover, recover_dry};
+pub(crate) use restore::check_finished;
 pub use restore::{RestoreTarget, restore};
 pub use survey::{Survey, TailEntry, survey};
 

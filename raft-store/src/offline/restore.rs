@@ -1,24 +1,29 @@
 //! Creates the data directory of a new cluster from a snapshot file.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use caprock_proto::caprock::raft as pb;
 
 use super::install::{Content, gap, install};
 use super::unusable;
-use crate::db::Db;
+use crate::db::{self, Db};
 use crate::file::SnapshotFile;
 use crate::identity::{FORMAT, random_id};
 use crate::snapshot::SnapshotStore;
 use crate::state::cluster_of;
 use crate::{LogIndex, MemberId, OpenError};
 
+/// The file that exists in the data directory from the start of a restore until its success.
+const UNFINISHED: &str = "restore-unfinished";
+
 /// The member and the directory to create.
 #[derive(Clone, Debug)]
 pub struct RestoreTarget {
-    /// A directory that is empty or does not exist.
+    /// A directory that is empty, does not exist, or holds an unfinished restore.
     pub data_dir: PathBuf,
     /// The ID of the member.
     pub member_id: MemberId,
@@ -53,7 +58,10 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
         let reason = format!("epoch {given} is not after the snapshot's epoch {found}");
         return Err(OpenError::Options { reason });
     }
-    check_empty(dir)?;
+    if !dir.join(UNFINISHED).exists() {
+        check_empty(dir)?;
+    }
+    begin(dir).map_err(|error| unusable(dir, error))?;
     let db = Arc::new(Db::open(dir)?.0);
     let failed = |error: anyhow::Error| unusable(dir, error);
     let snapshots = SnapshotStore::open(db.clone()).map_err(|error| unusable(dir, error))?;
@@ -85,10 +93,34 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
         file.chunks.iter().cloned().try_for_each(sink)
     })
     .map_err(failed)?;
+    let finished = std::fs::remove_file(dir.join(UNFINISHED));
+    let finished = finished.and_then(|()| File::open(dir)?.sync_all());
+    finished.map_err(|error| unusable(dir, error))?;
     Ok(LogIndex(content.last.index))
 }
 
-fn check_empty(dir: &std::path::Path) -> Result<(), OpenError> {
+/// Fails if a restore into this directory did not finish. A member would form an empty cluster.
+pub(crate) fn check_finished(dir: &Path) -> Result<(), OpenError> {
+    if !dir.join(UNFINISHED).exists() {
+        return Ok(());
+    }
+    Err(OpenError::Unreadable {
+        path: dir.to_owned(),
+        reason: "a restore into it did not finish; run `caprock snapshot restore` again".to_owned(),
+    })
+}
+
+/// Marks the directory as unfinished, and removes the database of an earlier attempt.
+fn begin(dir: &Path) -> io::Result<()> {
+    db::create_directory(dir)?;
+    File::create(dir.join(UNFINISHED))?;
+    match std::fs::remove_dir_all(db::path_in(dir)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn check_empty(dir: &Path) -> Result<(), OpenError> {
     match std::fs::read_dir(dir) {
         Ok(mut entries) => match entries.next() {
             None => Ok(()),
@@ -96,7 +128,7 @@ fn check_empty(dir: &std::path::Path) -> Result<(), OpenError> {
                 path: dir.to_owned(),
             }),
         },
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(OpenError::Unreadable {
             path: dir.to_owned(),
             reason: error.to_string(),
