@@ -249,6 +249,8 @@ fn database_options() -> rocksdb::Options {
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 * 1024 * 1024);
     options.set_max_background_jobs(2);
+    // A sync of the log would otherwise wait while a whole table is written to the disk.
+    options.set_bytes_per_sync(256 * 1024);
     if determinism::is_simulated() {
         // Writes that are not synced stay in memory, so that a simulated crash loses them.
         options.set_manual_wal_flush(true);
@@ -274,6 +276,12 @@ fn family_options(name: &str) -> rocksdb::Options {
     let mut tables = rocksdb::BlockBasedOptions::default();
     tables.set_block_cache(&rocksdb::Cache::new_lru_cache(4 * 1024 * 1024));
     options.set_block_based_table_factory(&tables);
+    if name == SM {
+        // Compactions then move only the keys of chunks, so that each snapshot is written once.
+        options.set_enable_blob_files(true);
+        options.set_min_blob_size(4 * 1024);
+        options.set_blob_compression_type(DBCompressionType::Lz4);
+    }
     // A simulated crash copies the directory, so its files must not change in the background.
     options.set_disable_auto_compactions(determinism::is_simulated());
     options

@@ -254,6 +254,32 @@ mod tests {
     }
 
     #[test]
+    fn disk_space_of_replaced_snapshots_is_freed() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = Arc::new(Db::open(dir.path()).unwrap().0);
+        let store = SnapshotStore::open(db.clone()).unwrap();
+        for _ in 0..20 {
+            let mut writer = store.begin();
+            writer.push(&vec![7; 128 << 10].into()).unwrap();
+            let snapshot = writer.finish(pb::SnapshotMeta::default());
+            store.commit(snapshot).unwrap();
+        }
+        let blobs = || {
+            let files = std::fs::read_dir(db.path()).unwrap();
+            let paths = files.map(|file| file.unwrap().path());
+            paths
+                .filter(|path| path.extension() == Some("blob".as_ref()))
+                .count()
+        };
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+        // RocksDB compacts in the background after every fourth flush.
+        while !(1..=5).contains(&blobs()) {
+            assert!(std::time::Instant::now() < deadline, "{} files", blobs());
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+
+    #[test]
     fn an_older_snapshot_does_not_replace_a_newer_one() {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(Arc::new(Db::open(dir.path()).unwrap().0)).unwrap();
