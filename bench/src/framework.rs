@@ -278,7 +278,8 @@ impl Framework {
         // cluster fills.
         let needed = self.plan.steady.saturating_sub(self.steady) / BATCH_MAX;
         for offer in offers {
-            self.world.watch.offer(self.plan.number, &offer.id.value);
+            let (id, agent) = (&offer.id.value, &offer.agent_id.value);
+            self.world.watch.offer(self.plan.number, id, agent);
             if self.offers.len() < OFFERS_HELD + needed && task::room(&offer) > 0 {
                 self.offers.push_back(offer);
             } else {

@@ -13,8 +13,8 @@ const TOP: f64 = 74.0;
 /// The gap between the upper and the lower plot.
 const GAP: f64 = 92.0;
 const SERIES: f64 = 280.0;
-const COLOURS: [&str; 6] = [
-    "#1b6ca8", "#2a9d3f", "#c4372b", "#8e44ad", "#d08700", "#444444",
+const COLOURS: [&str; PHASES.len()] = [
+    "#1b6ca8", "#2a9d3f", "#c4372b", "#8e44ad", "#d08700", "#444444", "#0f8b8d",
 ];
 /// Candidates for the distance between lines of the grid, in milliseconds.
 const STEPS: [f64; 12] = [

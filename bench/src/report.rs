@@ -18,7 +18,7 @@ pub struct Report {
     pub took_seconds: f64,
     /// The measurements from before the first fault.
     pub start: Start,
-    /// The statistics of each phase over all rounds, in chronological order.
+    /// The statistics of each phase over all rounds.
     pub phases: Vec<Phase>,
     /// The statistics of the steps before a new leader is known, over all kills.
     pub steps: Vec<Phase>,
@@ -85,19 +85,21 @@ pub struct Times {
     pub reconcile_ms: Option<f64>,
     pub every_offer_ms: Option<f64>,
     pub attached_ms: Option<f64>,
+    pub every_agent_ms: Option<f64>,
 }
 
 /// A function that reads the time of one phase from a round.
 pub type Get = fn(&Times) -> Option<f64>;
 
 /// The name of each phase, and its accessor in a round.
-pub const PHASES: [(&str, Get); 6] = [
+pub const PHASES: [(&str, Get); 7] = [
     ("new leader", |t| t.leader_ms),
     ("first offer", |t| t.offer_ms),
     ("first launch RUNNING", |t| t.launch_ms),
     ("truthful reconciliation", |t| t.reconcile_ms),
     ("every framework offered", |t| t.every_offer_ms),
     ("all agents attached", |t| t.attached_ms),
+    ("all agents offered", |t| t.every_agent_ms),
 ];
 
 impl Round {
@@ -117,6 +119,7 @@ impl Round {
             reconcile_ms: ms(marks.reconcile),
             every_offer_ms: ms(marks.every_offer),
             attached_ms: ms(marks.attached),
+            every_agent_ms: ms(marks.every_agent),
         };
         Self {
             number,

@@ -335,9 +335,10 @@ impl Bench {
         self.cluster.wait_until_whole().await?;
         self.wait_until_attached().await?;
         let audit = self.audit().await?;
-        let every_offer = self.world.watch.marks().every_offer;
+        let later = self.world.watch.marks();
         let marks = Marks {
-            every_offer,
+            every_offer: later.every_offer,
+            every_agent: later.every_agent,
             ..marks
         };
         let round = Round::new(number, fault, at, &marks, steps, missing.is_none());

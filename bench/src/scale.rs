@@ -23,7 +23,7 @@ pub struct Size {
 }
 
 /// Names and units of what is measured.
-pub const FIGURES: [(&str, &str); 12] = [
+pub const FIGURES: [(&str, &str); 13] = [
     ("all agents attached first", "s"),
     ("memory of the leader", "MB"),
     ("memory of a follower", "MB"),
@@ -36,9 +36,10 @@ pub const FIGURES: [(&str, &str); 12] = [
     ("broken while filling", "sessions"),
     ("write, p99", "ms"),
     ("write during a snapshot, p99", "ms"),
+    ("fault to all agents offered, p50", "ms"),
 ];
 /// The failover phases to show, as indexes into [`PHASES`].
-const SHOWN: [usize; 4] = [0, 1, 2, 5];
+const SHOWN: [usize; 5] = [0, 1, 2, 5, 6];
 
 /// The number of tasks for which the timeout is extended by its original length.
 const TASKS_PER_TIMEOUT: f64 = 250_000.0;
@@ -67,7 +68,7 @@ pub async fn measure(options: Options, agents: usize, tasks_per_agent: usize) ->
 impl Size {
     fn of(report: &Report) -> Self {
         let start = &report.start;
-        let [leader, offer, launch, attached] = SHOWN.map(|place| {
+        let [leader, offer, launch, attached, offered] = SHOWN.map(|place| {
             let phase = &report.phases[place];
             (phase.rounds > 0).then_some(phase.p50_ms)
         });
@@ -84,6 +85,7 @@ impl Size {
             Some(start.reconnects as f64),
             start.write_p99_ms.map(|[outside, _]| outside),
             start.write_p99_ms.map(|[_, during]| during),
+            offered,
         ];
         Self {
             agents: report.options.agents,
@@ -201,6 +203,7 @@ mod tests {
             "first offer",
             "first launch RUNNING",
             "all agents attached",
+            "all agents offered",
         ];
         assert_eq!(named, expected);
     }

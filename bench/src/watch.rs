@@ -1,7 +1,7 @@
 //! A stopwatch for each fault. Agents and frameworks report what they observe, and it derives the
 //! round's times.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,7 @@ struct Round {
     term_before: u64,
     makers_before: BTreeSet<String>,
     offered: BTreeSet<usize>,
+    offered_agents: HashSet<String>,
     reconciled: BTreeSet<usize>,
     marks: Marks,
 }
@@ -52,6 +53,8 @@ pub struct Marks {
     pub reconcile: Option<Duration>,
     /// All agents are attached to the leader.
     pub attached: Option<Duration>,
+    /// The new leader has offered every agent.
+    pub every_agent: Option<Duration>,
 }
 
 impl Marks {
@@ -92,6 +95,7 @@ impl Watch {
             term_before: state.term,
             makers_before: state.makers.clone(),
             offered: BTreeSet::new(),
+            offered_agents: HashSet::new(),
             reconciled: BTreeSet::new(),
             marks: Marks::default(),
         });
@@ -162,18 +166,21 @@ impl Watch {
 
     /// Records that a framework received an offer. The offer ID begins with the master ID of the
     /// leader that made it.
-    pub fn offer(&self, framework: usize, offer: &str) {
+    pub fn offer(&self, framework: usize, offer: &str, agent: &str) {
         let maker = offer.rsplit_once('-').map_or(offer, |(maker, _)| maker);
         let mut state = self.lock();
         if !state.makers.contains(maker) {
             state.makers.insert(maker.to_owned());
         }
-        let frameworks = state.frameworks;
+        let (frameworks, agents) = (state.frameworks, state.attached.len());
         let Some(round) = state.round.as_mut() else {
             return;
         };
         if round.makers_before.contains(maker) {
             return;
+        }
+        if round.offered_agents.insert(agent.to_owned()) && round.offered_agents.len() == agents {
+            round.marks.every_agent = Some(round.began.elapsed());
         }
         round.offered.insert(framework);
         if round.marks.every_offer.is_none() {
@@ -228,22 +235,22 @@ mod tests {
         let watch = Watch::new(1, 2);
         watch.leads(1);
         watch.attached(0, 1);
-        watch.offer(0, "m1-O1");
+        watch.offer(0, "m1-O1", "a");
         let before = Instant::now();
         watch.begin(before + Duration::from_nanos(1));
         watch.leads(1);
         watch.attached(0, 1);
-        watch.offer(1, "m1-O2");
+        watch.offer(1, "m1-O2", "a");
         watch.running(before);
         watch.reconciled(0);
         assert_eq!(watch.marks(), Marks::default());
 
         watch.leads(2);
-        watch.offer(1, "m2-O1");
+        watch.offer(1, "m2-O1", "a");
         let marks = watch.marks();
-        assert!(marks.leader.is_some() && marks.offer.is_some());
+        assert!(marks.leader.is_some() && marks.offer.is_some() && marks.every_agent.is_some());
         assert_eq!((marks.every_offer, marks.attached), (None, None));
-        watch.offer(0, "m2-O2");
+        watch.offer(0, "m2-O2", "a");
         watch.attached(0, 2);
         watch.reconciled(1);
         assert_eq!(watch.marks().missing(), Some("a launch"));

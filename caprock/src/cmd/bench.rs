@@ -120,6 +120,7 @@ impl Row for SizeRow {
         "BROKEN",
         "WRITE P99",
         "IN SNAPSHOT",
+        "ALL OFFERED",
     ];
 
     fn cells(&self) -> Vec<String> {
