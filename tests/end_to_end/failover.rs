@@ -70,6 +70,27 @@ async fn the_new_leader_answers_reconciliation_before_any_agent_is_back() -> Res
 }
 
 #[tokio::test]
+async fn new_leader_knows_which_agents_are_in_sync_before_they_reregister() -> Result<()> {
+    let mut cluster = Cluster::start_with(3, 0, &["--reattach-rate=1"]).await?;
+    for place in 0..3 {
+        cluster.wait_until_caught_up(place).await;
+    }
+    for _ in 0..8 {
+        cluster.start_agent(&[])?;
+    }
+    cluster.wait_for_agents(8).await;
+    cluster.kill_leader().await;
+    eventually("an active agent that has not reregistered", async || {
+        let metrics = wire::metrics(&cluster.masters[cluster.leader().await].address()).await?;
+        let seen = ["master/slaves_active", "caprock/agents_unconfirmed"].map(|it| metrics[it]);
+        anyhow::ensure!(seen[0] + seen[1] > 8.0, "{seen:?}");
+        Ok(())
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn stopped_leader_transfers_leadership_first() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let leader = cluster.stop_leader().await;

@@ -179,7 +179,12 @@ impl World {
         self.members[member].office = Some(term);
         self.members[member].known_term = term;
         let master = master_info(member, term);
-        self.announce(member);
+        // With slow turns, the leader announces itself to one agent after another.
+        for other in 0..self.members.len() {
+            if (other != member) == self.case.has_slow_turns() {
+                self.announce(other);
+            }
+        }
         self.step_member(member, Input::Elected { term, master });
         self.start_runner(member);
         self.observe_office(member);
@@ -255,6 +260,9 @@ impl World {
         if let from_agent::Message::Health(report) = &message {
             let has_conditions = !report.conditions.is_empty();
             self.oracles.conditions.note_report(pipe, has_conditions);
+        }
+        if let from_agent::Message::InSync(notice) = &message {
+            self.oracles.conditions.note_sync(pipe, &notice.agent_id);
         }
         match message {
             from_agent::Message::Hello(hello) => {

@@ -93,7 +93,16 @@ impl Case {
     /// Returns the settings of a member's leader.
     pub fn leader(&self, member: usize) -> Config {
         let has_jobs = !self.job_requests.is_empty();
-        Sizing::of(self.seed).apply_to(self.pace.leader(member), has_jobs)
+        let mut config = Sizing::of(self.seed).apply_to(self.pace.leader(member), has_jobs);
+        if self.has_slow_turns() {
+            config.reattach_rate = 1;
+        }
+        config
+    }
+
+    /// Returns whether agents wait for their turn to attach for as long as in a large cluster.
+    pub fn has_slow_turns(&self) -> bool {
+        self.seed % 3 == 1
     }
 }
 

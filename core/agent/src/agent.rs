@@ -47,6 +47,8 @@ pub struct Agent {
     pub(crate) fence: Fence,
     pub(crate) links: BTreeMap<LinkId, Link>,
     pub(crate) attachment: Option<Attachment>,
+    /// The epoch whose log has everything that this agent runs, if followers may rely on that.
+    pub(crate) in_sync_with: Option<u64>,
     pub(crate) frameworks: BTreeMap<FrameworkId, Framework>,
     pub(crate) owners: BTreeMap<ContainerId, ContainerOwner>,
     pub(crate) connections: BTreeMap<ConnectionId, (FrameworkId, ExecutorId)>,
@@ -98,6 +100,7 @@ impl Agent {
             fence: Fence::default(),
             links: BTreeMap::new(),
             attachment: None,
+            in_sync_with: None,
             frameworks: BTreeMap::new(),
             owners: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -210,6 +213,7 @@ impl Agent {
     pub fn flush(&mut self, out: &mut Effects) {
         self.review_evictions();
         self.announce_updates();
+        self.announce_sync();
         for (framework, executor) in std::mem::take(&mut self.resized) {
             self.resize_container(&framework, &executor);
         }

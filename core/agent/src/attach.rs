@@ -173,6 +173,7 @@ impl Agent {
         };
         let now = self.now;
         let exits = self.establish(attached.master_id, silence);
+        self.note_in_sync(leadership.epoch);
         self.wake(now + silence, TimerKey::MasterSilence);
         self.log(
             LogLine::info("registered with the leader")

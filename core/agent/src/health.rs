@@ -25,6 +25,13 @@ pub(crate) struct Health {
     report: Option<session::Health>,
 }
 
+impl Health {
+    pub fn has_conditions(&self) -> bool {
+        let report = self.report.as_ref();
+        report.is_some_and(|report| !report.conditions.is_empty())
+    }
+}
+
 impl Agent {
     pub(crate) fn measured(&mut self, readings: Vec<Reading>) {
         let recovery = self.config.condition_recovery_period;

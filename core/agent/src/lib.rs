@@ -50,6 +50,7 @@ mod group;
 mod health;
 mod history;
 mod ids;
+mod in_sync;
 mod kill;
 mod launch;
 mod lifecycle;

@@ -25,6 +25,10 @@ pub(crate) struct Link {
     pub last_framework: Option<FrameworkInfo>,
     /// Whether `HasUpdates` was sent since the agent was last attached.
     pub knows_of_updates: bool,
+    /// The epoch of the master, if it last reported that it is a follower in this agent's cluster.
+    pub follower_epoch: Option<u64>,
+    /// Whether the master holds this agent's `InSync` notice.
+    pub knows_of_sync: bool,
 }
 
 impl Agent {
@@ -143,6 +147,12 @@ impl Agent {
         if let Some(found) = self.links.get_mut(&link) {
             found.takes_digest = standing.takes_digest;
             found.attach_at = attach_at;
+            let follows = !standing.is_leader && !standing.cluster_id.is_empty();
+            found.follower_epoch = follows.then_some(leadership.epoch);
+            // The follower may have been the leader in the meantime, which discards all notices.
+            if follows && self.in_sync_with == found.follower_epoch {
+                found.knows_of_sync = false;
+            }
         }
         let here = self
             .attachment
@@ -182,7 +192,9 @@ impl Agent {
             .attachment
             .as_ref()
             .is_some_and(|attachment| attachment.link == link && attachment.is_established());
-        if attached_here && !ping.attached {
+        if attached_here && ping.attached {
+            self.note_in_sync(sender.leadership.epoch);
+        } else if attached_here {
             self.warn("the leader does not consider this agent registered; reregistering");
             self.detach();
             self.try_attach();

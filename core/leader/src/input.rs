@@ -45,6 +45,8 @@ pub enum TimerKey {
     OfferExpiry(String),
     /// Announce this leader to the next batch of agents.
     GiveTurns,
+    /// Stop offering the agent of this stream if it has not attached although it was asked to.
+    EndSync(AgentSessionId),
     /// Ping the attached agents and count the misses.
     PingAgents,
     /// Send the next batch of pings.

@@ -19,7 +19,7 @@ impl LeaderState {
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 
-    /// Checks that offers exist only for connected frameworks and attached agents.
+    /// Checks that offers exist only for connected frameworks and agents.
     fn check_offers(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (id, offer) in self.offers.iter() {
@@ -29,7 +29,7 @@ impl LeaderState {
                     offer.framework
                 ));
             }
-            if self.agents.attached_session(&offer.agent).is_none() {
+            if !self.agents.connected().contains_key(&offer.agent) {
                 found.push(format!(
                     "offer {id} is on agent {}, which is disconnected",
                     offer.agent

@@ -295,6 +295,7 @@ impl LeaderState {
             TimerKey::FrameworkDeadline(id) => self.framework_deadline(cx, &id.into()),
             TimerKey::OfferExpiry(id) => self.offer_handler().expire(cx, &id.into()),
             TimerKey::GiveTurns => self.give_turns(cx),
+            TimerKey::EndSync(session) => self.end_sync(cx, session),
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
             TimerKey::Reregistration => self.reregistration_deadline(cx),

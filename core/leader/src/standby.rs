@@ -1,14 +1,17 @@
 //! What a follower keeps ready, so that the cost of taking over does not grow with the cluster.
 //!
 //! A standby has the parts of a leader's state that take one step per agent to build: the agents,
-//! their open streams, the order in which they will attach, and the allocator's totals. It produces
-//! no effects. No agent is attached to it, so each agent still stores the new term before it
-//! receives an order.
+//! their open streams, which of them are in sync with the log, the order in which they will attach,
+//! and the allocator. It produces no effects. No agent is attached to it, so each agent still stores
+//! the new term before it receives an order.
 
-use caprock_model::Millis;
+use std::collections::BTreeSet;
+
+use caprock_model::task::is_terminal;
+use caprock_model::{AgentId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::session::from_agent;
 use caprock_proto::mesos::v1::MasterInfo;
-use caprock_registry::Registry;
+use caprock_registry::{Registry, Task};
 
 use crate::allocate::Allocation;
 use crate::config::Config;
@@ -22,6 +25,8 @@ pub(crate) struct Standby {
     state: Box<LeaderState>,
     /// The registry that `state` was derived from.
     seen: Option<Registry>,
+    /// The tasks whose launch or kill may not have reached their agent.
+    in_flight: BTreeSet<(FrameworkId, TaskId)>,
 }
 
 impl Standby {
@@ -30,6 +35,7 @@ impl Standby {
         Self {
             state: Box::new(state),
             seen: None,
+            in_flight: BTreeSet::new(),
         }
     }
 
@@ -48,6 +54,13 @@ impl Standby {
         });
         state.agents.recover(seen.as_ref(), registry, &changed);
         state.refresh_allocator(registry);
+        // Tasks that the journal has missed only wait for their agent's regular turn.
+        let tasks = seen.and_then(|seen| registry.task_changes_since(&seen));
+        self.in_flight.extend(tasks.into_iter().flatten());
+        self.in_flight.retain(|(framework, task)| {
+            let task = registry.task(framework, task);
+            task.is_some_and(|task| is_in_flight(task))
+        });
     }
 
     /// Tracks the streams of agents, and ignores all other inputs.
@@ -62,6 +75,10 @@ impl Standby {
                 session,
                 message: from_agent::Message::HasUpdates(_),
             } => pace.prefer(now, *session),
+            Input::AgentMessage {
+                session,
+                message: from_agent::Message::InSync(notice),
+            } => agents.note_in_sync(*session, &notice.agent_id),
             Input::AgentDisconnected(session) => {
                 agents.close(*session);
                 pace.remove(*session);
@@ -80,10 +97,18 @@ impl Standby {
         self.follow(cx.config, cx.registry);
         let LeaderState {
             mut agents,
-            pace,
+            mut pace,
             mut allocation,
             ..
         } = *self.state;
+        let tasks = self.in_flight.iter();
+        let tasks = tasks.filter_map(|(framework, task)| cx.registry.task(framework, task));
+        let busy: BTreeSet<&AgentId> = tasks.map(|task| &task.agent_id).collect();
+        for agent in busy.into_iter().filter_map(|id| cx.registry.agent(id)) {
+            if let Some(session) = agents.waiting_session(agent) {
+                pace.prefer(cx.now, session);
+            }
+        }
         agents.set_leader(&master);
         allocation.set_seed(term);
         Box::new(LeaderState {
@@ -93,4 +118,8 @@ impl Standby {
             ..LeaderState::new(cx.config, term, cx.now, master)
         })
     }
+}
+
+fn is_in_flight(task: &Task) -> bool {
+    !is_terminal(task.latest_state) && (task.statuses.is_empty() || task.kill.is_some())
 }

@@ -28,7 +28,8 @@ pub struct LeaderView {
     pub offers: RedBlackTreeMapSync<OfferId, Arc<OfferView>>,
     /// Frameworks with an open stream.
     pub connected_frameworks: RedBlackTreeMapSync<FrameworkId, ()>,
-    /// Agents with an attached session.
+    /// The agents that are attached, or that were in sync with the log at the election and wait for
+    /// their turn to attach.
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,

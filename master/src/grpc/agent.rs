@@ -188,7 +188,7 @@ fn is_of_kind(message: &from_agent::Message, is_mesos: bool) -> bool {
             attach.registration_id.starts_with(MESOS_REGISTRATION) == is_mesos
                 && !attach.registration_id.starts_with(IMPORTED_REGISTRATION)
         }
-        from_agent::Message::Confirm(_) => !is_mesos,
+        from_agent::Message::Confirm(_) | from_agent::Message::InSync(_) => !is_mesos,
         _ => true,
     }
 }
@@ -221,6 +221,7 @@ fn agent_id(message: &from_agent::Message) -> &str {
     match message {
         from_agent::Message::Attach(attach) => &attach.agent_id,
         from_agent::Message::Confirm(confirm) => &confirm.agent_id,
+        from_agent::Message::InSync(notice) => &notice.agent_id,
         _ => "",
     }
 }

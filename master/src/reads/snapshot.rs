@@ -121,7 +121,7 @@ impl Snapshot {
             && self.view.conditions(&agent.id).is_empty()
     }
 
-    /// Returns whether the agent has a session with this leader.
+    /// Returns whether the agent is attached to this leader, or is in sync and about to attach.
     pub fn is_attached(&self, agent: &Agent) -> bool {
         agent.is_reachable() && self.view.connected_agents.contains_key(&agent.id)
     }
@@ -134,11 +134,12 @@ impl Snapshot {
         came_back.max(agent.reregistered_at)
     }
 
-    /// Iterates over the agents that have not reregistered since the election but are not yet
+    /// Iterates over the agents that have been out of contact since the election but are not yet
     /// considered lost.
     pub fn awaited_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.reachable_agents()
             .filter(|agent| !self.view.attached_at.contains_key(&agent.id))
+            .filter(|agent| !self.is_attached(agent))
     }
 
     /// Iterates over the agents that count as members of the cluster.

@@ -1,8 +1,10 @@
 //! Property: an agent is not offered once its leader has been told of a condition, and every
-//! condition clears after its cause has gone.
+//! condition clears after its cause has gone. An agent that has not attached is offered only while
+//! the leader holds its notice that it is in sync.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::AgentId;
 use caprock_proto::mesos::v1::Offer;
 
 use super::property::CONDITIONS;
@@ -16,11 +18,21 @@ pub struct Conditions {
     attached: BTreeSet<PipeId>,
     /// The connections whose last delivered report has a condition.
     raised: BTreeSet<PipeId>,
+    /// The agent ID in the last `InSync` notice that was delivered on each connection.
+    in_sync: BTreeMap<PipeId, String>,
 }
 
 impl Conditions {
     pub fn note_attached(&mut self, pipe: PipeId) {
         self.attached.insert(pipe);
+    }
+
+    pub fn note_sync(&mut self, pipe: PipeId, agent: &str) {
+        self.in_sync.insert(pipe, agent.to_owned());
+        // Only an agent without conditions sends the notice.
+        if !agent.is_empty() {
+            self.raised.remove(&pipe);
+        }
     }
 
     pub fn note_report(&mut self, pipe: PipeId, has_conditions: bool) {
@@ -33,7 +45,9 @@ impl Conditions {
 
 impl World {
     pub fn judge_offered_agents(&mut self, member: usize, fresh: &[&Offer]) {
-        let Conditions { attached, raised } = &self.oracles.conditions;
+        let Conditions {
+            attached, raised, ..
+        } = &self.oracles.conditions;
         let is_unhealthy = |pipe: &PipeId| attached.contains(pipe) && raised.contains(pipe);
         let offered = self.agents.iter().find(|host| {
             host.links.get(&member).is_some_and(is_unhealthy)
@@ -41,6 +55,20 @@ impl World {
         });
         if let Some(host) = offered {
             let text = format!("agent {} is offered, and has a condition", host.id);
+            return self.fail(CONDITIONS, text);
+        }
+        let state = &self.members[member];
+        let (view, in_sync) = (state.leader.view(), &self.oracles.conditions.in_sync);
+        let is_known = |id: &String| {
+            view.attached_at.contains_key(&AgentId::from(id.as_str()))
+                || state
+                    .hellos
+                    .keys()
+                    .any(|pipe| in_sync.get(pipe) == Some(id))
+        };
+        let mut ids = fresh.iter().map(|offer| &offer.agent_id.value);
+        if let Some(id) = ids.find(|id| !is_known(id)) {
+            let text = format!("agent {id} is offered, but is neither attached nor in sync");
             self.fail(CONDITIONS, text);
         }
     }

@@ -11,6 +11,7 @@ mod drain;
 mod eviction;
 mod fence;
 mod health;
+mod in_sync;
 mod launch;
 mod life;
 mod operations;

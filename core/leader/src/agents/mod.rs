@@ -6,6 +6,7 @@ pub(crate) mod attach;
 pub(crate) mod confirm;
 pub(crate) mod drains;
 mod health;
+mod in_sync;
 pub(crate) mod liveness;
 pub(crate) mod machines;
 mod news;
@@ -109,6 +110,8 @@ struct Link {
     waits: bool,
     /// The problems last reported on it.
     health: Option<Arc<Health>>,
+    /// The agent that reported on it that it is in sync with the log.
+    in_sync: Option<AgentId>,
 }
 
 /// All agents and their streams.
@@ -126,6 +129,9 @@ pub(crate) struct Agents {
     by_address: BTreeMap<String, AgentId>,
     /// Uncommitted first registrations, each with the stream that requested it most recently.
     pub admitting: BTreeMap<String, (AgentSessionId, Box<Attach>)>,
+    /// The agents that are in sync and have not attached in this term, with their streams.
+    in_sync: BTreeMap<AgentId, AgentSessionId>,
+    /// The peers that are attached or in sync.
     connected: RedBlackTreeMapSync<AgentId, ()>,
     attached_at: RedBlackTreeMapSync<AgentId, Millis>,
     health: Map<AgentId, Arc<Health>>,
@@ -166,6 +172,7 @@ impl Agents {
                 true => self.peer_or_new(id).predates_election = true,
                 false => drop(self.remove(id)),
             }
+            self.update_connected(id);
         }
         self.doubtful.clear();
         self.swept = registry.journal_mark();
@@ -241,7 +248,7 @@ impl Agents {
         stale.cloned().collect()
     }
 
-    /// Iterates over the attached agents, starting after `last` and wrapping around.
+    /// Iterates over the connected agents, starting after `last` and wrapping around.
     pub fn around(&self, last: &AgentId) -> impl Iterator<Item = &AgentId> {
         let after = self.connected.range((Excluded(last.clone()), Unbounded));
         after
@@ -292,13 +299,15 @@ impl Agents {
     /// Returns the agent's stream if it is still waiting for its turn after an election.
     pub fn waiting_session(&self, agent: &Agent) -> Option<AgentSessionId> {
         let names = [agent.id.as_str(), agent.info.hostname.as_str()];
-        let session = *names.into_iter().find_map(|name| self.named.get(name))?;
+        let named = || names.into_iter().find_map(|name| self.named.get(name));
+        let session = *self.in_sync.get(&agent.id).or_else(named)?;
         let link = self.links.get(&session)?;
         (link.waits && link.agent.is_none()).then_some(session)
     }
 
     /// Removes a stream and returns the agent that was using it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
+        self.end_sync(session);
         let link = self.links.remove(&session)?;
         if self.named.get(&link.name) == Some(&session) {
             self.named.remove(&link.name);
@@ -344,17 +353,34 @@ impl Agents {
     }
 
     pub fn set_presence(&mut self, agent: &AgentId, presence: Presence) {
-        match presence {
-            Presence::Attached(_) => self.connected.insert_mut(agent.clone(), ()),
-            Presence::Recovered | Presence::Disconnected { .. } => {
-                self.connected.remove_mut(agent);
-                self.forget_health(agent);
-            }
+        if !matches!(presence, Presence::Attached(_)) {
+            self.forget_health(agent);
         }
         let peer = self.peer_or_new(agent);
         let before = std::mem::replace(&mut peer.presence, presence);
         self.unconfirmed -= usize::from(before == Presence::Recovered);
         self.unconfirmed += usize::from(presence == Presence::Recovered);
+        self.in_sync.remove(agent);
+        self.update_connected(agent);
+    }
+
+    fn is_connected(&self, agent: &AgentId, peer: &Peer) -> bool {
+        // A notice does not count if the agent was unreachable at the election.
+        matches!(peer.presence, Presence::Attached(_))
+            || (peer.predates_election && self.in_sync.contains_key(agent))
+    }
+
+    fn update_connected(&mut self, agent: &AgentId) {
+        let peer = self.peers.get(agent);
+        let is_connected = peer.is_some_and(|peer| self.is_connected(agent, peer));
+        if is_connected == self.connected.contains_key(agent) {
+            return;
+        }
+        match is_connected {
+            true => self.connected.insert_mut(agent.clone(), ()),
+            false => drop(self.connected.remove_mut(agent)),
+        }
+        self.touch(agent);
     }
 
     /// Returns the shared volumes used by uncommitted launches on an agent.
@@ -400,12 +426,11 @@ impl Agents {
         &self.connected
     }
 
-    /// Returns whether the agent may be offered: it is attached, with no pending removal or
-    /// attachment.
+    /// Returns whether the agent may be offered: it is attached or in sync, with no pending removal
+    /// or attachment.
     pub fn is_active(&self, agent: &AgentId) -> bool {
         self.peers.get(agent).is_some_and(|peer| {
-            let attached = matches!(peer.presence, Presence::Attached(_));
-            attached && !peer.removing && peer.attachments == 0
+            self.is_connected(agent, peer) && !peer.removing && peer.attachments == 0
         })
     }
 
@@ -434,9 +459,15 @@ impl Agents {
         if assigned.collect::<BTreeSet<_>>() != self.assigned {
             found.push("the index of agent streams is inconsistent".to_owned());
         }
+        if !self
+            .in_sync
+            .values()
+            .all(|session| self.is_linked(*session))
+        {
+            found.push("an agent without a stream counts as in sync".to_owned());
+        }
         for (agent, peer) in &self.peers {
-            let attached = matches!(peer.presence, Presence::Attached(_));
-            if attached != self.connected.contains_key(agent) {
+            if self.is_connected(agent, peer) != self.connected.contains_key(agent) {
                 found.push(format!("the view of agent {agent} is stale"));
             }
             if let Presence::Attached(session) = peer.presence
@@ -487,6 +518,11 @@ impl LeaderState {
             Message::Fenced(fenced) => return self.fenced_off(cx, session, fenced),
             Message::Health(health) => return self.health_reported(cx, session, &health),
             Message::HasUpdates(_) => return self.pace.prefer(cx.now, session),
+            Message::InSync(notice) if notice.agent_id.is_empty() => {
+                return self.end_sync(cx, session);
+            }
+            // The notice was meant for a follower. This leader waits until the agent has attached.
+            Message::InSync(_) => return,
             message => message,
         };
         // Messages sent before attaching, or on a replaced stream, can be dropped: the agent
@@ -521,6 +557,7 @@ impl LeaderState {
             | Message::Confirm(_)
             | Message::Fenced(_)
             | Message::HasUpdates(_)
+            | Message::InSync(_)
             | Message::Health(_) => {}
         }
     }
@@ -529,6 +566,7 @@ impl LeaderState {
     /// that it was deposed.
     fn fenced_off(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId, fenced: Fenced) {
         cx.metrics.count(metrics::FENCED_ORDERS);
+        self.end_sync(cx, session);
         let agent = self.agents.attached_on(session).cloned();
         let name = agent.as_ref().map_or("?", |agent| agent.as_str());
         cx.log(LogLine::warn(FENCED).agent(name).detail(format!(
@@ -542,6 +580,7 @@ impl LeaderState {
 
     /// Handles a closed stream. The agent's offers become invalid, but its tasks keep running.
     pub(crate) fn agent_disconnected(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
+        self.end_sync(cx, session);
         let attached = self.agents.attached_on(session).is_some();
         let Some(agent) = self.agents.close(session) else {
             return;

@@ -1,7 +1,7 @@
 //! Implements `--reattach-rate`, the number of agents per second that are asked to attach. After an
 //! election, all agents are already connected. Each one is told about the new leader only when its
 //! turn comes, because even one message per agent would significantly delay the first offers.
-//! Agents that have status updates to deliver take the first turns.
+//! Agents with a status update, a launch or a kill in flight take the first turns.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const PREFERENCE: DurationMs = DurationMs::from_secs(60);
 pub(crate) struct Pace {
     /// The streams waiting for a turn. A leader has a timer set whenever this is not empty.
     waiting: BTreeSet<AgentSessionId>,
-    /// The waiting streams whose agents have updates, and when the last one was added.
+    /// The waiting streams whose agents have work in flight, and when the last one was added.
     preferred: BTreeSet<AgentSessionId>,
     preferred_at: Millis,
     /// The time of the next turn, in microseconds because the rate may exceed one per millisecond.

@@ -357,6 +357,7 @@ impl LeaderState {
         self.filters.forget_agent(agent);
         self.inverse.forget_agent(agent);
         self.windows.forget(agent);
+        self.agents.forget_sync(agent);
         let session = self.agents.attached_session(agent);
         let Some(peer) = self.agents.remove(agent) else {
             return;

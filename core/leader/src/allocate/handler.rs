@@ -53,6 +53,7 @@ impl AllocationHandler<'_> {
         self.refresh(cx.registry);
         let allocation = &mut *self.allocation;
         allocation.wake_at = None;
+        allocation.is_settled = true;
         for agent in allocation.failures.lift() {
             allocation.mirror.allocator.wake(&agent);
         }
@@ -72,6 +73,14 @@ impl AllocationHandler<'_> {
         let mut dirty = std::mem::take(&mut allocation.dirty);
         let mut everything = std::mem::take(&mut allocation.everything);
         let asked_at = allocation.asked_at.take();
+        // Until the first interval, only attached agents are offered. The first framework to
+        // resubscribe would otherwise get the whole cluster, and its offers would delay the others.
+        if !allocation.is_settled
+            && self.agents.has_any_in_sync()
+            && std::mem::take(&mut everything)
+        {
+            dirty.extend(self.agents.attached_at().keys().cloned());
+        }
         let most = cx.config.agents_per_run;
         // All other placement policies need to compare all agents.
         let may_slice = matches!(cx.config.placement, Placement::Random);

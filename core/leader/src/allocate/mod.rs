@@ -45,6 +45,8 @@ pub(crate) struct Allocation {
     dirty: BTreeSet<AgentId>,
     /// Whether demand has changed, so that all agents must be visited.
     everything: bool,
+    /// Whether a periodic allocation has run in this term.
+    is_settled: bool,
     round: Round,
     wake_at: Option<Millis>,
     /// When the oldest pending run was requested.
@@ -80,6 +82,7 @@ impl Allocation {
         Self {
             dirty: BTreeSet::new(),
             everything: false,
+            is_settled: false,
             round: Round::default(),
             wake_at: None,
             asked_at: None,

@@ -20,7 +20,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Starts a pass over all attached agents.
+    /// Starts a pass over all connected agents.
     pub fn begin(&mut self, agents: &Agents) {
         self.left = agents.connected().size();
         self.deferred.clear();

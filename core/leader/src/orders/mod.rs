@@ -23,9 +23,14 @@ use crate::shared_order::{Kind, SharedOrder};
 use tasks::TaskOrders;
 
 fn send(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId, order: Order) {
-    if let Some(session) = agents.attached_session(agent) {
-        let order = session::Order { order: Some(order) };
-        cx.to_agent(session, from_master::Message::Order(order));
+    match (agents.attached_session(agent), order) {
+        (Some(session), order) => {
+            let order = session::Order { order: Some(order) };
+            cx.to_agent(session, from_master::Message::Order(order));
+        }
+        // A framework may run on every agent, and they must not all attach at once.
+        (None, Order::ShutdownFramework(_)) => {}
+        (None, _) => hurry(cx, agents, agent),
     }
 }
 
@@ -57,6 +62,7 @@ pub(crate) fn greet(cx: &mut StepContext<'_>, agents: &Agents, session: AgentSes
         attach_after_ms: 0,
     };
     cx.to_agent(session, from_master::Message::Standing(standing));
+    agents.await_attachment(cx, session);
 }
 
 /// Tells the agent on this stream that it is not attached.
@@ -71,10 +77,7 @@ pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
 /// Lets an agent with pending work attach without waiting for its turn, which can take seconds in a
 /// large cluster.
 fn hurry(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
-    let known = cx
-        .registry
-        .agent(agent)
-        .filter(|_| agents.attached_session(agent).is_none());
+    let known = cx.registry.agent(agent);
     if let Some(session) = known.and_then(|known| agents.waiting_session(known)) {
         greet(cx, agents, session);
     }
@@ -108,7 +111,6 @@ pub(crate) fn launch(
 
 /// Kills a task using the kill policy recorded in the log.
 pub(crate) fn kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {
-    hurry(cx, agents, &task.agent_id);
     send(cx, agents, &task.agent_id, kill_order(task));
 }
 

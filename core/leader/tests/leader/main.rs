@@ -16,6 +16,7 @@ mod failures;
 mod gathering;
 mod harness;
 mod held_calls;
+mod in_sync;
 mod keys;
 mod lives;
 mod operations;

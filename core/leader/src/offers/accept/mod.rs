@@ -129,8 +129,8 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Returns whether tasks may be launched on the agent. New offers require an attached agent,
-    /// but a previous leader's offer may be used before the agent has attached. The agent then
+    /// Returns whether tasks may be launched on the agent. New offers require a connected agent,
+    /// but a previous leader's offer may be used for any agent that is expected to attach. An agent
     /// receives its orders when it attaches.
     fn may_launch_on(&self, agent: &Agent, basis: &Basis) -> bool {
         let id = &agent.id;
