@@ -125,21 +125,25 @@ impl CheckpointStore {
     }
 
     /// Writes the changes atomically and in order, syncing if any of them must survive a power
-    /// loss. If the disk is full, frees space and retries.
-    pub fn write(&mut self, changes: &[Write]) -> Result<(), StoreError> {
-        match self.write_once(changes) {
+    /// loss. `written` is called before the sync. If the disk is full, frees space and retries.
+    pub fn write(
+        &mut self,
+        changes: &[Write],
+        mut written: impl FnMut(),
+    ) -> Result<(), StoreError> {
+        match self.write_once(changes, &mut written) {
             Err(StoreError::Full(_)) => {
                 disk_reserve::make_room(&self.work_dir);
                 // After a failed write, RocksDB rejects all further writes until it is reopened.
                 self.db = None;
                 self.db = Self::open_once(&self.work_dir)?.db;
-                self.write_once(changes)
+                self.write_once(changes, written)
             }
             other => other,
         }
     }
 
-    fn write_once(&self, changes: &[Write]) -> Result<(), StoreError> {
+    fn write_once(&self, changes: &[Write], written: impl FnOnce()) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         for change in changes {
             let key = change.key.encode();
@@ -148,10 +152,13 @@ impl CheckpointStore {
                 None => batch.delete(&key),
             }
         }
-        let mut options = WriteOptions::default();
-        options.set_sync(changes.iter().any(|change| change.outlasts_power));
-        let written = self.db().write_opt(batch, &options);
-        written.map_err(|error| failure(&self.work_dir, error))
+        let failed = |error| failure(&self.work_dir, error);
+        self.db().write(batch).map_err(failed)?;
+        written();
+        if changes.iter().any(|change| change.outlasts_power) {
+            self.db().flush_wal(true).map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Returns whether the boot ID differs from the recorded one.
@@ -276,7 +283,7 @@ mod tests {
             let mut store = CheckpointStore::open(work.path()).unwrap();
             assert_eq!(store.records().unwrap(), []);
             store
-                .write(&[put(framework("b"), "2"), put(Key::Fence, "1")])
+                .write(&[put(framework("b"), "2"), put(Key::Fence, "1")], || {})
                 .unwrap();
             let delete = Write {
                 key: framework("b"),
@@ -284,7 +291,10 @@ mod tests {
                 outlasts_power: true,
             };
             store
-                .write(&[put(framework("c"), "3"), delete, put(framework("a"), "0")])
+                .write(
+                    &[put(framework("c"), "3"), delete, put(framework("a"), "0")],
+                    || {},
+                )
                 .unwrap();
         }
         let store = CheckpointStore::open(work.path()).unwrap();

@@ -1,6 +1,6 @@
 //! The event loop that owns the agent's state machine. Each turn takes the pending inputs, steps
 //! the state machine for each, writes all checkpoints with one sync, and only then performs the
-//! effects. Work that may block on the disk runs on a dedicated thread. The rest runs on the
+//! effects, except for the updates that need not wait for the sync. Work that may block on the disk runs on a dedicated thread. The rest runs on the
 //! runtime with the connections, so the inputs from one read form one turn, and a turn's messages
 //! leave in one write.
 
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_agent_core::effect::take_early;
 use caprock_agent_core::recovery::Recovered;
 use caprock_agent_core::{Agent, Effect, Effects, Input, LogLevel, LogLine, Moment, Signal};
 use caprock_model::Millis;
@@ -198,7 +199,13 @@ impl Loop {
 
     /// Writes the checkpoints, then performs all effects except sending messages.
     fn commit(&mut self) -> Option<Ended> {
-        let effects = std::mem::take(&mut self.effects);
+        let mut effects = std::mem::take(&mut self.effects);
+        let is_synced = matches!(effects.first(), Some(Effect::Checkpoint(writes))
+            if writes.iter().any(|write| write.outlasts_power));
+        let mut early = match is_synced {
+            true => take_early(&mut effects),
+            false => Effects::new(),
+        };
         let mut writes = Vec::new();
         let mut rest = Vec::with_capacity(effects.len());
         // Only the last resource update for each container is applied.
@@ -212,8 +219,15 @@ impl Loop {
                 other => rest.push(other),
             }
         }
+        let send_early = || {
+            for effect in early.drain(..) {
+                if let Effect::ToMaster { link, message } = effect {
+                    self.links.send(link, message);
+                }
+            }
+        };
         if !writes.is_empty()
-            && let Err(error) = self.store.write(&writes)
+            && let Err(error) = self.store.write(&writes, send_early)
         {
             // The agent must not act on state that it cannot persist. It exits, and a restart
             // resumes from the last checkpoint.

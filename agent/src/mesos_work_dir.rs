@@ -59,11 +59,12 @@ pub fn take_over(work_dir: &Path) -> Result<CheckpointStore, TakeOverError> {
     if !resources.is_empty() {
         tracing::info!(%resources, "took over the reservations and volumes of a Mesos agent");
         let resources = resources.to_protos();
-        store.write(&[Write {
+        let write = Write {
             key: Key::Converted,
             value: Some(encode(Record::Converted(Converted { resources }))),
             outlasts_power: true,
-        }])?;
+        };
+        store.write(&[write], || {})?;
     }
     Ok(store)
 }

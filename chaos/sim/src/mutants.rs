@@ -38,6 +38,7 @@ pub fn all() -> Vec<Mutant> {
     let faults: [(Fault, &'static [&'static str]); _] = [
         (Fault::LoseLaunches, &[LAUNCHES]),
         (Fault::LaunchAgain, &[ONCE]),
+        (Fault::RelaunchAfterReboot, &[ONCE]),
         (Fault::OfferWhatIsUsed, &[RESOURCES]),
         (Fault::OfferTwice, &[OFFERS]),
         (Fault::ObeyTheDeposed, &[TERMS]),

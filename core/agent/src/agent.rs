@@ -49,6 +49,8 @@ pub struct Agent {
     pub(crate) attachment: Option<Attachment>,
     /// The epoch whose log has everything that this agent runs, if followers may rely on that.
     pub(crate) in_sync_with: Option<u64>,
+    /// The leader's applied index at the last attachment, if the leader reported it.
+    pub(crate) attached_at_index: Option<u64>,
     pub(crate) frameworks: BTreeMap<FrameworkId, Framework>,
     pub(crate) owners: BTreeMap<ContainerId, ContainerOwner>,
     pub(crate) connections: BTreeMap<ConnectionId, (FrameworkId, ExecutorId)>,
@@ -101,6 +103,7 @@ impl Agent {
             links: BTreeMap::new(),
             attachment: None,
             in_sync_with: None,
+            attached_at_index: None,
             frameworks: BTreeMap::new(),
             owners: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -221,7 +224,8 @@ impl Agent {
         if !dirty.is_empty() {
             let writes = dirty.into_iter().map(|key| {
                 let record = self.record_of(&key);
-                let outlasts_power = outlasts_power(&key, record.as_ref());
+                let outlasts_power =
+                    outlasts_power(&key, record.as_ref()) && !self.is_sync_deferred(&key);
                 let value = record.map(encode);
                 Write {
                     key,

@@ -165,6 +165,7 @@ impl Agent {
             self.identity.cluster_id = attached.cluster_id;
             self.mark(Key::Identity);
         }
+        self.note_attached_index(attached.applied_index);
         let reported = i64::from(attached.ping_timeout_ms) * i64::from(attached.max_ping_timeouts);
         let silence = if reported > 0 {
             DurationMs(reported)

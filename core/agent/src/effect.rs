@@ -1,7 +1,8 @@
 //! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
-//! after an [`Effect::Checkpoint`] only once it is on disk.
+//! after an [`Effect::Checkpoint`] only once it is on disk. [`take_early`] is the exception.
 
 use caprock_model::secrets::HasSecrets;
+use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::session::from_agent;
 use caprock_proto::mesos::v1::{
@@ -80,6 +81,23 @@ pub enum Effect {
     Log(Box<LogLine>),
     /// Exit the process, either with an error message or after a graceful shutdown.
     Exit { error: Option<String> },
+}
+
+/// Removes the messages that may be sent once the checkpoint is written, while it is being synced:
+/// the leading updates of tasks that have not ended. A power loss ends these tasks anyway, so it
+/// cannot contradict them.
+pub fn take_early(effects: &mut Effects) -> Effects {
+    let mut is_leading = true;
+    let is_early = |effect: &mut Effect| {
+        let Effect::ToMaster { message, .. } = effect else {
+            return false;
+        };
+        is_leading &= matches!(&**message, from_agent::Message::Update(update)
+            if !is_terminal(update.latest_state())
+                && update.status.as_ref().is_some_and(|it| !is_terminal(it.state())));
+        is_leading
+    };
+    effects.extract_if(.., is_early).collect()
 }
 
 /// A signal for a container.

@@ -14,6 +14,9 @@ use crate::input::{ConnectionId, Limitation};
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, TaskView};
 
+/// The message of a task that a reboot has ended.
+pub(crate) const REBOOTED: &str = "The agent's machine rebooted";
+
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
     pub id: ExecutorId,
@@ -80,7 +83,7 @@ impl Termination {
         Self {
             state: TaskState::TaskGone,
             reason: Reason::AgentRestarted,
-            message: "The agent's machine rebooted".to_string(),
+            message: REBOOTED.to_string(),
             exceeded: Vec::new(),
         }
     }

@@ -13,7 +13,7 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::command_task::command_executor_info;
 use crate::container_resources::ContainerResources;
-use crate::executor::Executor;
+use crate::executor::{Executor, REBOOTED};
 use crate::finished::Over;
 use crate::framework::Framework;
 use crate::log_line::LogLine;
@@ -257,6 +257,13 @@ impl Agent {
         request: &LaunchRequest,
     ) -> Result<(), Refusal> {
         let terminated = |message| Refusal::dropped(Reason::ExecutorTerminated, message);
+        if self.may_have_started(request) {
+            return Err(Refusal {
+                state: TaskState::TaskGone,
+                reason: Reason::AgentRestarted,
+                message: REBOOTED,
+            });
+        }
         if self.drain.is_some() {
             let message = "Task was received while agent was already draining";
             return Err(Refusal::dropped(Reason::AgentDraining, message));

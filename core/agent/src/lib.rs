@@ -73,6 +73,7 @@ mod slack;
 mod status_updates;
 mod subscribe;
 mod task;
+mod unsynced;
 mod updates;
 
 pub use agent::Agent;

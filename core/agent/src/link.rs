@@ -194,6 +194,7 @@ impl Agent {
             .is_some_and(|attachment| attachment.link == link && attachment.is_established());
         if attached_here && ping.attached {
             self.note_in_sync(sender.leadership.epoch);
+            self.note_launches_resent();
         } else if attached_here {
             self.warn("the leader does not consider this agent registered; reregistering");
             self.detach();

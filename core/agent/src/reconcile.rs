@@ -30,6 +30,8 @@ impl Agent {
         let task = TaskId::from(reference.task_id.as_str());
         let executor = ExecutorId::from(task.as_str());
         let state = match reference.partition_aware {
+            // TASK_DROPPED would claim that the task never started.
+            true if self.identity.may_lack_launches => TaskState::TaskGone,
             true => TaskState::TaskDropped,
             false => TaskState::TaskLost,
         };

@@ -30,6 +30,8 @@ faults! {
     LoseLaunches,
     /// Launches are resent, and the agent does not detect the duplicates.
     LaunchAgain,
+    /// A launch whose record was lost in a reboot is started again.
+    RelaunchAfterReboot,
     /// Resources in use by tasks are also offered.
     OfferWhatIsUsed,
     /// Resources offered to one framework are also offered to others.

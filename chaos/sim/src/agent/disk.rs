@@ -13,8 +13,12 @@ use crate::rng::Rng;
 pub struct Disk {
     /// The merged contents of all synced batches, as they would be after a compaction.
     records: BTreeMap<Bytes, Bytes>,
-    /// Batches that are written and not synced yet.
+    /// Batches in the page cache, which survive a crash of the process but not a power loss.
+    cached: Vec<u8>,
+    /// The batch that is being written.
     tail: Vec<u8>,
+    /// Whether that batch must be synced.
+    pub needs_sync: bool,
     /// The maximum duration of a sync, in milliseconds.
     pub slow_ms: i64,
     pub full: bool,
@@ -24,8 +28,9 @@ pub struct Disk {
 pub type Records = Vec<(Bytes, Bytes)>;
 
 impl Disk {
-    /// Writes a batch; it is not durable before [`Disk::sync`].
+    /// Writes a batch; it is not durable before [`Disk::finish`] has synced it.
     pub fn append(&mut self, writes: &[Write]) {
+        self.needs_sync |= writes.iter().any(|write| write.outlasts_power);
         let mut payload = Vec::new();
         for write in writes {
             put(&mut payload, &write.key.encode());
@@ -44,13 +49,31 @@ impl Disk {
         self.tail.extend_from_slice(&payload);
     }
 
-    pub fn sync(&mut self) {
-        let tail = std::mem::take(&mut self.tail);
-        self.take(&tail);
+    /// Completes the write, and returns whether everything is synced.
+    pub fn finish(&mut self) -> bool {
+        self.cached.append(&mut self.tail);
+        if std::mem::take(&mut self.needs_sync) {
+            self.sync_cached();
+        }
+        self.cached.is_empty()
     }
 
-    /// Simulates a crash: only a prefix of the unsynced bytes survives, and its end may be garbage.
+    fn sync_cached(&mut self) {
+        let cached = std::mem::take(&mut self.cached);
+        self.take(&cached);
+    }
+
+    /// Makes the next [`Disk::crash`] affect the page cache too.
+    pub fn lose_power(&mut self) {
+        self.cached.append(&mut self.tail);
+        self.tail = std::mem::take(&mut self.cached);
+    }
+
+    /// Simulates a crash: only a prefix of the unfinished write survives, and its end may be
+    /// garbage.
     pub fn crash(&mut self, rng: &mut Rng) {
+        self.sync_cached();
+        self.needs_sync = false;
         let mut tail = std::mem::take(&mut self.tail);
         if !tail.is_empty() {
             tail.truncate(rng.index(tail.len() + 1));
@@ -95,6 +118,7 @@ impl Disk {
 
     /// Flips a bit of a synced record so that no checksum detects it, and returns the record's key.
     pub fn damage(&mut self, rng: &mut Rng) -> Option<Key> {
+        self.sync_cached();
         let at = rng.index(self.records.len());
         let (key, value) = self.records.iter_mut().nth(at)?;
         let mut bytes = value.to_vec();
@@ -107,6 +131,7 @@ impl Disk {
 
     pub fn wipe(&mut self) {
         self.records.clear();
+        self.cached.clear();
         self.tail.clear();
     }
 
@@ -156,7 +181,7 @@ mod tests {
             let mut rng = Rng::new(seed, 0);
             let mut disk = Disk::default();
             disk.append(&[fence(b"one")]);
-            disk.sync();
+            disk.finish();
             disk.append(&[
                 fence(b"two"),
                 Write {
@@ -179,6 +204,26 @@ mod tests {
     }
 
     #[test]
+    fn write_without_a_sync_survives_a_crash_but_not_a_power_loss() {
+        for loses_power in [false, true] {
+            let survives = |seed| {
+                let mut disk = Disk::default();
+                disk.append(&[Write {
+                    outlasts_power: false,
+                    ..fence(b"one")
+                }]);
+                assert!(!disk.finish());
+                if loses_power {
+                    disk.lose_power();
+                }
+                disk.crash(&mut Rng::new(seed, 0));
+                !disk.records().is_empty()
+            };
+            assert_eq!((0..20).all(survives), !loses_power);
+        }
+    }
+
+    #[test]
     fn a_deleted_record_stays_deleted() {
         let mut disk = Disk::default();
         disk.append(&[fence(b"one")]);
@@ -187,7 +232,7 @@ mod tests {
             value: None,
             outlasts_power: true,
         }]);
-        disk.sync();
+        disk.finish();
         assert_eq!(disk.records(), []);
     }
 
@@ -195,7 +240,7 @@ mod tests {
     fn damage_changes_a_record_into_one_that_cannot_be_read() {
         let mut disk = Disk::default();
         disk.append(&[fence(b"one")]);
-        disk.sync();
+        disk.finish();
         assert_eq!(disk.damage(&mut Rng::new(1, 1)), Some(Key::Fence));
         let (_, value) = &disk.records()[0];
         assert!(caprock_agent_core::checkpoint::decode(value).is_err());

@@ -127,6 +127,8 @@ impl World {
             let end = End::Server;
             self.after(after, Event::Suspect { pipe, end });
         }
+        self.agents[agent].disk.lose_power();
+        self.oracles.updates.forget_cached(agent);
         self.kill_agent(agent);
         self.agents[agent].containers.clear();
         self.agents[agent].rebooted = true;

@@ -9,6 +9,7 @@ pub mod machine;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_agent_core::checkpoint::{Key, decode};
+use caprock_agent_core::effect::take_early;
 use caprock_agent_core::{
     Agent, Config, Effect, Effects, Input, LinkId, Moment, Reply, RequestId, TimerKey, Volume,
     Write,
@@ -95,9 +96,11 @@ impl AgentHost {
         }
     }
 
-    fn sync(&mut self) {
-        self.disk.sync();
-        self.rebooted = false;
+    /// Completes a checkpoint, and returns whether everything is synced.
+    fn finish_write(&mut self) -> bool {
+        // The first checkpoint after a reboot is followed by a synced write of the boot ID.
+        self.disk.needs_sync |= std::mem::take(&mut self.rebooted);
+        self.disk.finish()
     }
 
     fn member_of(&self, pipe: PipeId) -> Option<usize> {
@@ -166,9 +169,12 @@ impl World {
             _ => 0,
         };
         if latency == 0 {
-            self.agents[agent].sync();
-            self.observe_synced(agent);
+            let is_synced = self.agents[agent].finish_write();
+            self.observe_written(agent, is_synced);
             return self.carry_out_of_agent(agent, rest);
+        }
+        if self.agents[agent].disk.needs_sync {
+            self.carry_out_of_agent(agent, take_early(&mut rest));
         }
         let host = &mut self.agents[agent];
         host.pending = rest;
@@ -200,10 +206,10 @@ impl World {
             let event = Event::DiskDone { agent, life };
             return self.after(20, event);
         }
-        host.sync();
+        let is_synced = host.finish_write();
         host.process.busy = false;
         let pending = std::mem::take(&mut host.pending);
-        self.observe_synced(agent);
+        self.observe_written(agent, is_synced);
         self.carry_out_of_agent(agent, pending);
         self.resume_process(Node::Agent(agent));
     }

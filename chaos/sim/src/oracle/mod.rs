@@ -192,10 +192,10 @@ impl World {
         self.judge_agent_evictions(agent, effects);
     }
 
-    /// Observes that an agent's writes are durable.
-    pub fn observe_synced(&mut self, agent: usize) {
+    /// Observes that an agent's checkpoint is complete. One with a new term is always synced.
+    pub fn observe_written(&mut self, agent: usize, is_synced: bool) {
         self.terms_synced(agent);
-        self.updates_synced(agent);
+        self.updates_written(agent, is_synced);
     }
 
     /// Observes the exit of an agent's process, which may lose its last writes.

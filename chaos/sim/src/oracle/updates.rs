@@ -18,6 +18,8 @@ pub struct Updates {
     /// The acknowledgements on each agent's disk.
     stored: BTreeSet<(usize, Bytes)>,
     unsynced: BTreeMap<usize, Vec<Bytes>>,
+    /// The stored acknowledgements that a power loss may still erase.
+    cached: BTreeMap<usize, Vec<Bytes>>,
     /// The acknowledgement that an agent is handling.
     taking: Option<Bytes>,
     /// The updates in flight, by agent.
@@ -29,6 +31,12 @@ pub struct Updates {
 impl Updates {
     pub fn forget_unsynced(&mut self, agent: usize) {
         self.unsynced.remove(&agent);
+    }
+
+    pub fn forget_cached(&mut self, agent: usize) {
+        for uuid in self.cached.remove(&agent).unwrap_or_default() {
+            self.stored.remove(&(agent, uuid));
+        }
     }
 
     /// Returns whether the scheduler has received the task's terminal state from the agent.
@@ -84,10 +92,14 @@ impl World {
         }
     }
 
-    pub fn updates_synced(&mut self, agent: usize) {
+    pub fn updates_written(&mut self, agent: usize, is_synced: bool) {
         let updates = &mut self.oracles.updates;
         for uuid in updates.unsynced.remove(&agent).unwrap_or_default() {
-            updates.stored.insert((agent, uuid));
+            updates.stored.insert((agent, uuid.clone()));
+            updates.cached.entry(agent).or_default().push(uuid);
+        }
+        if is_synced {
+            updates.cached.remove(&agent);
         }
     }
 

@@ -103,6 +103,9 @@ impl Agent {
         }
         self.keep_info();
         self.follow_masters();
+        if rebooted {
+            self.note_reboot();
+        }
         let mut probes = Probes {
             rebooted,
             by_container: BTreeMap::new(),

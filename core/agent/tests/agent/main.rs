@@ -20,4 +20,5 @@ mod recovery;
 mod reservations;
 mod retire;
 mod sizes;
+mod unsynced;
 mod updates;

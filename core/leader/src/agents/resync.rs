@@ -131,6 +131,7 @@ impl LeaderState {
                 .filter(|agent| !self.drains.is_postponed(&agent.id))
                 .and_then(|agent| agent.drain)
                 .map(|d| orders::drain_order(&d)),
+            applied_index: cx.registry.applied(),
         };
         cx.to_agent(session, from_master::Message::Attached(attached));
         self.report_news(cx, agent, returned);
