@@ -11,7 +11,7 @@ use crate::run::run_case;
 use crate::sizes::Sizing;
 
 /// The maximum number of seeds to try per fault.
-pub const SEEDS: u64 = 500;
+pub const SEEDS: u64 = 1_000;
 
 /// A fault, and the oracles that must detect it.
 #[derive(Debug, Clone, Copy)]
@@ -143,16 +143,17 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
 fn likely_seed(mutant: Mutant) -> u64 {
     match (mutant.fault, mutant.text) {
         (Fault::GiveUpUpdates | Fault::ForgetOperations, _) => 5,
-        (Fault::ObeyTheDeposed, _) => 8,
-        (Fault::SubmitAgain, _) => 15,
-        (Fault::LoseLaunches, _) => 19,
-        (Fault::EvictAllBorrowers, _) => 35,
-        (Fault::ForgetClaims | Fault::KeepSurplus, _) => 45,
+        (Fault::ObeyTheDeposed, _) => 24,
+        (Fault::EvictAllBorrowers, _) => 38,
+        (Fault::ForgetClaims | Fault::SubmitAgain, _) => 45,
         (Fault::RemoveNever, _) => 51,
-        (Fault::WithholdReserve, "the ordinary task") => 58,
-        (Fault::IgnoreStateQuota, "was admitted") => 69,
+        (Fault::LoseLaunches, _) | (Fault::WithholdReserve, "the ordinary task") => 58,
+        (Fault::RelaunchAfterReboot, _) => 65,
         (Fault::IgnoreUsage, _) => 74,
         (Fault::ReclaimBeyondGuarantee, _) => 93,
+        (Fault::IgnoreStateQuota, "was admitted") => 109,
+        (Fault::KeepSurplus, _) => 223,
+        (Fault::IgnoreParallel, _) => 705,
         _ => 0,
     }
 }

@@ -14,5 +14,7 @@ fn every_mutant_is_caught() {
         .collect();
     let caught = hunts.into_iter().map(|hunt| hunt.join().expect("a hunt"));
     let survivors: Vec<_> = caught.filter(|caught| caught.first.is_none()).collect();
+    // Without the default hook, the message below would not be printed.
+    drop(std::panic::take_hook());
     assert!(survivors.is_empty(), "not caught: {survivors:#?}");
 }

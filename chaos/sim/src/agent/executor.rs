@@ -281,6 +281,7 @@ impl World {
             event::Type::Launch => {
                 if let Some(launch) = event.launch {
                     self.executor_starts(agent, id, launch.task);
+                    self.maybe_lose_power(agent);
                 }
             }
             event::Type::LaunchGroup => {

@@ -60,6 +60,14 @@ impl World {
         host.may_be_too_small = size + 1 < SIZES.len();
     }
 
+    /// Sometimes reboots a machine on which a task has just started. Planned faults rarely hit the
+    /// moment at which the task's record is neither synced nor reported.
+    pub fn maybe_lose_power(&mut self, agent: usize) {
+        if self.case.seed % 7 == 2 && !self.quiet && self.rngs.faults.chance(20) {
+            self.reboot_agent(agent, self.case.pace.tick());
+        }
+    }
+
     /// Gives each resized machine enough resources for any reservations that it has.
     pub fn enlarge_agents(&mut self) {
         for agent in 0..self.agents.len() {

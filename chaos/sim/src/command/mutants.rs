@@ -11,7 +11,7 @@ use clap::Args;
 )]
 pub struct Mutants {
     /// Maximum number of seeds to try per fault
-    #[arg(long, default_value_t = 500)]
+    #[arg(long, default_value_t = 1_000)]
     seeds: u64,
     /// Inject only these faults
     #[arg(value_name = "FAULT")]
