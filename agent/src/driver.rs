@@ -1,8 +1,8 @@
 //! The event loop that owns the agent's state machine. Each turn takes the pending inputs, steps
 //! the state machine for each, writes all checkpoints with one sync, and only then performs the
-//! effects, except for the updates that need not wait for the sync. Work that may block on the disk runs on a dedicated thread. The rest runs on the
-//! runtime with the connections, so the inputs from one read form one turn, and a turn's messages
-//! leave in one write.
+//! effects, except those of [`take_early`]. Work that may block on the disk runs on a dedicated
+//! thread. The rest runs on the runtime with the connections, so the inputs from one read form one
+//! turn, and a turn's messages leave in one write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

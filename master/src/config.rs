@@ -219,8 +219,8 @@ pub struct MasterConfig {
     #[arg(long = "agent-reregister-timeout", default_value = "10mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Agents")]
     pub agent_reregister_timeout_ms: u64,
-    /// Number of agents per second that the leader asks to register or reregister; 0 means no limit.
-    /// Reconciliation, and offers of agents that are in sync with the log, do not wait for that
+    /// Number of agents per second that the leader asks to register or reregister; 0 means no
+    /// limit. Reconciliation, and offers of agents in sync with the log, do not wait for that
     #[arg(
         long,
         default_value_t = 2000,

@@ -1,5 +1,5 @@
 //! Tells the followers whether the next leader may offer this agent before it has attached. The
-//! notice stays valid while the agent has no leader, because an agent without orders starts nothing.
+//! notice stays valid while the agent has no leader, because it starts nothing without orders.
 
 use caprock_proto::caprock::session::{InSync, from_agent};
 

@@ -2,8 +2,8 @@
 //!
 //! A standby has the parts of a leader's state that take one step per agent to build: the agents,
 //! their open streams, which of them are in sync with the log, the order in which they will attach,
-//! and the allocator. It produces no effects. No agent is attached to it, so each agent still stores
-//! the new term before it receives an order.
+//! and the allocator. It produces no effects. No agent is attached to it, so each agent still
+//! stores the new term before it receives an order.
 
 use std::collections::BTreeSet;
 
