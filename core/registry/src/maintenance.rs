@@ -1,7 +1,7 @@
 //! The maintenance schedule, and the set of machines that are down (Mesos:
 //! src/master/maintenance.cpp). A machine that is not in any window is up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -29,18 +29,19 @@ impl From<&MachineId> for Machine {
 }
 
 impl Machine {
-    /// Returns whether the agent runs on this machine, meaning that every field given for the
-    /// machine matches. Mesos requires both the hostname and the IP address.
-    pub fn holds(&self, agent: &Agent) -> bool {
-        self.is_at(&agent.info.hostname, &agent.address)
-    }
-
-    /// Matches an agent by hostname and address, for agents that are not in the log yet.
-    pub fn is_at(&self, hostname: &str, address: &str) -> bool {
+    /// Returns the machines that match an agent with this hostname and `host:port` address. Every
+    /// field that a machine has must match. Mesos requires both the hostname and the IP address.
+    pub fn matching(hostname: &str, address: &str) -> BTreeSet<Self> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let ip = host.trim_matches(['[', ']']);
-        (self.hostname.is_empty() || *self.hostname == *hostname.to_lowercase())
-            && (self.ip.is_empty() || *self.ip == *ip)
+        let ip: Arc<str> = host.trim_matches(['[', ']']).into();
+        let (hostname, none): (Arc<str>, _) = (hostname.to_lowercase().into(), Arc::default());
+        let machine = |(hostname, ip): (&Arc<str>, &Arc<str>)| Self {
+            hostname: Arc::clone(hostname),
+            ip: Arc::clone(ip),
+        };
+        [(&hostname, &ip), (&hostname, &none), (&none, &ip)]
+            .map(machine)
+            .into()
     }
 
     fn to_proto(&self) -> MachineId {
@@ -59,6 +60,8 @@ pub struct Maintenance {
     pub schedule: Arc<Schedule>,
     /// Machines of the schedule that are down; the others are draining.
     pub down: Set<Machine>,
+    /// The position of each machine's window in the schedule.
+    window_indexes: Arc<BTreeMap<Machine, usize>>,
 }
 
 impl Default for Maintenance {
@@ -66,6 +69,7 @@ impl Default for Maintenance {
         Self {
             schedule: Arc::default(),
             down: Set::new_sync(),
+            window_indexes: Arc::default(),
         }
     }
 }
@@ -89,18 +93,40 @@ impl Maintenance {
         self.down.contains(&Machine::from(machine))
     }
 
-    /// Returns the maintenance window of the agent's machine, if it has one.
+    /// Returns the maintenance window of the agent's machine. If the schedule names the machine in
+    /// several ways, the first window applies.
     pub fn window_of(&self, agent: &Agent) -> Option<&Unavailability> {
-        let mut machines = self.machines();
-        let found = machines.find(|(id, _)| Machine::from(*id).holds(agent));
-        found.map(|(_, unavailability)| unavailability)
+        if self.is_empty() {
+            return None;
+        }
+        let machines = Machine::matching(&agent.info.hostname, &agent.address);
+        let windows = machines.iter().filter_map(|it| self.window_indexes.get(it));
+        Some(&self.schedule.windows[*windows.min()?].unavailability)
     }
 
     /// Returns whether an agent with this hostname and `host:port` address is on a machine that is
     /// down.
     pub fn forbids(&self, hostname: &str, address: &str) -> bool {
-        let mut down = self.down.iter();
-        down.any(|machine| machine.is_at(hostname, address))
+        let is_down = |machine| self.down.contains(&machine);
+        !self.down.is_empty()
+            && Machine::matching(hostname, address)
+                .into_iter()
+                .any(is_down)
+    }
+
+    /// Returns whether nothing has changed since an earlier version, without comparing contents.
+    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.schedule, &earlier.schedule) && self.down.ptr_eq(&earlier.down)
+    }
+
+    pub(crate) fn set_schedule(&mut self, schedule: Schedule) {
+        let windows = schedule.windows.iter().enumerate();
+        let indexes = windows.flat_map(|(index, window)| {
+            let ids = window.machine_ids.iter();
+            ids.map(move |id| (Machine::from(id), index))
+        });
+        self.window_indexes = Arc::new(indexes.collect());
+        self.schedule = Arc::new(schedule);
     }
 
     /// Validates a new schedule. Errors use Mesos' text.
@@ -152,10 +178,9 @@ impl Maintenance {
             ));
         }
         check_ids(machines, &mut BTreeSet::new())?;
-        let scheduled: BTreeSet<Machine> = self.machines().map(|(id, _)| id.into()).collect();
         for id in machines {
             let text = text_of(id);
-            if !scheduled.contains(&Machine::from(id)) {
+            if !self.window_indexes.contains_key(&Machine::from(id)) {
                 return Err(Rejection::Maintenance(format!(
                     "Machine '{text}' is not part of a maintenance schedule"
                 )));
@@ -172,7 +197,7 @@ impl Maintenance {
     /// Removes machines from the schedule, along with any windows that become empty.
     pub(crate) fn remove(&mut self, machines: &[MachineId]) {
         let gone: BTreeSet<Machine> = machines.iter().map(Machine::from).collect();
-        let schedule = Arc::make_mut(&mut self.schedule);
+        let mut schedule = Schedule::clone(&self.schedule);
         for window in &mut schedule.windows {
             window
                 .machine_ids
@@ -181,6 +206,7 @@ impl Maintenance {
         schedule
             .windows
             .retain(|window| !window.machine_ids.is_empty());
+        self.set_schedule(schedule);
         for machine in &gone {
             self.down.remove_mut(machine);
         }
@@ -194,10 +220,12 @@ impl Maintenance {
     }
 
     pub(crate) fn from_record(record: &MaintenanceRecord) -> Self {
-        Self {
-            schedule: Arc::new(record.schedule.clone().unwrap_or_default()),
+        let mut maintenance = Self {
             down: record.down.iter().map(Machine::from).collect(),
-        }
+            ..Self::default()
+        };
+        maintenance.set_schedule(record.schedule.clone().unwrap_or_default());
+        maintenance
     }
 
     /// Describes any inconsistency.
@@ -256,10 +284,25 @@ mod tests {
                 ip: Some(ip.to_owned()),
             })
         };
-        assert!(machine("Node1", "10.0.0.1").is_at("node1", "10.0.0.1:5051"));
-        assert!(machine("node1", "").is_at("NODE1", "10.0.0.1:5051"));
-        assert!(machine("", "::1").is_at("node1", "[::1]:5051"));
-        assert!(!machine("node1", "10.0.0.2").is_at("node1", "10.0.0.1:5051"));
-        assert!(!machine("node2", "10.0.0.1").is_at("node1", "10.0.0.1:5051"));
+        let is_at = |machine: Machine, hostname, address| {
+            Machine::matching(hostname, address).contains(&machine)
+        };
+        assert!(is_at(
+            machine("Node1", "10.0.0.1"),
+            "node1",
+            "10.0.0.1:5051"
+        ));
+        assert!(is_at(machine("node1", ""), "NODE1", "10.0.0.1:5051"));
+        assert!(is_at(machine("", "::1"), "node1", "[::1]:5051"));
+        assert!(!is_at(
+            machine("node1", "10.0.0.2"),
+            "node1",
+            "10.0.0.1:5051"
+        ));
+        assert!(!is_at(
+            machine("node2", "10.0.0.1"),
+            "node1",
+            "10.0.0.1:5051"
+        ));
     }
 }

@@ -1,5 +1,7 @@
 //! The maintenance schedule and the frameworks' answers to inverse offers.
 
+use std::collections::BTreeMap;
+
 use caprock_proto::mesos::v1::maintenance::cluster_status::DrainingMachine;
 use caprock_proto::mesos::v1::maintenance::{ClusterStatus, Schedule};
 use caprock_registry::Machine;
@@ -23,20 +25,23 @@ pub fn maintenance_status(published: &Published, shown: bool) -> ClusterStatus {
     }
     let (registry, view) = (published.registry_to_keep(), published.view());
     let maintenance = registry.maintenance();
+    let mut answers: BTreeMap<Machine, Vec<_>> = BTreeMap::new();
+    for ((agent, _), answer) in &view.inverse_answers {
+        let Some(agent) = registry.agent(agent) else {
+            continue;
+        };
+        for machine in Machine::matching(&agent.info.hostname, &agent.address) {
+            answers.entry(machine).or_default().push((**answer).clone());
+        }
+    }
     for (id, _) in maintenance.machines() {
         if maintenance.is_down(id) {
             status.down_machines.push(id.clone());
             continue;
         }
-        let machine = Machine::from(id);
-        let is_there = |agent: &&std::sync::Arc<caprock_registry::Agent>| machine.holds(agent);
-        let answers = view
-            .inverse_answers
-            .iter()
-            .filter(|((agent, _), _)| registry.agent(agent).as_ref().is_some_and(is_there));
         status.draining_machines.push(DrainingMachine {
             id: id.clone(),
-            statuses: answers.map(|(_, answer)| (**answer).clone()).collect(),
+            statuses: answers.remove(&Machine::from(id)).unwrap_or_default(),
         });
     }
     status

@@ -3,6 +3,7 @@
 //! (Mesos: HierarchicalAllocatorProcess::generateInverseOffers).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, OfferId};
@@ -55,8 +56,9 @@ impl InverseOffers {
     }
 
     fn of_agent(&self, agent: &AgentId) -> Vec<OfferId> {
-        let all = self.by_id.iter().filter(|(_, pair)| pair.0 == *agent);
-        all.map(|(id, _)| id.clone()).collect()
+        let pairs = pairs_of(agent, |from| self.outstanding.range(from));
+        let ids = pairs.iter().filter_map(|pair| self.outstanding.get(pair));
+        ids.cloned().collect()
     }
 
     /// Forgets a disconnected framework, which is asked again when it returns.
@@ -78,10 +80,8 @@ impl InverseOffers {
     /// Discards the answers for an agent whose maintenance window was changed or removed. Its
     /// outstanding inverse offers have already been rescinded.
     pub fn forget_agent(&mut self, agent: &AgentId) {
-        self.answered_until.retain(|(about, _), _| about != agent);
-        let answers = self.answers.keys().filter(|(about, _)| about == agent);
-        let answers: Vec<Pair> = answers.cloned().collect();
-        for pair in answers {
+        for pair in pairs_of(agent, |from| self.answers.range(from)) {
+            self.answered_until.remove(&pair);
             self.answers.remove_mut(&pair);
         }
     }
@@ -90,6 +90,15 @@ impl InverseOffers {
         let quiet = self.answered_until.get(pair);
         !self.outstanding.contains_key(pair) && quiet.is_none_or(|until| *until <= now)
     }
+}
+
+/// Returns the keys of a map that belong to an agent, given the map's `range` method.
+fn pairs_of<'a, V, I: Iterator<Item = (&'a Pair, V)>>(
+    agent: &AgentId,
+    range: impl FnOnce(RangeFrom<Pair>) -> I,
+) -> Vec<Pair> {
+    let pairs = range((agent.clone(), FrameworkId::from(""))..).map(|(pair, _)| pair);
+    pairs.take_while(|pair| pair.0 == *agent).cloned().collect()
 }
 
 impl OfferHandler<'_> {

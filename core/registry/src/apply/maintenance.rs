@@ -1,8 +1,6 @@
 //! Commands that update the maintenance schedule and start or stop maintenance (Mesos:
 //! UpdateSchedule, StartMaintenance and StopMaintenance in src/master/maintenance.cpp).
 
-use std::sync::Arc;
-
 use caprock_proto::caprock::registry::{
     StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule,
 };
@@ -18,7 +16,7 @@ pub(super) fn update(
     let schedule = update.schedule.clone().unwrap_or_default();
     let maintenance = &mut registry.maintenance;
     maintenance.check_schedule(&schedule)?;
-    maintenance.schedule = Arc::new(schedule);
+    maintenance.set_schedule(schedule);
     Ok(Outcome::Applied)
 }
 
@@ -107,6 +105,24 @@ mod tests {
         let mut bad = window(&["a"], 1);
         bad.machine_ids[0].ip = Some("nope".to_owned());
         assert!(refusal(&mut cluster, update(vec![bad])).contains("'nope'"));
+    }
+
+    #[test]
+    fn first_window_that_names_a_machine_applies() {
+        let mut cluster = Cluster::with_agent_and_framework();
+        let mut agent = cluster.agent("a1").clone();
+        agent.address = "10.0.0.1:5051".into();
+        let mut by_ip = window(&[""], 2);
+        by_ip.machine_ids[0].ip = Some("10.0.0.1".to_owned());
+        let (other, by_name) = (window(&["other"], 1), window(&[&agent.info.hostname], 3));
+        for [first, second] in [[&by_ip, &by_name], [&by_name, &by_ip]] {
+            cluster.done(update(vec![other.clone(), first.clone(), second.clone()]));
+            cluster.done(start("other"));
+            // This removes a window, so the others change their positions.
+            cluster.done(stop("other"));
+            let found = cluster.registry.maintenance().window_of(&agent);
+            assert_eq!(found, Some(&first.unavailability));
+        }
     }
 
     #[test]
