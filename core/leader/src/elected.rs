@@ -30,8 +30,7 @@ impl LeaderState {
         if !faults::is(Fault::ForgetDrains) {
             self.drains.recover(cx.registry, cx.now);
         }
-        self.windows.clear_machines();
-        self.check_maintenance_schedule(cx);
+        self.resume_maintenance(cx);
         self.recover_frameworks(cx);
         // Every entry carries changed limits, but an idle cluster writes none.
         let history = cx.registry.history_limits();

@@ -2,8 +2,8 @@
 //!
 //! A standby has the parts of a leader's state that take one step per agent to build: the agents,
 //! their open streams, which of them are in sync with the log, the order in which they will attach,
-//! and the allocator. It produces no effects. No agent is attached to it, so each agent still
-//! stores the new term before it receives an order.
+//! their maintenance windows, and the allocator. It produces no effects. No agent is attached to
+//! it, so each agent still stores the new term before it receives an order.
 
 use std::collections::BTreeSet;
 
@@ -53,6 +53,7 @@ impl Standby {
             all.map(|agent| agent.id.clone()).collect()
         });
         state.agents.recover(seen.as_ref(), registry, &changed);
+        state.windows.follow(seen.as_ref(), registry, &changed);
         state.refresh_allocator(registry);
         // Tasks that the journal has missed only wait for their agent's regular turn.
         let tasks = seen.and_then(|seen| registry.task_changes_since(&seen));
@@ -99,6 +100,7 @@ impl Standby {
             mut agents,
             mut pace,
             mut allocation,
+            windows,
             ..
         } = *self.state;
         let tasks = self.in_flight.iter();
@@ -115,6 +117,7 @@ impl Standby {
             agents,
             pace,
             allocation,
+            windows,
             ..LeaderState::new(cx.config, term, cx.now, master)
         })
     }

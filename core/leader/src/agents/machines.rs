@@ -1,13 +1,13 @@
 //! Machine maintenance. Offers from machines with scheduled maintenance include the unavailability
 //! window, and agents on machines that are down are removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_model::AgentId;
 use caprock_proto::mesos::v1::Unavailability;
 use caprock_proto::mesos::v1::maintenance::Schedule;
-use caprock_registry::Agent;
+use caprock_registry::{Agent, Registry};
 
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
@@ -21,6 +21,8 @@ pub(crate) struct Windows {
     schedule: Option<Arc<Schedule>>,
     /// Whether machines went down and their agents still need to be removed.
     to_clear: bool,
+    /// The agents on machines that are down, which a standby removes when it is elected.
+    left_over: BTreeSet<AgentId>,
 }
 
 impl Windows {
@@ -40,9 +42,42 @@ impl Windows {
     pub fn forget(&mut self, agent: &AgentId) {
         self.of_agent.remove(agent);
     }
+
+    /// Keeps the windows of a standby up to date, given the agents that have changed since `seen`.
+    pub fn follow(
+        &mut self,
+        seen: Option<&Registry>,
+        registry: &Registry,
+        changed: &BTreeSet<AgentId>,
+    ) {
+        let maintenance = registry.maintenance();
+        self.schedule = Some(Arc::clone(&maintenance.schedule));
+        let is_unchanged = seen.is_some_and(|it| maintenance.is_unchanged_since(it.maintenance()));
+        let others = registry.agents().take_while(|_| !is_unchanged);
+        for id in changed.iter().chain(others.map(|agent| &agent.id)) {
+            self.of_agent.remove(id);
+            self.left_over.remove(id);
+            let agent = registry.agent(id).filter(|agent| agent.is_reachable());
+            if let Some(agent) = agent
+                && let Some(window) = maintenance.window_of(agent)
+            {
+                self.of_agent.insert(id.clone(), *window);
+                if maintenance.forbids(&agent.info.hostname, &agent.address) {
+                    self.left_over.insert(id.clone());
+                }
+            }
+        }
+    }
 }
 
 impl LeaderState {
+    /// Removes the agents on machines that are down, if the previous leader did not finish that.
+    pub(crate) fn resume_maintenance(&mut self, cx: &mut StepContext<'_>) {
+        for agent in std::mem::take(&mut self.windows.left_over) {
+            self.remove_agent(cx, &agent, RemovalReason::MachineDown);
+        }
+    }
+
     /// Applies the changes to the schedule since the last check.
     pub(crate) fn check_maintenance_schedule(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;

@@ -409,6 +409,52 @@ fn agents_are_shut_down_when_their_machine_goes_down() {
     assert_eq!(harness.registry.agents().count(), 1);
 }
 
+#[test]
+fn standby_follows_changes_of_the_schedule() {
+    for (before, after) in [(&[][..], &["host-a"][..]), (&["host-a"], &["host-b"])] {
+        let (mut harness, _, scheduler) = running(&[]);
+        let id = harness.only_agent();
+        assert_eq!(schedule(&mut harness, before), Reply::Ok);
+        let seen = harness.registry.clone();
+        assert_eq!(schedule(&mut harness, after), Reply::Ok);
+        harness.step(Input::Deposed);
+        harness.leader.stand_by(&seen);
+        harness.elect();
+        let info = FrameworkInfo {
+            checkpoint: Some(true),
+            ..framework_info(&[])
+        };
+        let scheduler = harness.resubscribe(&scheduler, info);
+        harness.agent_as("a", id.as_str(), AGENT);
+        harness.pass(1_100);
+        let offer = harness.offers(scheduler.session).remove(0);
+        assert_eq!(offer.unavailability, before.is_empty().then(unavailability));
+    }
+}
+
+#[test]
+fn new_leader_removes_the_agents_left_on_a_machine_that_is_down() {
+    let (mut harness, _, _) = running(&[]);
+    let id = harness.only_agent();
+    assert_eq!(schedule(&mut harness, &["host-a"]), Reply::Ok);
+    let seen = harness.registry.clone();
+    // The entry is committed, but its leader dies before it learns that.
+    harness.answers_are_lost = true;
+    let call = master::Call {
+        start_maintenance: Some(asked::StartMaintenance {
+            machines: vec![machine("host-a")],
+        }),
+        ..master::Call::default()
+    };
+    operate(&mut harness, asked::Type::StartMaintenance, call);
+    harness.answers_are_lost = false;
+    harness.step(Input::Deposed);
+    harness.leader.stand_by(&seen);
+    assert!(harness.registry.agent(&id).is_some());
+    harness.elect();
+    assert!(harness.registry.agent(&id).is_none());
+}
+
 /// Creates this many agents and returns their streams.
 fn crowd(config: Config, count: usize) -> (Harness, Vec<AgentSessionId>) {
     let mut harness = Harness::with(config);
