@@ -20,7 +20,8 @@ use caprock_tls::{Material, OwnCertificate, Tls};
 use rustls::pki_types::PrivateKeyDer;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 
@@ -119,15 +120,17 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
     if orders().is_none() {
         return Ok(());
     }
-    let mut child = Command::new(program)
+    let mut command = Command::new(program);
+    command
         .arg0("caprock")
         .arg(ARGUMENT)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         // A signal to the leader's process group must not kill the watchdog.
         .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
+        .kill_on_drop(true);
+    let (mut child, _parent) = spawn_from_idle_thread(command)
+        .await
         .with_context(|| format!("cannot start {}", program.display()))?;
     let mut pipe = child.stdin.take().context("the watchdog has no stdin")?;
     let mut leadership = store.leadership();
@@ -145,6 +148,26 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
         }
     }
     Ok(())
+}
+
+/// Starts a process from a thread of its own, which sleeps until the returned sender is dropped.
+///
+/// The watchdog is signalled when its parent thread has exited. The last thread to exit first frees
+/// the memory of the process, and the scheduler tends to run a busy thread last.
+async fn spawn_from_idle_thread(
+    mut command: Command,
+) -> anyhow::Result<(Child, oneshot::Sender<()>)> {
+    let (runtime, (spawned, child)) = (Handle::current(), oneshot::channel());
+    let (keep, released) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("watchdog-parent".to_owned());
+    thread.spawn(move || {
+        let _entered = runtime.enter();
+        if spawned.send(command.spawn()).is_ok() {
+            // Nothing is ever sent, so this returns an error when the sender is dropped.
+            let _dropped = released.blocking_recv();
+        }
+    })?;
+    Ok((child.await??, keep))
 }
 
 /// Runs the watchdog process, which waits for its parent to exit and resigns on its behalf.
@@ -229,7 +252,25 @@ fn read_lines(mut input: impl BufRead, last: &watch::Sender<Vec<u8>>) -> std::io
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
+    use tokio::io::AsyncReadExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn parent_thread_lives_until_it_is_released() {
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig=KILL", "cat"]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let (mut child, parent) = spawn_from_idle_thread(command).await.unwrap();
+        let (mut input, mut output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        input.write_u8(7).await.unwrap();
+        assert_eq!(output.read_u8().await.unwrap(), 7);
+        drop(parent);
+        let exit = tokio::time::timeout(Duration::from_secs(60), child.wait()).await;
+        assert_eq!(exit.unwrap().unwrap().signal(), Some(9));
+    }
 
     #[test]
     fn incomplete_last_line_is_ignored() {
