@@ -15,6 +15,8 @@ use crate::departure::Departures;
 pub(crate) struct Contact {
     messages: AtomicU64,
     latest: Mutex<Instant>,
+    /// The last message from a leader that had not been deposed.
+    latest_valid: Mutex<Instant>,
     /// The last term whose leader has resigned.
     resigned: watch::Sender<u64>,
     pub(crate) catch_up: CatchUp,
@@ -26,6 +28,7 @@ impl Default for Contact {
         Self {
             messages: AtomicU64::new(0),
             latest: Mutex::new(Instant::now()),
+            latest_valid: Mutex::new(Instant::now()),
             resigned: watch::Sender::default(),
             catch_up: CatchUp::default(),
             departures: Departures::default(),
@@ -37,6 +40,19 @@ impl Contact {
     pub(crate) fn heard(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    pub(crate) fn heard_from_current_leader(&self) {
+        *self
+            .latest_valid
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    /// Returns the time since the last message that was not from a deposed leader.
+    pub(crate) fn silence_of_current_leader(&self) -> Duration {
+        let latest = self.latest_valid.lock();
+        latest.unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
     pub(crate) fn resigned(&self, term: u64) {
@@ -81,6 +97,20 @@ struct Progress {
     goal: Option<(u64, Instant)>,
     /// Everything that was committed at this time has been applied.
     current_as_of: Option<Instant>,
+    applied: LogIndex,
+}
+
+impl Progress {
+    fn advance(&mut self) {
+        for (index, at) in [self.goal, self.newest].into_iter().flatten() {
+            if self.applied.0 >= index {
+                self.current_as_of = Some(at);
+                self.goal = None;
+            } else {
+                self.goal.get_or_insert((index, at));
+            }
+        }
+    }
 }
 
 impl CatchUp {
@@ -93,19 +123,14 @@ impl CatchUp {
         let mut progress = self.progress();
         let highest = progress.newest.map_or(index, |(known, _)| known.max(index));
         progress.newest = Some((highest, now));
+        progress.advance();
     }
 
     /// Records how far this member has applied the log.
     pub(crate) fn note_applied(&self, applied: LogIndex) {
         let mut progress = self.progress();
-        for (index, at) in [progress.goal, progress.newest].into_iter().flatten() {
-            if applied.0 >= index {
-                progress.current_as_of = Some(at);
-                progress.goal = None;
-            } else {
-                progress.goal.get_or_insert((index, at));
-            }
-        }
+        progress.applied = applied;
+        progress.advance();
     }
 
     /// Returns the latest time whose committed entries have all been applied.
@@ -142,5 +167,16 @@ mod tests {
         assert!(!catch_up.is_current(at(13), STALENESS_MAX));
         catch_up.note_applied(LogIndex(1_000));
         assert!(catch_up.is_current(at(13), STALENESS_MAX));
+    }
+
+    #[test]
+    fn heartbeats_keep_an_idle_follower_current() {
+        let (catch_up, start) = (CatchUp::default(), Instant::now());
+        catch_up.note_applied(LogIndex(7));
+        let later = start + 2 * STALENESS_MAX;
+        catch_up.note_committed(7, later);
+        assert_eq!(catch_up.current_as_of(), Some(later));
+        catch_up.note_committed(8, later + STALENESS_MAX);
+        assert_eq!(catch_up.current_as_of(), Some(later));
     }
 }

@@ -31,10 +31,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         );
         // Replication pauses too, because each resent entry counts as a heartbeat.
         node.paused.store(true, Ordering::Relaxed);
-        node.raft.runtime_config().heartbeat(false);
         let stated = Duration::from_millis(node.timeouts.stated_ms());
         tokio::time::sleep(lease * LEASES_PAUSED + stated).await;
-        node.raft.runtime_config().heartbeat(true);
         node.paused.store(false, Ordering::Relaxed);
         without_quorum = 0;
     }

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::status::{Leadership, Role, Status};
 use crate::{Leader, ProposeError, formation};
 
-/// How often a leader checks its lease.
+/// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);
 /// The number of lease periods without a lease of its own, or without a message from the leader,
 /// after which a member publishes that no leader is known.
@@ -56,8 +56,21 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         tokio::select! {
             changed = status.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(TICK) => {}
+            () = tokio::time::sleep(next_check(&node)) => {}
         }
+    }
+}
+
+/// Returns how long the published value stays valid if the status does not change.
+fn next_check(node: &Node) -> Duration {
+    let follows = matches!(*node.leadership.borrow(), Leadership::Following(_));
+    let leads = node.leadership.borrow().own().is_some();
+    if follows {
+        grace(node).saturating_sub(node.contact.silence())
+    } else if leads && node.has_quorum_lease() {
+        Duration::from_millis(node.options.lease_ms())
+    } else {
+        TICK
     }
 }
 

@@ -97,6 +97,7 @@ mod supervision;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod ticks;
 mod timeouts;
 mod transfer;
 mod types;

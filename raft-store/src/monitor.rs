@@ -48,10 +48,8 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
             return;
         }
         let follows = status.role == Role::Follower && status.leader.is_some();
-        if follows || (status.has_quorum_lease && status.is_ready_to_lead) {
-            // A vote or a membership change ends the pause early.
-            let _paused = tokio::time::timeout(STEADY_PACE, server.changed()).await;
-        }
+        let is_steady = follows || (status.has_quorum_lease && status.is_ready_to_lead);
+        let paused_until = Instant::now() + STEADY_PACE;
         let longest = node.timeouts.longest_lease();
         let wake = match lease_left(&node.metrics(), &node.acks, longest, Instant::now()) {
             Some(left) if status.has_quorum_lease => left,
@@ -66,6 +64,10 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
             },
             _ = cluster.changed() => {}
             () = tokio::time::sleep(wake) => {}
+        }
+        if is_steady && Instant::now() < paused_until {
+            // A vote or a membership change ends the pause early.
+            let _paused = tokio::time::timeout_at(paused_until, server.changed()).await;
         }
         before = status;
     }

@@ -33,7 +33,7 @@ use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
     compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership,
-    monitor, peers, simulation, space, supervision, timeouts,
+    monitor, peers, simulation, space, supervision, ticks, timeouts,
 };
 
 /// The parts of an open data directory.
@@ -155,6 +155,7 @@ impl Node {
             return Err(error);
         }
         node.spawn(monitor::publish_status(node.clone()));
+        node.spawn(ticks::run(node.clone()));
         node.spawn(leadership::run(node.clone()));
         node.spawn(formation::run(node.clone()));
         node.spawn(early_election::run(node.clone()));
@@ -264,6 +265,8 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         enable_pre_vote: Some(true),
         // Elections are enabled once the member is admitted.
         enable_elect: false,
+        // `ticks` requests the heartbeats.
+        enable_heartbeat: false,
         // Each leadership is a new term: agents and schedulers rely on it.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),

@@ -287,6 +287,7 @@ fn decode_stream(
         // openraft rejects a deposed leader, which must not delay the next election.
         let term = metrics.borrow_watched().current_term;
         if let Some(vote) = message.vote.filter(|vote| vote.term >= term) {
+            contact.heard_from_current_leader();
             timeouts.heard(vote.term, vote.voted_for, message.election_timeout_ms);
         }
         if let Some(committed) = message.leader_commit {
