@@ -18,6 +18,7 @@ use caprock_proto::caprock::session::{FromMaster, from_master};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::{Role, Tls};
 use rand::Rng;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::port::Port;
@@ -57,17 +58,18 @@ struct Simulated {
     over: bool,
 }
 
-/// Starts agents whose sessions share one connection with each master; they live until the runtime
-/// ends.
+/// Starts agents whose sessions share one connection with each master, and run on the runtime that
+/// is given for it. They live until the runtimes end.
 pub fn spawn(
     numbers: &[usize],
-    masters: &[Arc<Port>],
+    masters: &[(Arc<Port>, Handle)],
     tls: &Tls,
     world: &Arc<World>,
 ) -> anyhow::Result<()> {
     let start = |number: &usize| start(*number, Arc::clone(world));
     let inboxes: Vec<Inbox> = numbers.iter().map(start).collect();
-    for (link, port) in (0..).map(LinkId).zip(masters) {
+    for (link, (port, runtime)) in (0..).map(LinkId).zip(masters) {
+        let _entered = runtime.enter();
         let connector = tls.link(Role::Master);
         if let [alone] = &inboxes[..] {
             tokio::spawn(master_link::run(

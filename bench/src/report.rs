@@ -137,7 +137,7 @@ impl Round {
         let t = &self.times;
         let mut line = format!(
             "{}/{of} {:<7} leader {:>4}  offer {:>4}  launch {:>4}  reconcile {:>4}  \
-             all offered {:>4}  all attached {:>4} ms",
+             frameworks offered {:>4}  all attached {:>4} ms",
             self.number,
             self.fault.name(),
             ms(t.leader_ms),

@@ -59,6 +59,9 @@ pub(crate) struct Bench {
     // These fields come before the cluster so that they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
     agents: Threads,
+    /// The runtimes of the sessions with each master. A real agent closes one session when the
+    /// leader dies, so the next leader's messages must not queue behind the closing of thousands.
+    sessions: Vec<Threads>,
     pub(crate) cluster: Cluster,
     world: Arc<World>,
     began: Instant,
@@ -119,6 +122,9 @@ impl Bench {
             options,
             frameworks: Vec::new(),
             agents: Threads::start()?,
+            sessions: (0..masters)
+                .map(|_| Threads::start())
+                .collect::<Result<_, _>>()?,
             cluster,
             world,
             began,
@@ -126,7 +132,9 @@ impl Bench {
             rounds: Vec::new(),
         };
         let addresses = bench.cluster.addresses.iter().cloned();
-        let masters: Vec<_> = addresses.map(Port::new).map(Arc::new).collect();
+        let runtimes = bench.sessions.iter().map(|it| it.handle.clone());
+        let ports = addresses.map(Port::new).map(Arc::new);
+        let masters: Vec<_> = ports.zip(runtimes).collect();
         let first = Instant::now();
         let numbers: Vec<usize> = (0..bench.options.agents).collect();
         let groups = numbers.chunks(bench.options.agents_per_connection);

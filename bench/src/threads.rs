@@ -3,7 +3,7 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Handle, Runtime};
 
 /// A runtime that can be dropped from within an asynchronous task.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct Threads {
 
 impl Threads {
     pub fn start() -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread().enable_all().build()?;
+        let runtime = caprock_process::threads::runtime()?;
         Ok(Self {
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
