@@ -38,25 +38,28 @@ fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
     let options = flags.to_options(std::env::current_exe()?);
     let baseline = flags.baseline.as_deref().map(runnable).transpose()?;
     let mut sizes = Vec::new();
+    // A size can take half an hour, so an interrupted run must keep the results that it has.
+    let mut keep = |size| {
+        sizes.push(size);
+        if let Some(path) = &flags.json {
+            write(path, &serde_json::to_string_pretty(&sizes)?)?;
+        }
+        let svg = flags.svg.as_ref();
+        svg.map_or(Ok(()), |path| write(path, &scale::svg(&sizes)))
+    };
     for agents in &flags.agents {
         let run = |options| scale::measure(options, *agents, flags.tasks_per_agent);
-        sizes.push(measure(options.clone(), run)?);
+        keep(measure(options.clone(), run)?)?;
         if let Some(program) = &baseline {
             // The baseline may be unable to run this size, which must not cost the other results.
             match measure(flags.to_options(program.clone()), run) {
-                Ok(size) => sizes.push(Size {
+                Ok(size) => keep(Size {
                     baseline: true,
                     ..size
-                }),
+                })?,
                 Err(error) => eprintln!("warning: the baseline failed {error:#}"),
             }
         }
-    }
-    if let Some(path) = &flags.json {
-        write(path, &serde_json::to_string_pretty(&sizes)?)?;
-    }
-    if let Some(path) = &flags.svg {
-        write(path, &scale::svg(&sizes))?;
     }
     let clean = sizes.iter().all(|size| size.clean || size.baseline);
     match flags.output {
