@@ -1,5 +1,6 @@
 //! `caprock maintenance`: the maintenance schedule, and machines that are down.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -220,15 +221,15 @@ fn machine_named<'a>(word: &'a str, agents: &'a [AgentState]) -> Result<&'a str,
 async fn list(operator: &Operator, query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let response = operator.get(call::Type::GetMaintenanceStatus).await?;
     let status = response.get_maintenance_status.unwrap_or_default().status;
+    let key = |id: &MachineId| (id.hostname().to_ascii_lowercase(), id.ip().to_owned());
+    let down: BTreeSet<_> = status.down_machines.iter().map(key).collect();
     let mut rows = Vec::new();
     for window in schedule(operator).await?.windows {
         let start_ms = window.unavailability.start.nanoseconds / NANOS_PER_MS;
         let duration = window.unavailability.duration.as_ref();
         let end_ms = duration.map(|duration| start_ms + duration.nanoseconds / NANOS_PER_MS);
         for id in window.machine_ids {
-            let is_down = status.down_machines.iter().any(|down| {
-                down.hostname().eq_ignore_ascii_case(id.hostname()) && down.ip() == id.ip()
-            });
+            let is_down = down.contains(&key(&id));
             rows.push(MachineRow {
                 hostname: id.hostname,
                 ip: id.ip,
