@@ -207,3 +207,16 @@ impl OfferHandler<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pairs_of_other_agents_are_not_selected() {
+        let pair = |(agent, framework): (&str, &str)| -> Pair { (agent.into(), framework.into()) };
+        let pairs = [("a", "z"), ("b", "f"), ("b", "g"), ("b1", "a")].map(pair);
+        let map: BTreeMap<Pair, u8> = pairs.iter().map(|pair| (pair.clone(), 0)).collect();
+        assert_eq!(pairs_of(&"b".into(), |from| map.range(from)), pairs[1..3]);
+    }
+}

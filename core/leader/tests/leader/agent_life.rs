@@ -72,14 +72,14 @@ fn machine(hostname: &str) -> MachineId {
     }
 }
 
-fn unavailability() -> Unavailability {
+pub fn unavailability() -> Unavailability {
     Unavailability {
         start: TimeInfo { nanoseconds: 5 },
         duration: None,
     }
 }
 
-fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
+pub fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
     let window = Window {
         machine_ids: hostnames.iter().map(|name| machine(name)).collect(),
         unavailability: unavailability(),
@@ -407,29 +407,6 @@ fn agents_are_shut_down_when_their_machine_goes_down() {
     assert_eq!(reply, Reply::Ok);
     harness.agent_as("a", "", AGENT);
     assert_eq!(harness.registry.agents().count(), 1);
-}
-
-#[test]
-fn standby_follows_changes_of_the_schedule() {
-    for (before, after) in [(&[][..], &["host-a"][..]), (&["host-a"], &["host-b"])] {
-        let (mut harness, _, scheduler) = running(&[]);
-        let id = harness.only_agent();
-        assert_eq!(schedule(&mut harness, before), Reply::Ok);
-        let seen = harness.registry.clone();
-        assert_eq!(schedule(&mut harness, after), Reply::Ok);
-        harness.step(Input::Deposed);
-        harness.leader.stand_by(&seen);
-        harness.elect();
-        let info = FrameworkInfo {
-            checkpoint: Some(true),
-            ..framework_info(&[])
-        };
-        let scheduler = harness.resubscribe(&scheduler, info);
-        harness.agent_as("a", id.as_str(), AGENT);
-        harness.pass(1_100);
-        let offer = harness.offers(scheduler.session).remove(0);
-        assert_eq!(offer.unavailability, before.is_empty().then(unavailability));
-    }
 }
 
 #[test]

@@ -2,14 +2,17 @@
 
 use std::collections::VecDeque;
 
-use caprock_leader::{AgentSessionId, Config, Input};
+use caprock_leader::{AgentSessionId, Config, Input, Reply};
 use caprock_model::Inventory;
+use caprock_proto::caprock::registry::UpdateMaintenanceSchedule;
+use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::session::{
     Confirm, Hello, InSync, from_agent, from_master, order::Order,
 };
 use caprock_proto::mesos::v1::Offer;
 use caprock_proto::mesos::v1::scheduler::event;
 
+use crate::agent_life::{schedule, unavailability};
 use crate::harness::{AGENT, Harness, Scheduler, framework_info, launch, task};
 
 /// A follower with the stream of agent `a`, which waits behind other streams for its turn.
@@ -117,6 +120,31 @@ fn agent_is_offered_from_the_first_interval_and_gets_its_launch_once_it_has_atta
     cluster.attach();
     let orders = cluster.harness.orders(cluster.session);
     assert!(matches!(&orders[..], [Order::Launch(_)]), "{orders:?}");
+}
+
+#[test]
+fn offer_has_the_current_maintenance_window_before_the_agent_attaches() {
+    let scheduled = || {
+        Cluster::new(30, |harness, _, _| {
+            assert_eq!(schedule(harness, &["host-a"]), Reply::Ok);
+        })
+    };
+    let offer = scheduled().elect(1_100).pop().unwrap();
+    assert_eq!(offer.unavailability, Some(unavailability()));
+
+    // The follower has seen the window, which is then moved to another machine.
+    let mut cluster = scheduled();
+    let harness = &mut cluster.harness;
+    harness.leader.stand_by(&harness.registry);
+    let mut moved = (*harness.registry.maintenance().schedule).clone();
+    moved.windows[0].machine_ids[0].hostname = Some("host-b".to_owned());
+    let update = UpdateMaintenanceSchedule {
+        schedule: Some(moved),
+    };
+    let entry = caprock_registry::entry(harness.now, Command::UpdateMaintenanceSchedule(update));
+    let index = harness.registry.applied() + 1;
+    harness.registry.apply(index, &entry).unwrap();
+    assert_eq!(cluster.elect(1_100).pop().unwrap().unavailability, None);
 }
 
 #[test]
