@@ -25,7 +25,7 @@ pub type IsLow = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 /// A handle to the garbage collection task.
 #[derive(Debug)]
 pub(super) struct Collector {
-    sender: mpsc::UnboundedSender<(ContainerId, RunDir)>,
+    sender: mpsc::UnboundedSender<(ContainerId, RunDir, Millis)>,
     urgent: mpsc::Sender<IsLow>,
 }
 
@@ -54,10 +54,11 @@ impl Collector {
         let _ = self.urgent.try_send(is_low);
     }
 
-    /// Schedules the sandbox of a terminated container for removal.
-    pub fn collect(&self, container: ContainerId, run: RunDir) {
+    /// Schedules the sandbox of a terminated container for removal. The caller passes the time of
+    /// termination, because the task may be busy and then receive many containers in one instant.
+    pub fn collect(&self, container: ContainerId, run: RunDir, ended: Millis) {
         // The receiver outlives this handle.
-        let _ = self.sender.send((container, run));
+        let _ = self.sender.send((container, run, ended));
     }
 }
 
@@ -74,7 +75,7 @@ struct Queue {
 impl Queue {
     async fn run(
         mut self,
-        mut receiver: mpsc::UnboundedReceiver<(ContainerId, RunDir)>,
+        mut receiver: mpsc::UnboundedReceiver<(ContainerId, RunDir, Millis)>,
         mut urgent: mpsc::Receiver<IsLow>,
     ) {
         self.resume();
@@ -91,8 +92,8 @@ impl Queue {
             self.counts.removals_pending.set(self.ended.len());
             tokio::select! {
                 next = receiver.recv() => match next {
-                    Some((container, run)) => {
-                        self.add(container, &run);
+                    Some((container, run, ended)) => {
+                        self.add(container, &run, ended);
                         if disk_reserve::is_nearly_full(&self.work_dir) {
                             self.remove_old().await;
                         }
@@ -115,15 +116,14 @@ impl Queue {
         }
     }
 
-    fn add(&mut self, container: ContainerId, run: &RunDir) {
-        let now = clock::now();
-        match run.record_end(now) {
+    fn add(&mut self, container: ContainerId, run: &RunDir, ended: Millis) {
+        match run.record_end(ended) {
             // The container has no sandbox of its own.
             Ok(false) => return,
             Ok(true) => {}
             Err(error) => tracing::warn!(%container, %error, "cannot record a container's exit"),
         }
-        self.ended.insert((now, container), ());
+        self.ended.insert((ended, container), ());
     }
 
     async fn remove_old(&mut self) {
@@ -211,6 +211,17 @@ mod tests {
         (run, sandbox.path)
     }
 
+    fn queue(work: &Path, policy: CollectionPolicy) -> Queue {
+        Queue {
+            containers_dir: work.join("containers"),
+            work_dir: work.to_owned(),
+            policy,
+            ended: BTreeMap::new(),
+            groups: None,
+            counts: Arc::default(),
+        }
+    }
+
     #[test]
     fn removing_a_sandbox_removes_its_empty_parents() {
         let work = tempfile::tempdir().unwrap();
@@ -238,28 +249,42 @@ mod tests {
             .record_sandbox(&sandbox.join("stdout/inner"))
             .unwrap();
         stubborn.record_end(Millis(4)).unwrap();
-        let counts = Arc::new(Counts::default());
         let policy = CollectionPolicy {
             delay: DurationMs(1_000),
             disk_watch_interval: DurationMs(1_000),
             disk_headroom: 1.0,
         };
         assert_eq!(policy.age_limit(work.path()), DurationMs::ZERO);
-        let mut queue = Queue {
-            containers_dir: work.path().join("containers"),
-            work_dir: work.path().to_owned(),
-            policy,
-            ended: BTreeMap::new(),
-            groups: None,
-            counts: Arc::clone(&counts),
-        };
+        let mut queue = queue(work.path(), policy);
         queue.resume();
         assert_eq!(queue.ended.len(), 2);
         queue.remove_old().await;
-        let values = BTreeMap::from(counts.values());
+        let values = BTreeMap::from(queue.counts.values());
         assert_eq!(values["gc/path_removals_succeeded"], 1.0);
         assert_eq!(values["gc/path_removals_failed"], 1.0);
         assert_eq!(queue.ended.len(), 1, "the failed removal is retried");
+    }
+
+    #[tokio::test]
+    async fn low_disk_removes_sandboxes_in_order_of_termination_not_of_arrival() {
+        let work = tempfile::tempdir().unwrap();
+        let policy = CollectionPolicy {
+            delay: DurationMs(3_600_000),
+            disk_watch_interval: DurationMs(60_000),
+            // No sandbox expires by its age, however full the disk of this test is.
+            disk_headroom: -1.0,
+        };
+        let mut queue = queue(work.path(), policy);
+        let (new_run, new) = finished(work.path(), "c1");
+        let (old_run, old) = finished(work.path(), "c2");
+        let now = clock::now();
+        queue.add("c1".into(), &new_run, now - DurationMs(1));
+        queue.add("c2".into(), &old_run, now - DurationMs(2));
+        assert_eq!(old_run.collect_after(), Some(now - DurationMs(2)));
+
+        let large = old.clone();
+        queue.make_room(Arc::new(move |_| large.exists())).await;
+        assert!(!old.exists() && new.exists());
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use caprock_agent_core::{ContainerResources, LaunchSpec, Volume, VolumeMount};
 use caprock_images::Images;
 use caprock_model::ContainerId;
+use caprock_process::clock;
 use tokio::sync::watch as channel;
 
 use super::collector::Collector;
@@ -122,7 +123,7 @@ impl Containerizer {
     /// Destroys a terminated container and its nested containers, and schedules its sandbox for
     /// garbage collection.
     pub fn collect(&self, container: &ContainerId) {
-        let run = self.run_dir(container);
+        let (run, ended) = (self.run_dir(container), clock::now());
         // This prevents further nested launches.
         if let Err(error) = run.abandon() {
             tracing::warn!(%container, %error, "cannot mark a container as terminated");
@@ -134,7 +135,7 @@ impl Containerizer {
         }
         let (this, container) = (self.clone(), container.clone());
         if !this.has_nested(&container) && run.group().is_none() {
-            return this.shared.collector.collect(container, run);
+            return this.shared.collector.collect(container, run, ended);
         }
         tokio::spawn(async move {
             this.destroy_below(&container).await;
@@ -143,7 +144,7 @@ impl Containerizer {
             if let Ok(networks) = &this.settings().tools.networks {
                 networks.detach(container.as_str()).await;
             }
-            this.shared.collector.collect(container, run);
+            this.shared.collector.collect(container, run, ended);
         });
     }
 
