@@ -60,6 +60,10 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         let work_dir = config.work_dir.display();
         tracing::warn!(%work_dir, "tasks filled the disk earlier; the agent may have been down");
     }
+    // This precedes the first task, which could otherwise fill the disk before there is a reserve.
+    if let Err(error) = disk_reserve::take(&config.work_dir) {
+        tracing::warn!(%error, "cannot reserve disk space for checkpoints");
+    }
     let advertised = tokio::select! {
         biased;
         advertised = address::advertised(&config, &store) => advertised?,

@@ -82,6 +82,8 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     let port = caprock_local_cluster::free_ports(1).unwrap()[0];
     let mut agent = disk.start_agent(&master, port, &[]);
     master.receive_attach().await;
+    let reserve = fs::metadata(disk.path().join("disk-reserve")).unwrap();
+    assert_eq!(reserve.len(), 16 << 20, "the reserve precedes any task");
 
     master.launch(command_task("t1", "dd if=/dev/zero of=big bs=64k; exit 7"));
     let update = master.receive_state("t1", TaskState::TaskFailed).await;
