@@ -32,21 +32,52 @@ pub(crate) async fn run(node: Arc<Node>) {
             let metrics = server.borrow_and_update();
             (metrics.state, metrics.current_leader.is_some())
         };
-        let left = silence_max.saturating_sub(node.contact.silence_of_current_leader());
-        let (needs_timer, wait) = match state {
-            ServerState::Leader => (false, heartbeat),
-            ServerState::Follower | ServerState::Learner if has_leader && !left.is_zero() => {
-                (false, left)
-            }
-            _ => (true, silence_max),
-        };
-        node.raft.runtime_config().tick(needs_timer);
+        let silence = has_leader.then(|| node.contact.silence_of_current_leader());
+        let rest = rest_of(state, silence, heartbeat, silence_max);
+        node.raft.runtime_config().tick(rest.is_none());
         let sends_heartbeat = state == ServerState::Leader && !node.paused.load(Ordering::Relaxed);
         if sends_heartbeat && node.raft.trigger().heartbeat().await.is_err() {
             return;
         }
+        let wait = rest.unwrap_or(silence_max);
         if let Ok(Err(_)) = tokio::time::timeout(wait, server.changed()).await {
             return;
         }
+    }
+}
+
+/// Returns for how long the timer can stay stopped, or `None` if it must run. `silence` is the time
+/// since the last message of the member's leader, if it has one.
+fn rest_of(
+    state: ServerState,
+    silence: Option<Duration>,
+    heartbeat: Duration,
+    silence_max: Duration,
+) -> Option<Duration> {
+    match state {
+        ServerState::Leader => Some(heartbeat),
+        ServerState::Follower | ServerState::Learner => {
+            Some(silence_max.saturating_sub(silence?)).filter(|left| !left.is_zero())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timer_runs_only_on_members_without_a_responsive_leader() {
+        let ms = Duration::from_millis;
+        let rest = |state, silence: Option<u64>| rest_of(state, silence.map(ms), ms(10), ms(30));
+        assert_eq!(rest(ServerState::Leader, Some(1_000)), Some(ms(10)));
+        for state in [ServerState::Follower, ServerState::Learner] {
+            assert_eq!(rest(state, Some(4)), Some(ms(26)));
+            assert_eq!(rest(state, Some(30)), None);
+            assert_eq!(rest(state, Some(1_000)), None);
+            assert_eq!(rest(state, None), None);
+        }
+        assert_eq!(rest(ServerState::Candidate, Some(4)), None);
     }
 }
