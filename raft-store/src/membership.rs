@@ -67,12 +67,14 @@ impl Node {
             None => return refuse("it is not a member; add it first".to_owned()),
             Some(member) if member.voter => return Ok(()),
             Some(_) if !self.cluster.borrow().disks.contains_key(&member_id) => {
-                return refuse("it has not joined yet; start it and try again".to_owned());
+                return refuse("it has not joined yet; start it if it is not running".to_owned());
             }
             Some(_) if force => {}
             Some(member) => match member.lag_entries {
                 None => {
-                    return refuse("it has not responded yet; start it and try again".to_owned());
+                    return refuse(
+                        "it has not responded yet; start it if it is not running".to_owned(),
+                    );
                 }
                 Some(lag) if lag > lag_entries_max => {
                     return refuse(format!(
