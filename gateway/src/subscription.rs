@@ -5,7 +5,7 @@
 //! An offer that a call refers to is forwarded with that call. This includes a recently rescinded
 //! offer, because the scheduler may have sent the call before it received the RESCIND.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub struct Subscription {
     /// Offers of lost leaders, and when they were rescinded.
     rescinded: BTreeMap<String, (HeldOffer, Instant)>,
     swept_at: Option<Instant>,
+    /// The IDs of the inverse offers that the scheduler has not answered.
+    inverse_offers: BTreeSet<String>,
 }
 
 /// The effect of an event on its stream.
@@ -97,6 +99,7 @@ impl Subscription {
             offers: BTreeMap::new(),
             rescinded: BTreeMap::new(),
             swept_at: None,
+            inverse_offers: BTreeSet::new(),
         }
     }
 
@@ -153,6 +156,18 @@ impl Subscription {
                 }
                 EventKind::Ordinary
             }
+            event::Type::InverseOffers => {
+                let offers = event.inverse_offers.iter();
+                let offers = offers.flat_map(|offers| &offers.inverse_offers);
+                let ids = offers.map(|offer| offer.id.value.clone());
+                self.inverse_offers.extend(ids);
+                EventKind::Ordinary
+            }
+            event::Type::RescindInverseOffer => {
+                let rescinds = event.rescind_inverse_offer.iter();
+                self.forget_inverse_offers(rescinds.map(|rescind| &rescind.inverse_offer_id));
+                EventKind::Ordinary
+            }
             event::Type::Error => {
                 let message = event.error.as_ref().map(|error| error.message.as_str());
                 match message {
@@ -185,7 +200,21 @@ impl Subscription {
                 self.revive(roles.unwrap_or_default());
             }
             call::Type::UpdateFramework => self.update(call),
+            call::Type::AcceptInverseOffers => {
+                let answers = call.accept_inverse_offers.iter();
+                self.forget_inverse_offers(answers.flat_map(|answer| &answer.inverse_offer_ids));
+            }
+            call::Type::DeclineInverseOffers => {
+                let answers = call.decline_inverse_offers.iter();
+                self.forget_inverse_offers(answers.flat_map(|answer| &answer.inverse_offer_ids));
+            }
             _ => {}
+        }
+    }
+
+    fn forget_inverse_offers<'a>(&mut self, ids: impl Iterator<Item = &'a OfferId>) {
+        for id in ids {
+            self.inverse_offers.remove(&id.value);
         }
     }
 
@@ -273,11 +302,14 @@ impl Subscription {
             .clone_from(&update.offer_constraints);
     }
 
-    /// Returns a RESCIND for every outstanding offer, after their leader was lost.
+    /// Returns the events that rescind all offers and inverse offers, after their leader was lost.
     pub fn rescind_all(&mut self, now: Instant) -> Vec<Event> {
         self.stream = None;
         let offers = std::mem::take(&mut self.offers);
-        let rescinds = offers.keys().map(|id| rescind(id)).collect();
+        let inverse_offers = std::mem::take(&mut self.inverse_offers);
+        let rescinds = offers.keys().map(|id| rescind(id));
+        let rescinds = rescinds.chain(inverse_offers.into_iter().map(rescind_inverse));
+        let rescinds = rescinds.collect();
         let rescinded = offers.into_iter().map(|(id, known)| (id, (known, now)));
         self.rescinded.extend(rescinded);
         rescinds
@@ -291,6 +323,15 @@ fn rescind(offer: &str) -> Event {
     Event {
         r#type: Some(event::Type::Rescind as i32),
         rescind: Some(event::Rescind { offer_id }),
+        ..Event::default()
+    }
+}
+
+fn rescind_inverse(value: String) -> Event {
+    let inverse_offer_id = OfferId { value };
+    Event {
+        r#type: Some(event::Type::RescindInverseOffer as i32),
+        rescind_inverse_offer: Some(event::RescindInverseOffer { inverse_offer_id }),
         ..Event::default()
     }
 }
@@ -387,6 +428,36 @@ mod tests {
         let decline = call(r#"{"type":"DECLINE","decline":{"offer_ids":[{"value":"o2"}]}}"#);
         subscription.claim(&decline, now);
         assert_eq!(ids(&subscription.rescind_all(now)), ["o3"]);
+        assert!(subscription.rescind_all(now).is_empty());
+    }
+
+    #[test]
+    fn only_unanswered_inverse_offers_are_rescinded() {
+        let mut subscription = subscription();
+        for id in ["accepted", "declined", "rescinded", "unanswered"] {
+            subscription.note_event(&event(&format!(
+                r#"{{"type":"INVERSE_OFFERS","inverse_offers":{{"inverse_offers":[{{
+                    "id":{{"value":"{id}"}},"framework_id":{{"value":"f"}},
+                    "unavailability":{{"start":{{"nanoseconds":1}}}}}}]}}}}"#
+            )));
+        }
+        subscription.note_call(&call(
+            r#"{"type":"ACCEPT_INVERSE_OFFERS",
+                "accept_inverse_offers":{"inverse_offer_ids":[{"value":"accepted"}]}}"#,
+        ));
+        subscription.note_call(&call(
+            r#"{"type":"DECLINE_INVERSE_OFFERS",
+                "decline_inverse_offers":{"inverse_offer_ids":[{"value":"declined"}]}}"#,
+        ));
+        let rescind = |id: &str| {
+            event(&format!(
+                r#"{{"type":"RESCIND_INVERSE_OFFER",
+                    "rescind_inverse_offer":{{"inverse_offer_id":{{"value":"{id}"}}}}}}"#
+            ))
+        };
+        subscription.note_event(&rescind("rescinded"));
+        let now = Instant::now();
+        assert_eq!(subscription.rescind_all(now), [rescind("unanswered")]);
         assert!(subscription.rescind_all(now).is_empty());
     }
 

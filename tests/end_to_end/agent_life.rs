@@ -9,7 +9,8 @@ use caprock_proto::mesos::v1::master::response::get_agents::Agent;
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
-    AgentId, DrainState, DurationInfo, KillPolicy, MachineId, TaskState, TimeInfo, Unavailability,
+    AgentId, DrainState, DurationInfo, InverseOffer, KillPolicy, MachineId, TaskState, TimeInfo,
+    Unavailability,
 };
 use caprock_tests::framework::command_task;
 use caprock_tests::{Cluster, Framework, eventually};
@@ -149,35 +150,68 @@ fn machine() -> MachineId {
     }
 }
 
+const UNAVAILABILITY: Unavailability = Unavailability {
+    start: TimeInfo { nanoseconds: 1 },
+    duration: None,
+};
+
+async fn schedule_maintenance(cluster: &Cluster) -> Result<()> {
+    let window = Window {
+        machine_ids: vec![machine()],
+        unavailability: UNAVAILABILITY,
+    };
+    let schedule = Schedule {
+        windows: vec![window],
+    };
+    let update = Call {
+        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
+        ..Call::default()
+    };
+    operate(cluster, call::Type::UpdateMaintenanceSchedule, update).await
+}
+
+async fn next_inverse_offer(framework: &mut Framework) -> Result<InverseOffer> {
+    loop {
+        if let Some(mut asked) = framework.next().await?.inverse_offers {
+            return asked.inverse_offers.pop().context("an inverse offer");
+        }
+    }
+}
+
+#[tokio::test]
+async fn gateway_rescinds_an_inverse_offer_before_the_next_leader_repeats_it() -> Result<()> {
+    let mut cluster = Cluster::start(3, 1).await?;
+    let gateway = cluster.start_gateway(&[]).await?;
+    let mut framework = Framework::subscribe(gateway.address().parse()?, "asked").await?;
+    framework.launch("t", "sleep 1000").await?;
+    framework.wait_for("t", TaskState::TaskRunning).await?;
+    schedule_maintenance(&cluster).await?;
+    let first = next_inverse_offer(&mut framework).await?;
+
+    cluster.kill_leader().await;
+    let rescinded = loop {
+        let event = framework.next().await?;
+        assert_eq!(event.inverse_offers, None, "the first is still outstanding");
+        if let Some(rescind) = event.rescind_inverse_offer {
+            break rescind.inverse_offer_id;
+        }
+    };
+    assert_eq!(rescinded, first.id);
+    let second = next_inverse_offer(&mut framework).await?;
+    assert_ne!(second.id, first.id);
+    assert_eq!(second.agent_id, first.agent_id);
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_machine_stays_down_under_the_next_leader() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "maintained").await?;
     framework.launch("t", "sleep 1000").await?;
     framework.wait_for("t", TaskState::TaskRunning).await?;
-    let window = Window {
-        machine_ids: vec![machine()],
-        unavailability: Unavailability {
-            start: TimeInfo { nanoseconds: 1 },
-            duration: None,
-        },
-    };
-    let schedule = Schedule {
-        windows: vec![window.clone()],
-    };
-    let update = Call {
-        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
-        ..Call::default()
-    };
-    operate(&cluster, call::Type::UpdateMaintenanceSchedule, update).await?;
-    loop {
-        let event = framework.next().await?;
-        if let Some(asked) = event.inverse_offers {
-            let offer = &asked.inverse_offers[0];
-            assert_eq!(offer.unavailability, window.unavailability);
-            break;
-        }
-    }
+    schedule_maintenance(&cluster).await?;
+    let asked = next_inverse_offer(&mut framework).await?;
+    assert_eq!(asked.unavailability, UNAVAILABILITY);
     let start = Call {
         start_maintenance: Some(call::StartMaintenance {
             machines: vec![machine()],
