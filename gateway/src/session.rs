@@ -121,7 +121,7 @@ impl Session {
             tracing::info!(stream = %self.stream_id, ?end, "the leader's stream ended");
             // Rescind before the next leader makes new offers. ACCEPT calls that the scheduler
             // sends before it reads this are held.
-            if !self.rescind_offers() {
+            if !self.rescind_offers().await {
                 break;
             }
             let Some(next) = self.resubscribe().await else {
@@ -134,10 +134,19 @@ impl Session {
         self.gateway.sessions.remove(&self.stream_id);
     }
 
-    fn rescind_offers(&self) -> bool {
+    /// Returns false if the scheduler has left or stopped reading.
+    async fn rescind_offers(&self) -> bool {
         let rescinds = self.shared.subscription().rescind_all(Instant::now());
-        let mut sent = rescinds.iter().map(|event| self.shared.send_event(event));
-        sent.all(|sent| self.is_delivered(sent))
+        // The resubscription waits for this, so a slow scheduler gets no longer than a call would.
+        let deadline = Instant::now() + self.gateway.settings.hold;
+        for event in &rescinds {
+            if !self.is_delivered(self.shared.send_event(event)) {
+                return false;
+            }
+            // In a large cluster, a scheduler can have more offers than its queue holds events.
+            self.shared.wait_for_space(deadline).await;
+        }
+        true
     }
 
     /// Forwards events until the leader or the scheduler ends the stream. `resumed` is how the

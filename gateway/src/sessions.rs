@@ -178,6 +178,11 @@ impl SharedSession {
         self.to_scheduler.send(record)
     }
 
+    /// Waits while the scheduler's queue is nearly full, at most until the deadline.
+    pub async fn wait_for_space(&self, deadline: Instant) {
+        self.to_scheduler.wait_for_space(deadline).await;
+    }
+
     /// Waits until the scheduler disconnects.
     pub async fn scheduler_left(&self) {
         self.to_scheduler.closed().await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_gateway::{Gateway, GatewaySettings, LeaderAddress};
+use caprock_http::Reply;
 use caprock_raft_store::{Leader, Leadership};
 use caprock_tls::{Mode, Role, Tls};
 use http::Request;
@@ -54,22 +55,22 @@ fn gateway_to(address: String) -> (Gateway, watch::Sender<Leadership>) {
 }
 
 /// Runs a fake leader that reports each request and closes each connection after sending the next
-/// record.
-async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<String>) -> String {
+/// list of records.
+async fn leader(streams: Vec<Vec<String>>, asked: mpsc::UnboundedSender<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        for (number, record) in records.iter().enumerate() {
+        for (number, records) in streams.iter().enumerate() {
             let (mut client, _) = listener.accept().await.unwrap();
             asked.send(read_request(&mut client).await).unwrap();
-            let framed = format!("{}\n{record}", record.len());
-            let chunk = match record.len() {
-                0 => String::new(),
-                _ => format!("{:x}\r\n{framed}\r\n", framed.len()),
-            };
+            let chunks = records.iter().map(|record| {
+                let framed = format!("{}\n{record}", record.len());
+                format!("{:x}\r\n{framed}\r\n", framed.len())
+            });
+            let chunks = chunks.collect::<Vec<_>>().concat();
             let answer = format!(
                 "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nMesos-Stream-Id: s{number}\
-                 \r\nTransfer-Encoding: chunked\r\n\r\n{chunk}"
+                 \r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"
             );
             client.write_all(answer.as_bytes()).await.unwrap();
         }
@@ -77,23 +78,31 @@ async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<S
     address
 }
 
-/// Covers a regression in which the scheduler never received SUBSCRIBED.
-#[tokio::test]
-async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
-    let (sender, mut asked) = mpsc::unbounded_channel();
-    let address = leader(&["", SUBSCRIBED], sender).await;
-    let (gateway, _leads) = gateway_to(address);
+async fn subscribe(gateway: &Gateway) -> Reply {
     let request = Request::post("/api/v1/scheduler")
         .header("Content-Type", "application/json")
         .header("Accept", "application/json");
     let (parts, ()) = request.body(()).unwrap().into_parts();
     let call = r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"u","name":"n"}}}"#;
-    let reply = gateway.forward_scheduler(parts, Bytes::from(call)).await;
+    gateway.forward_scheduler(parts, Bytes::from(call)).await
+}
+
+async fn next_event(events: &mut Reply) -> Bytes {
+    let frame = tokio::time::timeout(TIMEOUT, events.body_mut().frame()).await;
+    let frame = frame.unwrap().expect("the stream is open");
+    frame.unwrap().into_data().unwrap()
+}
+
+/// Covers a regression in which the scheduler never received SUBSCRIBED.
+#[tokio::test]
+async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
+    let (sender, mut asked) = mpsc::unbounded_channel();
+    let address = leader(vec![vec![], vec![SUBSCRIBED.to_owned()]], sender).await;
+    let (gateway, _leads) = gateway_to(address);
+    let mut reply = subscribe(&gateway).await;
     assert_eq!(reply.headers()["mesos-stream-id"], "s0");
 
-    let mut events = reply.into_body();
-    let first = tokio::time::timeout(TIMEOUT, events.frame()).await.unwrap();
-    let first = first.unwrap().unwrap().into_data().unwrap();
+    let first = next_event(&mut reply).await;
     assert!(first.ends_with(SUBSCRIBED.as_bytes()), "{first:?}");
     // Both attempts must use the same key, so that only one framework is registered.
     let key = |request: &str| {
@@ -103,6 +112,35 @@ async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
     let (first, second) = (asked.recv().await.unwrap(), asked.recv().await.unwrap());
     assert!(key(&first).is_some());
     assert_eq!(key(&first), key(&second));
+}
+
+#[tokio::test]
+async fn scheduler_with_more_offers_than_its_queue_holds_keeps_its_stream() {
+    // With an `event_buffer` of 10, the queue holds 80 events.
+    const OFFERS: usize = 300;
+    let offer = |number| {
+        format!(
+            r#"{{"id":{{"value":"o{number}"}},"framework_id":{{"value":"f"}},
+                "agent_id":{{"value":"a{number}"}},"hostname":"h"}}"#
+        )
+    };
+    let offers = (0..OFFERS).map(offer).collect::<Vec<_>>().join(",");
+    let offers = format!(r#"{{"type":"OFFERS","offers":{{"offers":[{offers}]}}}}"#);
+    let heartbeat = r#"{"type":"HEARTBEAT"}"#;
+    let streams = [offers, heartbeat.to_owned()].map(|last| vec![SUBSCRIBED.to_owned(), last]);
+    let (sender, _asked) = mpsc::unbounded_channel();
+    let (gateway, _leads) = gateway_to(leader(streams.into(), sender).await);
+    let mut reply = subscribe(&gateway).await;
+
+    let mut rescinds = 0;
+    loop {
+        let event = next_event(&mut reply).await;
+        if event.ends_with(heartbeat.as_bytes()) {
+            break;
+        }
+        rescinds += usize::from(String::from_utf8_lossy(&event).contains("RESCIND"));
+    }
+    assert_eq!(rescinds, OFFERS);
 }
 
 #[tokio::test]

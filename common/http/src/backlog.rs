@@ -13,10 +13,21 @@ use tokio::time::Instant;
 const BURST: usize = 8;
 /// How long a peer that is over its limit may read nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often [`wait_for_space`] checks the queue.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the capacity of a channel whose reader has this limit.
 pub const fn capacity(limit: usize) -> usize {
     limit.saturating_mul(BURST)
+}
+
+/// Waits while the channel has less free space than its reader's limit, at most until the deadline.
+pub(crate) async fn wait_for_space<T>(sender: &Sender<T>, deadline: Instant) {
+    let is_short = || sender.capacity() < sender.max_capacity() / BURST && !sender.is_closed();
+    // Waiting for permits would take the remaining ones from other senders.
+    while is_short() && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Monitors the reader of a channel that was created with [`capacity`].
@@ -63,6 +74,16 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn producer_waits_for_a_stalled_reader_only_until_its_deadline() {
+        let (sender, _unread) = channel(capacity(10));
+        let (backlog, deadline) = (Backlog::default(), Instant::now() + Duration::from_secs(1));
+        while backlog.try_send(&sender, ()).is_ok() {
+            wait_for_space(&sender, deadline).await;
+        }
+        assert_eq!(Instant::now(), deadline);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_stalled_reader_over_its_limit_is_disconnected() {

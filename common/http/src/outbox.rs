@@ -1,4 +1,4 @@
-//! An event stream whose producer never waits. The reader is disconnected if too many events or
+//! An event stream whose producer need not wait. The reader is disconnected if too many events or
 //! too many bytes wait for it, so no single event is ever dropped.
 
 use std::convert::Infallible;
@@ -11,6 +11,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::time::Instant;
 
 use crate::account::{Account, Queue, lock};
 use crate::backlog::{self, Backlog};
@@ -69,6 +70,12 @@ impl Outbox {
             TrySendError::Closed(_) => Undelivered::Gone,
             TrySendError::Full(_) => Undelivered::TooSlow,
         })
+    }
+
+    /// Waits while the queue is nearly full, at most until the deadline. A producer that calls this
+    /// between records can send a burst that is larger than the queue.
+    pub async fn wait_for_space(&self, deadline: Instant) {
+        backlog::wait_for_space(&self.sender, deadline).await;
     }
 
     /// Completes when the reader has disconnected or was evicted. The stream stays open while the
