@@ -95,7 +95,9 @@ impl Queue {
                     Some((container, run, ended)) => {
                         self.add(container, &run, ended);
                         if disk_reserve::is_nearly_full(&self.work_dir) {
+                            let queued = self.ended.len();
                             self.remove_old().await;
+                            self.log_early_removals(queued);
                         }
                     }
                     None => return,
@@ -138,6 +140,7 @@ impl Queue {
     }
 
     async fn make_room(&mut self, is_low: IsLow) {
+        let queued = self.ended.len();
         self.remove_old().await;
         // A failed removal is queued with a later time, so it is not repeated here.
         let now = clock::now();
@@ -147,6 +150,15 @@ impl Queue {
         {
             let ((_, container), ()) = oldest.remove_entry();
             self.remove_each(vec![container]).await;
+        }
+        self.log_early_removals(queued);
+    }
+
+    /// Explains why sandboxes have disappeared, given the length of the queue before.
+    fn log_early_removals(&self, queued: usize) {
+        if let removed @ 1.. = queued.saturating_sub(self.ended.len()) {
+            let work_dir = self.work_dir.display();
+            tracing::warn!(%work_dir, removed, "disk is low; removed completed sandboxes");
         }
     }
 
