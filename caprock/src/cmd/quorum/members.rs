@@ -58,7 +58,7 @@ pub async fn add(
             Ok(members) => return Ok(members),
             Err(error) if started.elapsed() >= wait => {
                 anyhow::bail!(
-                    "member {id} has no vote after {} s ({}); it stays a member without one: see \
+                    "member {id} has no vote after {} s ({}); it remains a learner: see \
                      `caprock quorum status`, then `caprock quorum promote {id}`, or `remove {id}`",
                     wait.as_secs(),
                     text(&error)
