@@ -250,3 +250,19 @@ fn every_promise_names_tests_that_exist() {
     }
     assert_none(&problems, "promises without tests");
 }
+
+/// Operators follow an upgrade by the reported version, so a later build must not look like a
+/// release.
+#[test]
+fn version_is_newer_than_every_release() {
+    let numbers = |version: &str| -> Option<Vec<u32>> {
+        version.split('.').map(|part| part.parse().ok()).collect()
+    };
+    let page = include_str!("../docs/reference/formats.md");
+    let introduction = page.split("\n## ").next().expect("an introduction");
+    let rows = introduction.lines();
+    let releases = rows.filter_map(|row| numbers(row.split('|').nth(1)?.trim()));
+    let newest = releases.max().expect("a table of releases");
+    let own = numbers(env!("CARGO_PKG_VERSION")).expect("a numeric version");
+    assert!(own > newest, "raise the version {own:?} above {newest:?}");
+}

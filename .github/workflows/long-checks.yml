@@ -21,6 +21,7 @@ jobs:
           - script/broken-promises
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
+          - script/rolling-upgrade 86320e8c
           - script/test-spark
     steps:
       - uses: actions/checkout@v4
