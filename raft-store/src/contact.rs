@@ -15,8 +15,6 @@ use crate::departure::Departures;
 pub(crate) struct Contact {
     messages: AtomicU64,
     latest: Mutex<Instant>,
-    /// The last message from a leader that had not been deposed.
-    latest_valid: Mutex<Instant>,
     /// The last term whose leader has resigned.
     resigned: watch::Sender<u64>,
     pub(crate) catch_up: CatchUp,
@@ -28,7 +26,6 @@ impl Default for Contact {
         Self {
             messages: AtomicU64::new(0),
             latest: Mutex::new(Instant::now()),
-            latest_valid: Mutex::new(Instant::now()),
             resigned: watch::Sender::default(),
             catch_up: CatchUp::default(),
             departures: Departures::default(),
@@ -40,19 +37,6 @@ impl Contact {
     pub(crate) fn heard(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
-    pub(crate) fn heard_from_current_leader(&self) {
-        *self
-            .latest_valid
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
-    }
-
-    /// Returns the time since the last message that was not from a deposed leader.
-    pub(crate) fn silence_of_current_leader(&self) -> Duration {
-        let latest = self.latest_valid.lock();
-        latest.unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
     pub(crate) fn resigned(&self, term: u64) {

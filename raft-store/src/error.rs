@@ -239,6 +239,9 @@ pub enum TransferError {
     /// There is no other voter that could take over.
     #[error("no other voter can take over")]
     NoCandidate,
+    /// The target did not take over, and this member won the election that followed.
+    #[error("no other member took over in time, so the leader was elected again")]
+    Reelected,
     /// No new leader was elected in time. This member may still be the leader.
     #[error("no new leader was elected within {waited_ms} ms")]
     TimedOut {

@@ -456,6 +456,7 @@ impl AdmitJoin for Node {
             acknowledged: self.rollback.acknowledged(),
             voted: self.rollback.voted(),
             entry_checksum,
+            differing: BTreeMap::new(),
         }
     }
 

@@ -238,13 +238,7 @@ fn create(db: &Db, member_id: MemberId) -> anyhow::Result<StoreIdentity> {
         format: FORMAT,
         member_id,
         disk_id: random_id(),
-        cluster_id: String::new(),
-        admitted: false,
-        epoch: 0,
-        guaranteed_ms: 0,
-        lost_index: 0,
-        lost_term: 0,
-        contradicted_index: 0,
+        ..StoreIdentity::default()
     };
     store(db, &value)?;
     Ok(value)

@@ -97,7 +97,6 @@ mod supervision;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod ticks;
 mod timeouts;
 mod transfer;
 mod types;

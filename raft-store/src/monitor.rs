@@ -4,12 +4,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::lease::lease_left;
 use crate::node::Node;
 use crate::status::{Role, Status};
+use crate::types::{LogId, Vote};
 use crate::{MemberId, replication, supervision};
 
 /// How often the status is published while the leader is stable. Only the log indexes change then,
@@ -21,10 +23,9 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
     let mut metrics = node.raft.metrics();
     let mut cluster = node.cluster.clone();
     let (mut before, mut was_followed) = (Status::default(), false);
-    let mut server = node.raft.server_metrics();
     loop {
         metrics.borrow_and_update();
-        server.borrow_and_update();
+        let standing = Standing::of(&node);
         record_acknowledgements(&node);
         let status = node.publish_status();
         log_changes(&before, &status);
@@ -67,9 +68,27 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
         }
         if is_steady && Instant::now() < paused_until {
             // A vote or a membership change ends the pause early.
-            let _paused = tokio::time::timeout_at(paused_until, server.changed()).await;
+            let _paused = tokio::time::timeout_at(paused_until, standing.ended(&node)).await;
         }
         before = status;
+    }
+}
+
+/// The vote, role and membership of this member at one time.
+#[derive(PartialEq)]
+struct Standing(Vote, ServerState, Option<LogId>);
+
+impl Standing {
+    fn of(node: &Node) -> Self {
+        let metrics = node.raft.server_metrics();
+        let now = metrics.borrow_watched();
+        Self(now.vote, now.state, *now.membership_config.log_id())
+    }
+
+    /// Waits until one of them has changed. The engine also reports every message from the leader.
+    async fn ended(&self, node: &Node) {
+        let mut metrics = node.raft.server_metrics();
+        while *self == Self::of(node) && metrics.changed().await.is_ok() {}
     }
 }
 

@@ -10,11 +10,9 @@ use caprock_model::faults::{self, Fault};
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
-use tokio::time::Instant;
 
-use crate::lease::followed_at;
 use crate::network::{ConfirmRead, Lane, header};
-use crate::node::{FOLLOWED_POLL, Node};
+use crate::node::Node;
 use crate::read_rounds::Confirmation;
 use crate::{LogIndex, ProposeError};
 
@@ -77,10 +75,9 @@ impl Node {
     }
 
     async fn round(&self) -> Confirmation {
-        let (begun, term) = (Instant::now(), self.metrics().current_term);
         match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(read) if self.is_followed_since(begun, term).await => Ok(LogIndex(read.index())),
-            Ok(_) | Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Ok(read) => Ok(LogIndex(read.index())),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
@@ -90,23 +87,5 @@ impl Node {
             }
             Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped),
         }
-    }
-
-    /// Waits until a quorum has acknowledged a message that this leader sent after `begun`. Returns
-    /// false if its term has ended. openraft's own check also accepts the late responses to older
-    /// messages that `heartbeats` gives it. The clock only orders the two events here, so it may
-    /// stop or lose time.
-    async fn is_followed_since(&self, begun: Instant, term: u64) -> bool {
-        while self.leads() {
-            let metrics = self.metrics();
-            if metrics.current_term != term {
-                return false;
-            }
-            if followed_at(&metrics, &self.acks, Instant::now()).is_some_and(|at| at > begun) {
-                return true;
-            }
-            tokio::time::sleep(FOLLOWED_POLL).await;
-        }
-        false
     }
 }

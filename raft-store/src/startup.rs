@@ -33,7 +33,7 @@ use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
     compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership,
-    monitor, peers, simulation, space, supervision, ticks, timeouts,
+    monitor, peers, simulation, space, supervision, timeouts,
 };
 
 /// The parts of an open data directory.
@@ -107,7 +107,6 @@ impl Node {
             paused: paused.clone(),
             acks: acks.clone(),
             timeouts: timeouts.clone(),
-            log: log.view(),
             replicas: replicas.clone(),
             rollback: rollback.clone(),
         };
@@ -155,7 +154,6 @@ impl Node {
             return Err(error);
         }
         node.spawn(monitor::publish_status(node.clone()));
-        node.spawn(ticks::run(node.clone()));
         node.spawn(leadership::run(node.clone()));
         node.spawn(formation::run(node.clone()));
         node.spawn(early_election::run(node.clone()));
@@ -251,12 +249,6 @@ fn config(options: &Options) -> Result<Config, OpenError> {
             options.member_id,
         )),
         max_in_snapshot_log_to_keep: options.keep_entries_after_snapshot,
-        // This must exceed the number of entries between snapshots, or a snapshot would not end the
-        // lag.
-        replication_lag_threshold: options
-            .snapshot_every_entries
-            .saturating_mul(2)
-            .saturating_add(options.keep_entries_after_snapshot),
         purge_batch_size: 1,
         max_payload_entries: 1024,
         // The default allows tens of thousands of queued requests. A semaphore bounds our
@@ -265,8 +257,6 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         enable_pre_vote: Some(true),
         // Elections are enabled once the member is admitted.
         enable_elect: false,
-        // `ticks` requests the heartbeats.
-        enable_heartbeat: false,
         // Each leadership is a new term: agents and schedulers rely on it.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),

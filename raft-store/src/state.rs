@@ -26,7 +26,8 @@ use crate::log_sizes::LogSizes;
 use crate::machine::{Committed, ErasedMachine, FrozenState};
 use crate::snapshot::{Generation, Pace, SnapshotStore};
 use crate::types::{
-    ClusterState, Command, LogId, Membership, Reply, SnapshotMeta, StoredMembership, TypeConfig,
+    ClusterState, Command, LogId, Membership, Payload, Reply, SnapshotMeta, StoredMembership,
+    TypeConfig,
 };
 
 /// The engine, with this state machine.
@@ -202,11 +203,7 @@ impl StateStore {
         blocking(move || identity.set_cluster(&cluster_id, epoch)).await
     }
 
-    async fn apply_other(
-        &mut self,
-        entry: EntryPayload<Command, u64, openraft::BasicNode>,
-        id: LogId,
-    ) -> io::Result<Reply> {
+    async fn apply_other(&mut self, entry: Payload, id: LogId) -> io::Result<Reply> {
         match entry {
             EntryPayload::Normal(Command::Formed { cluster_id }) => {
                 self.apply_formed(cluster_id).await?;

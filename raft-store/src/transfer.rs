@@ -108,6 +108,9 @@ impl Node {
                         };
                         match leader {
                             Some(leader) if leader != me && now > term => return Ok(leader),
+                            // The engine campaigns if the target does not take over. Asking again
+                            // would start one election after another.
+                            Some(_) if now > term => return Err(TransferError::Reelected),
                             _ => metrics
                                 .changed()
                                 .await

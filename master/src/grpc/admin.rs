@@ -313,7 +313,9 @@ fn transfer_error(error: &TransferError) -> Status {
         TransferError::NotLeader { .. } | TransferError::Stopped => Status::unavailable(text),
         TransferError::BadTarget { .. } => Status::invalid_argument(text),
         TransferError::NoCandidate => Status::failed_precondition(text),
-        TransferError::TimedOut { .. } => Status::deadline_exceeded(text),
+        TransferError::TimedOut { .. } | TransferError::Reelected => {
+            Status::deadline_exceeded(text)
+        }
     }
 }
 

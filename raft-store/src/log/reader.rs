@@ -5,8 +5,6 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 
 use caprock_proto::caprock::raft as pb;
-use futures::Stream;
-use futures::stream;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogReader;
 use prost::Message;
@@ -21,8 +19,6 @@ use crate::types::{Entry, TypeConfig, Vote};
 
 /// The approximate limit for the entries of one message to a follower.
 const APPEND_BYTES: usize = 2 * 1024 * 1024;
-/// The approximate limit for the entries that are read at once to be applied.
-const APPLY_BYTES: usize = 4 * 1024 * 1024;
 
 impl LogStore {
     /// Reads the entries of `[start, end)` that the log has, up to about `max_bytes` but at least
@@ -113,28 +109,5 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end, APPEND_BYTES)
-    }
-
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = io::Result<Entry>> + Send
-    where
-        RB: RangeBounds<u64> + Clone + Debug + Send,
-    {
-        let (start, end) = bounds(&range);
-        let log = self.clone();
-        let portions = stream::try_unfold((log, start), move |(log, start)| async move {
-            let entries = log.read(start, end, APPLY_BYTES)?;
-            let Some(last) = entries.last() else {
-                return Ok::<_, io::Error>(None);
-            };
-            let next = last.index() + 1;
-            Ok(Some((
-                stream::iter(entries.into_iter().map(Ok)),
-                (log, next),
-            )))
-        });
-        Box::pin(futures::TryStreamExt::try_flatten(portions))
     }
 }

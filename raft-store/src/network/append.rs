@@ -16,33 +16,32 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Streaming;
 
 use super::client::{Failure, Outcome, Peer, Request, Responses, Stamp};
-use super::flow::Flow;
+use super::flow::{Flow, INITIAL_WINDOW};
 use super::{Lane, batching};
 
 /// Opens a stream, and returns one response per request. Requests are read only while the responses
 /// are being polled, so dropping the responses releases `rest`.
 pub(super) async fn open(
     peer: Peer,
-    first: &Request,
-    takes_pieces: Option<bool>,
+    first: Request,
     rest: impl Stream<Item = Request> + Send + Unpin + 'static,
 ) -> Result<Responses<'static>, Failure> {
     let (out, messages) = mpsc::unbounded();
     let mut client = peer.client(Lane::Entries)?;
     let (limit, progress) = (peer.timeout(), batching::Progress::default());
-    let requests = batching::batches(rest, progress.clone(), peer.spare_check()).boxed();
+    let mut requests = batching::batches(rest, progress.clone(), peer.spare_check()).boxed();
     let mut sender = Sender {
         header: Some(peer.header()),
         peer,
         out,
-        takes_pieces,
+        takes_pieces: None,
         flow: Flow::new(Instant::now()),
         rest: Bytes::new(),
         unanswered: VecDeque::new(),
     };
-    // The member accepts the stream only after it has read the first message, so a large request is
-    // preceded by an empty one.
-    let has_preamble = takes_pieces.is_some();
+    // A large request waits for the response to an empty one, which shows whether the member takes
+    // pieces, and whether it can append the entries at all.
+    let has_preamble = batching::bytes_of(&first) > INITIAL_WINDOW;
     if has_preamble {
         sender.send(&Request {
             vote: first.vote,
@@ -50,8 +49,10 @@ pub(super) async fn open(
             entries: Vec::new(),
             leader_commit: None,
         });
+        requests = stream::iter([first]).chain(requests).boxed();
+    } else {
+        sender.send(&first);
     }
-    sender.send(first);
     let opened = timeout(limit, client.append(messages)).await;
     let session = Session {
         responses: opened.map_err(|_| Failure::Silent(limit))??.into_inner(),

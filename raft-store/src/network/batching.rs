@@ -155,7 +155,7 @@ impl<S: Stream<Item = Request> + Unpin> Batcher<S> {
     }
 }
 
-fn bytes_of(request: &Request) -> usize {
+pub(super) fn bytes_of(request: &Request) -> usize {
     request.entries.iter().map(size_of_entry).sum()
 }
 

@@ -14,7 +14,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::sync::watch;
@@ -23,9 +23,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::channels::{Channels, Lane};
-use super::heartbeats::{Answer, Heartbeats};
 use super::pieces::RECEIPT_INTERVAL;
-use super::search::Next;
 use super::snapshot::send_snapshot;
 use super::{append, batching, header};
 use crate::MemberId;
@@ -36,17 +34,16 @@ use crate::convert::{
     vote_to_proto,
 };
 use crate::identity::MemberIdentity;
-use crate::log::LogView;
 use crate::replication::Replicas;
 use crate::rollback::Rollback;
 use crate::snapshot::Generation;
 use crate::timeouts::Timeouts;
-use crate::types::{ClusterState, LogId, Node, TypeConfig, Vote};
+use crate::types::{ClusterState, Node, TypeConfig, Vote};
 use pb::raft_client::RaftClient;
 
 type Error = RPCError<TypeConfig>;
 pub(super) type Request = AppendEntriesRequest<TypeConfig>;
-pub(super) type Outcome = StreamAppendResult<TypeConfig>;
+pub(super) type Outcome = AppendResult<TypeConfig>;
 type Response = Result<Outcome, Error>;
 pub(super) type Responses<'s> = BoxStream<'s, Response>;
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
@@ -68,7 +65,6 @@ pub(crate) struct Network {
     pub(crate) paused: Arc<AtomicBool>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) timeouts: Arc<Timeouts>,
-    pub(crate) log: LogView,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) rollback: Arc<Rollback>,
 }
@@ -81,9 +77,6 @@ pub(crate) struct Peer {
     /// The member's address in the log.
     logged_address: String,
     lane: Lane,
-    heartbeats: Heartbeats<Response>,
-    /// An entry that the member has confirmed during the current `search`.
-    pub(super) shared: Option<LogId>,
 }
 
 impl Network {
@@ -103,8 +96,6 @@ impl Network {
             target,
             logged_address: node.addr.clone(),
             lane,
-            heartbeats: Heartbeats::new(),
-            shared: None,
         }
     }
 }
@@ -158,7 +149,7 @@ impl Peer {
             header: Some(self.header()),
             vote: Some(vote_to_proto(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
@@ -275,7 +266,7 @@ impl NetVote<TypeConfig> for Peer {
         // A candidate counts its own vote, so it must not win an election while its promise not to
         // vote (see `timeouts`) is still in effect.
         let term = request.vote.leader_id.term;
-        if !request.leadership_transfer && !self.network.timeouts.may_vote(term) {
+        if request.leadership_transfer_from.is_none() && !self.network.timeouts.may_vote(term) {
             return Err(too_early());
         }
         let mut client = self.client(Lane::Control)?;
@@ -348,11 +339,14 @@ impl Peer {
         use pb::append_response::Result as Got;
         let outcome = match &response.result {
             Some(Got::Matched(matched)) => Ok(matched.last.as_ref().map(log_id_from_proto)),
-            Some(Got::Conflict(id)) => Err(StreamAppendError::Conflict(log_id_from_proto(id))),
+            Some(Got::Conflict(id)) => Err(AppendError::Conflict {
+                log_id: log_id_from_proto(id),
+                hint: response.conflict_hint.as_ref().map(|hint| {
+                    ConflictHint::new(hint.log_ids.iter().map(log_id_from_proto).collect())
+                }),
+            }),
             Some(Got::HigherVote(vote)) => {
-                return Ok(Err(StreamAppendError::HigherVote(vote_from_proto(Some(
-                    vote,
-                ))?)));
+                return Ok(Err(AppendError::HigherVote(vote_from_proto(Some(vote))?)));
             }
             None => return Err(ConvertError::Missing("result").into()),
         };
@@ -380,13 +374,8 @@ impl Peer {
         }
     }
 
-    /// Sends one request without entries on the control connection. Returns the outcome, and
-    /// whether the member takes pieces.
-    pub(super) async fn exchange(
-        &self,
-        request: &Request,
-        limit: Duration,
-    ) -> Result<(Outcome, bool), Failure> {
+    /// Sends a heartbeat. The engine sends the next one only after this call, so it has a deadline.
+    async fn heartbeat(&self, request: &Request) -> Result<Outcome, Failure> {
         let (mut message, stamp) = self.append_message(request);
         message.header = Some(self.header());
         let exchange = async {
@@ -396,31 +385,14 @@ impl Peer {
             let outcome = self.answered(stamp, &response)?;
             // Reading the stream to its end closes it cleanly.
             responses.message().await?;
-            Ok((outcome, response.takes_pieces))
+            Ok(outcome)
         };
+        let limit = self.network.lease;
         let result = tokio::time::timeout(limit, exchange).await;
         let result = result.unwrap_or(Err(Failure::Silent(limit)));
+        let failure = result.as_ref().err().map(ToString::to_string);
+        self.network.replicas.note_heartbeat(self.target, failure);
         result.inspect_err(|failure| self.check_connection(Lane::Control, failure))
-    }
-
-    /// Sends a heartbeat, and returns a response within `limit` if there is one.
-    async fn heartbeat(
-        &self,
-        request: &AppendEntriesRequest<TypeConfig>,
-        limit: Duration,
-    ) -> Option<Response> {
-        let (peer, request) = (self.clone(), request.clone());
-        let exchange = async move {
-            let result = peer.exchange(&request, peer.network.lease).await;
-            let failure = result.as_ref().err().map(ToString::to_string);
-            peer.network.replicas.note_heartbeat(peer.target, failure);
-            Ok(result?.0)
-        };
-        match self.heartbeats.send(exchange, limit).await? {
-            // A conflict refers to the log position in its own request.
-            Answer::Earlier(Ok(Err(StreamAppendError::Conflict(_)))) => None,
-            Answer::Own(response) | Answer::Earlier(response) => Some(response),
-        }
     }
 }
 
@@ -428,31 +400,21 @@ impl NetStreamAppend<TypeConfig> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<Responses<'s>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // Wait for the first request before connecting. The engine pauses after a failure by
-            // delaying the request stream; if nothing polled that stream, the engine would retry a
-            // dead member in a loop without a pause.
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
             self.network.check_not_paused()?;
             if self.lane == Lane::Control {
-                let response = self.heartbeat(&first, option.soft_ttl()).await;
-                return Ok(stream::iter(response).boxed());
+                let outcome = self.heartbeat(&first).await?;
+                return Ok(stream::iter([Ok(outcome)]).boxed());
             }
-            let opened = match self.search(first).await {
-                Ok(Next::Answer(outcome)) => return Ok(stream::iter([Ok(outcome)]).boxed()),
-                Ok(Next::Send {
-                    first,
-                    takes_pieces,
-                }) => append::open(self.clone(), &first, takes_pieces, input).await,
-                Err(failure) => Err(failure),
-            };
+            let opened = append::open(self.clone(), first, input).await;
             opened.map_err(|failure| self.transfer_failed(failure))
         })
     }

@@ -5,9 +5,7 @@ mod batching;
 mod channels;
 mod client;
 mod flow;
-mod heartbeats;
 mod pieces;
-mod search;
 mod server;
 mod snapshot;
 

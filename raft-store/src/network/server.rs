@@ -9,10 +9,9 @@ use caprock_proto::caprock::raft as pb;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::Fatal;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -215,7 +214,19 @@ impl Service {
         let vote = vote_from_proto(request.vote.as_ref()).map_err(|error| invalid(&error))?;
         let last = request.last_log_id.as_ref().map(log_id_from_proto);
         let mut engine = VoteRequest::new(vote, last);
-        engine.leadership_transfer = request.leadership_transfer;
+        if request.leadership_transfer {
+            // The target of a transfer campaigns in the next term. A term has one leader, so if
+            // this member follows the leader of that term, it is the one that asked.
+            let followed = self
+                .raft
+                .metrics()
+                .borrow_watched()
+                .vote
+                .leader_id
+                .voted_for;
+            let term = vote.leader_id.term.saturating_sub(1);
+            engine.leadership_transfer_from = Some(Vote::new_committed(term, followed));
+        }
         Ok(engine)
     }
 
@@ -250,17 +261,23 @@ fn append_request(
     })
 }
 
-fn append_result(
-    result: Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>,
-) -> Result<pb::append_response::Result, Status> {
+/// Returns a response that has only the result.
+fn append_response(result: AppendResult<TypeConfig>) -> pb::AppendResponse {
     use pb::append_response::Result as Out;
-    Ok(match result.map_err(stopped)? {
+    let mut response = pb::AppendResponse::default();
+    response.result = Some(match result {
         Ok(last) => Out::Matched(pb::Matched {
             last: last.as_ref().map(log_id_to_proto),
         }),
-        Err(StreamAppendError::Conflict(id)) => Out::Conflict(log_id_to_proto(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Out::HigherVote(vote_to_proto(&vote)),
-    })
+        Err(AppendError::Conflict { log_id, hint }) => {
+            response.conflict_hint = hint.map(|hint| pb::ConflictHint {
+                log_ids: hint.log_ids.iter().map(log_id_to_proto).collect(),
+            });
+            Out::Conflict(log_id_to_proto(&log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Out::HigherVote(vote_to_proto(&vote)),
+    });
+    response
 }
 
 /// Decodes the messages of a stream. The first one that is lost or unknown ends the stream, and the
@@ -287,7 +304,6 @@ fn decode_stream(
         // openraft rejects a deposed leader, which must not delay the next election.
         let term = metrics.borrow_watched().current_term;
         if let Some(vote) = message.vote.filter(|vote| vote.term >= term) {
-            contact.heard_from_current_leader();
             timeouts.heard(vote.term, vote.voted_for, message.election_timeout_ms);
         }
         if let Some(committed) = message.leader_commit {
@@ -403,25 +419,25 @@ impl pb::raft_server::Raft for Service {
         let (arrivals, wants_receipts) = (Arrivals::default(), first.wants_receipts);
         let receipts = arrivals.receipts();
         let requests = decode_stream(first, messages, arrivals.clone(), self);
-        let blank = pb::AppendResponse {
-            guaranteed_ms: self.timeouts.guaranteed_ms(),
-            takes_pieces: !self.timeouts.is_old_release(),
-            ..pb::AppendResponse::default()
-        };
+        let guaranteed_ms = self.timeouts.guaranteed_ms();
+        let takes_pieces = !self.timeouts.is_old_release();
         let results = self.raft.stream_append(requests).map(move |result| {
             Ok(pb::AppendResponse {
-                result: Some(append_result(result)?),
+                guaranteed_ms,
+                takes_pieces,
                 received_messages: arrivals.count(),
-                ..blank
+                ..append_response(result.map_err(stopped)?)
             })
         });
-        if !wants_receipts || !blank.takes_pieces {
+        if !wants_receipts || !takes_pieces {
             return Ok(Response::new(results.boxed()));
         }
         let receipts = receipts.map(move |received_messages| {
             Ok(pb::AppendResponse {
+                guaranteed_ms,
+                takes_pieces,
                 received_messages,
-                ..blank
+                ..pb::AppendResponse::default()
             })
         });
         Ok(Response::new(with_receipts(results, receipts).boxed()))
@@ -433,8 +449,9 @@ impl pb::raft_server::Raft for Service {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
+        let is_transfer = request.leadership_transfer;
         let request = self.vote_request(&request)?;
-        let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
+        let term = request.vote.leader_id.term;
         // A candidate stores its own vote before it asks for others.
         let candidate = request.vote.leader_id.voted_for;
         if self.cluster.borrow().disks.contains_key(&candidate) {

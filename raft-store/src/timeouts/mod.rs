@@ -199,7 +199,7 @@ impl Timeouts {
     }
 
     /// Lets another candidate finish its election. Otherwise openraft, whose lease has ended, would
-    /// start an election on its next tick and split the vote.
+    /// start an election of its own and split the vote.
     pub(crate) fn defer_to_candidate(&self) {
         if self.promise_left().is_some() {
             *self.deferred_until() = Instant::now() + DEFERENCE;
