@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use caprock_agent_core::Input;
 use caprock_model::ContainerId;
+use caprock_process::pauses;
 use caprock_proto::mesos::v1::{CheckInfo, HealthCheck, TaskStatus};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -115,7 +116,7 @@ async fn repeat(
     pace: Pace,
     mut judge: impl Judge,
 ) {
-    tokio::time::sleep(pace.delay).await;
+    pauses::sleep(pace.delay).await;
     // Dropping this scope cleans up after the probe if the check is aborted.
     let mut scope = JoinSet::new();
     loop {
@@ -129,7 +130,7 @@ async fn repeat(
         };
         let outcome = match pace.timeout {
             None => scope.join_next().await,
-            Some(limit) => tokio::time::timeout(limit, scope.join_next())
+            Some(limit) => pauses::timeout(limit, scope.join_next())
                 .await
                 .unwrap_or(None),
         };

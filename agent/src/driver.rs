@@ -12,7 +12,7 @@ use caprock_agent_core::effect::take_early;
 use caprock_agent_core::recovery::Recovered;
 use caprock_agent_core::{Agent, Effect, Effects, Input, LogLevel, LogLine, Moment, Signal};
 use caprock_model::Millis;
-use caprock_process::clock;
+use caprock_process::pauses;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -82,7 +82,7 @@ impl Driver {
             links: Links::default(),
             checks,
             timers: Timers::default(),
-            now: clock::now(),
+            now: pauses::running(),
             effects: Effects::new(),
         };
         std::thread::Builder::new()
@@ -93,6 +93,7 @@ impl Driver {
 
 impl Loop {
     async fn run(mut self: Box<Self>, restored: Recovered) -> Ended {
+        self.read_clock();
         self.step(Input::Start(restored));
         self.agent.flush(&mut self.effects);
         let mut boot_id = Some(crate::machine::boot_id());
@@ -148,15 +149,24 @@ impl Loop {
 
     /// Waits for messages or for the next timer.
     async fn receive(&mut self, batch: &mut Vec<Message>) {
-        let wait_ms = self.timers.next().map(|at| (at - clock::now()).0.max(0));
+        let wait_ms = self
+            .timers
+            .next()
+            .map(|at| (at - pauses::running()).0.max(0));
         let received = self.messages.recv_many(batch, BATCH_MAX);
         match wait_ms.and_then(|ms| u64::try_from(ms).ok()) {
             None => drop(received.await),
             // Timing out is the normal case, and waking late is harmless.
             Some(ms) => drop(tokio::time::timeout(Duration::from_millis(ms), received).await),
         }
-        // Time must not go backwards, even if the clock is set back.
-        self.now = self.now.max(clock::now());
+        self.read_clock();
+    }
+
+    /// Reads the running time for the next steps.
+    fn read_clock(&mut self) {
+        let reading = pauses::read();
+        self.agent.set_paused(reading.paused);
+        self.now = reading.running();
     }
 
     fn take(&mut self, message: Message) {

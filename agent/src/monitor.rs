@@ -235,7 +235,7 @@ async fn try_runtime(runtime: &Runtime) -> io::Result<()> {
         .arg("--version")
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(RUNTIME_TIMEOUT, command.output()).await;
+    let output = caprock_process::pauses::timeout(RUNTIME_TIMEOUT, command.output()).await;
     let output = output.map_err(|_| io::Error::other("it does not respond"))??;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -10,6 +10,7 @@ use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
 use caprock_model::faults::{self, Fault};
+use caprock_process::pauses::Stopwatch;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
@@ -259,7 +260,7 @@ impl Session {
 
     /// Subscribes at the current leader. Returns `None` on a timeout, or if the scheduler left.
     async fn resubscribe(&mut self) -> Option<Opened> {
-        let deadline = Instant::now() + self.gateway.settings.stream_wait;
+        let (limit, waited) = (self.gateway.settings.stream_wait, Stopwatch::start());
         let call = self.shared.subscription().resubscribe();
         let is_subscribed = self.shared.subscription().is_subscribed();
         let mut subscribe = Subscribe {
@@ -271,6 +272,7 @@ impl Session {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mark = self.gateway.leader.mark();
+            let deadline = Instant::now() + limit.saturating_sub(waited.elapsed());
             let mut attempt = Box::pin(self.try_subscribe(deadline, &subscribe));
             let answered = loop {
                 tokio::select! {
@@ -292,7 +294,7 @@ impl Session {
                 Ok(answered) => return Some(answered),
                 Err(Refused::Final) => return None,
                 Err(Refused::Summary) => subscribe.view = Some(self.view(usize::MAX)),
-                Err(Refused::TryAgain) if Instant::now() < deadline => {
+                Err(Refused::TryAgain) if waited.elapsed() < limit => {
                     mark.changed_or(Duration::from_millis(50)).await;
                 }
                 Err(Refused::TryAgain) => {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use caprock_leader::LeaderView;
 use caprock_model::Millis;
-use caprock_process::clock;
 use caprock_process::metrics::Values;
+use caprock_process::{clock, pauses};
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use caprock_raft_store::ReplicationState;
@@ -96,7 +96,7 @@ async fn lead(checks: &AlarmChecks, term: u64) {
             &view,
             &alarms.raised,
             ping_timeout,
-            clock::now(),
+            pauses::running(),
         ));
         let notices = alarms.check(&registry, &problems);
         drop((registry, view));

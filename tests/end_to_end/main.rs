@@ -60,6 +60,7 @@ mod open_files;
 mod output;
 mod overload;
 mod own_machines;
+mod pauses;
 mod pipelining;
 mod preemption;
 mod program;

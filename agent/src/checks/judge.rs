@@ -1,7 +1,8 @@
 //! Decides which probe outcomes produce a status update.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use caprock_process::pauses::Stopwatch;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     CheckInfo, CheckStatusInfo, HealthCheck, TaskStatus, check_info, check_status_info,
@@ -75,7 +76,7 @@ fn check_status(kind: check_info::Type, outcome: Option<&Outcome>) -> CheckStatu
 /// Reports every failure, the first success, and each success that follows a failure.
 #[derive(Debug)]
 pub struct HealthJudge {
-    started: Instant,
+    started: Stopwatch,
     grace_period: Duration,
     last_healthy: Option<bool>,
 }
@@ -85,7 +86,7 @@ impl HealthJudge {
     pub fn new(health: &HealthCheck) -> Self {
         let grace_period = seconds(health.grace_period_seconds());
         Self {
-            started: Instant::now(),
+            started: Stopwatch::start(),
             grace_period,
             last_healthy: None,
         }

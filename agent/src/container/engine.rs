@@ -96,7 +96,7 @@ impl Engine {
             .args(arguments)
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, command.output()).await;
+        let answer = caprock_process::pauses::timeout(REQUEST_TIMEOUT, command.output()).await;
         let answer = answer.map_err(|_| EngineError::Timeout)??;
         match answer.status.success() {
             true => Ok(String::from_utf8_lossy(&answer.stdout).into_owned()),

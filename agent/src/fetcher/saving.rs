@@ -53,6 +53,6 @@ async fn in_time<T>(
     limit: Duration,
     step: impl Future<Output = Result<T, DownloadError>>,
 ) -> Result<T, DownloadError> {
-    let done = tokio::time::timeout(limit, step).await;
+    let done = caprock_process::pauses::timeout(limit, step).await;
     done.unwrap_or(Err(DownloadError::Stalled(limit)))
 }

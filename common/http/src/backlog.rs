@@ -5,6 +5,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use caprock_process::pauses::Stopwatch;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
@@ -36,7 +37,7 @@ pub struct Backlog(Mutex<Option<Stall>>);
 
 #[derive(Debug)]
 struct Stall {
-    since: Instant,
+    since: Stopwatch,
     /// The length that the queue would have if nothing had been read since the stall began.
     waiting: usize,
 }
@@ -59,7 +60,7 @@ impl Backlog {
             }
             _ => {
                 *stall = Some(Stall {
-                    since: Instant::now(),
+                    since: Stopwatch::start(),
                     waiting: waiting + 1,
                 });
             }

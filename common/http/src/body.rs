@@ -135,7 +135,7 @@ where
         if received >= declared / 64 || declared > buffer.limit as u64 {
             buffer.reserve(declared.saturating_sub(received))?;
         }
-        match tokio::time::timeout(idle_timeout, body.frame()).await {
+        match caprock_process::pauses::timeout(idle_timeout, body.frame()).await {
             Ok(Some(Ok(frame))) => buffer.push(&frame.into_data().unwrap_or_default())?,
             Ok(Some(Err(error))) => {
                 return Err(failed(StatusCode::BAD_REQUEST, &error.into().to_string()));

@@ -1,6 +1,6 @@
-//! The two clocks of a process. Timeouts use [`now`], which ignores steps of the system clock:
-//! timers would otherwise stall or all fire at once. Schedules, certificates and audit records use
-//! [`wall`], which follows such steps.
+//! The two clocks of a process. [`now`] ignores steps of the system clock: timers would otherwise
+//! stall or all fire at once. Schedules, certificates and audit records use [`wall`], which follows
+//! such steps. Timeouts for other parties use [`now`] without the [pauses](crate::pauses).
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -3,6 +3,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`clock`] | the steady clock and the wall clock |
+//! | [`pauses`] | timeouts that do not count the time in which this process did not run |
 //! | [`threads`] | the async runtime, and CPU-heavy work on it |
 //! | [`supervise`] | restarts a long-lived task that panics, or aborts the process |
 //! | [`open_files`] | the limit of open files, and the reserve for important connections |
@@ -20,6 +21,7 @@ pub mod memory;
 pub mod metrics;
 pub mod open_files;
 pub mod parent;
+pub mod pauses;
 pub mod source;
 pub mod supervise;
 pub mod threads;

@@ -7,7 +7,7 @@ use std::num::NonZero;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 /// Creates a runtime on half of the CPUs, leaving the rest for the log, the disk and large reads.
-/// `TOKIO_WORKER_THREADS` overrides the number.
+/// `TOKIO_WORKER_THREADS` overrides the number. The runtime detects [pauses](crate::pauses).
 ///
 /// # Errors
 /// Fails if the system cannot start the threads.
@@ -17,7 +17,9 @@ pub fn runtime() -> io::Result<Runtime> {
         let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
         builder.worker_threads(cpus.div_ceil(2));
     }
-    builder.enable_all().build()
+    let runtime = builder.enable_all().build()?;
+    runtime.spawn(crate::pauses::detect());
+    Ok(runtime)
 }
 
 /// Runs CPU-bound work. If it may take long, another thread takes over the other tasks, so that

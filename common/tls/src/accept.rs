@@ -46,7 +46,8 @@ impl Tls {
         }
         let mut first = [0; 1];
         if tcp.peek(&mut first).await? > 0 && first[0] == HANDSHAKE {
-            let handshake = tokio::time::timeout(handshake_timeout, self.handshake(tcp, &peer));
+            let handshake =
+                caprock_process::pauses::timeout(handshake_timeout, self.handshake(tcp, &peer));
             let accepted = handshake.await.unwrap_or_else(|_| {
                 let text = "the TLS handshake timed out (--tls-handshake-timeout)".to_owned();
                 Err(NotAccepted::Refused(text))

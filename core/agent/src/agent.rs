@@ -33,7 +33,10 @@ use crate::view::{FrameworkView, Phase};
 #[derive(Debug)]
 pub struct Agent {
     pub(crate) config: Config,
+    /// The running time, for timeouts. It stands still while this process is paused.
     pub(crate) now: Millis,
+    /// The sum of those pauses.
+    pub(crate) paused: DurationMs,
     pub(crate) ids: Ids,
     effects: Effects,
     dirty: BTreeSet<Key>,
@@ -90,6 +93,7 @@ impl Agent {
         Self {
             config,
             now: Millis::default(),
+            paused: DurationMs::ZERO,
             ids: Ids::default(),
             effects: Effects::new(),
             dirty: BTreeSet::new(),
@@ -128,6 +132,13 @@ impl Agent {
     pub fn step(&mut self, moment: Moment, input: Input, out: &mut Effects) {
         self.take(moment, input);
         self.flush(out);
+    }
+
+    /// Sets the sum of this process's pauses. The time of a step excludes them, so that no timeout
+    /// counts them. Timestamps and checkpoints include them, because the next process starts
+    /// without pauses.
+    pub fn set_paused(&mut self, paused: DurationMs) {
+        self.paused = paused;
     }
 
     /// Performs the first half of a step. Inputs taken before one [`flush`](Self::flush) share a
@@ -256,13 +267,15 @@ impl Agent {
             }),
             Key::Run(framework, executor) => self
                 .executor(framework, executor)
-                .map(|found| Record::Run(found.to_record())),
+                .map(|found| Record::Run(found.to_record(self.paused))),
             Key::Task(framework, task) => {
                 let found = self.frameworks.get(framework)?;
                 let executor = found.placed.get(task)?;
-                Some(Record::Task(
-                    found.task(task)?.to_record(framework, executor),
-                ))
+                Some(Record::Task(found.task(task)?.to_record(
+                    framework,
+                    executor,
+                    self.paused,
+                )))
             }
             Key::Update(framework, task, sequence) => {
                 let stream = self.streams.get(&(framework.clone(), task.clone()))?;
@@ -387,6 +400,11 @@ impl Agent {
     pub(crate) fn agent_id(&self) -> Option<AgentId> {
         let id = &self.identity.agent_id;
         (!id.is_empty()).then(|| AgentId::from(id.as_str()))
+    }
+
+    /// Returns the time to report, which includes the pauses.
+    pub(crate) fn timestamp(&self) -> Millis {
+        self.now + self.paused
     }
 
     /// Returns the time that is `span` from now.

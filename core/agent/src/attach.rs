@@ -388,7 +388,7 @@ impl Agent {
             state: TaskState::TaskStaging as i32,
             agent_id: self.agent_id().map(|id| id.to_proto()),
             executor_id: Some(executor.id.to_proto()),
-            timestamp: Some(executor.launched_at.seconds_f64()),
+            timestamp: Some((executor.launched_at + self.paused).seconds_f64()),
             ..TaskStatus::default()
         });
         let key = (framework.id.clone(), (&task.info.task_id).into());

@@ -167,13 +167,13 @@ impl Executor {
         live.map(|(id, _)| id.clone()).collect()
     }
 
-    pub fn to_record(&self) -> checkpoint::Run {
+    pub fn to_record(&self, paused: DurationMs) -> checkpoint::Run {
         checkpoint::Run {
             framework_id: self.framework_id.to_string(),
             info: Some(self.info.as_ref().clone()),
             kind: kind_to_record(self.kind) as i32,
             container_id: self.container.to_string(),
-            launched_at_ms: self.launched_at.0,
+            launched_at_ms: (self.launched_at + paused).0,
             pid: self.pid.unwrap_or_default(),
             state: state_to_record(self.state) as i32,
             ever_delivered: self.ever_delivered,

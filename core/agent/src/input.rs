@@ -137,7 +137,7 @@ pub struct Limitation {
     pub resources: Vec<Resource>,
 }
 
-/// The wall-clock time and the entropy that the I/O shell supplies with each step.
+/// The running time and the entropy that the I/O shell supplies with each step.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
     pub now: Millis,

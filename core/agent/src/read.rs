@@ -54,7 +54,7 @@ impl Agent {
     fn metrics(&self, registered: bool) -> BTreeMap<&'static str, f64> {
         let mut metrics = BTreeMap::new();
         self.counters.write(&mut metrics);
-        let uptime = self.now.since(self.started_at).seconds_f64();
+        let uptime = self.timestamp().since(self.started_at).seconds_f64();
         let recovery = self
             .recovered_at
             .map_or(0.0, |at| at.since(self.started_at).seconds_f64());

@@ -54,7 +54,7 @@ impl Agent {
             mem_megabytes,
         } in measured
         {
-            let (at, mut usage) = (self.now, VecDeque::new());
+            let (at, mut usage) = (self.timestamp(), VecDeque::new());
             if let Some(before) = earlier.remove(&container) {
                 usage = before.usage;
                 if before.at < at {

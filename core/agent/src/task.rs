@@ -94,7 +94,12 @@ impl Task {
         }
     }
 
-    pub fn to_record(&self, framework_id: &str, executor_id: &str) -> checkpoint::Task {
+    pub fn to_record(
+        &self,
+        framework_id: &str,
+        executor_id: &str,
+        paused: DurationMs,
+    ) -> checkpoint::Task {
         checkpoint::Task {
             framework_id: framework_id.to_owned(),
             executor_id: executor_id.to_owned(),
@@ -104,7 +109,7 @@ impl Task {
             delivered: self.delivered,
             state: self.state as i32,
             statuses: self.statuses.clone(),
-            process: self.process.as_ref().map(Process::to_record),
+            process: self.process.as_ref().map(|it| it.to_record(paused)),
         }
     }
 
@@ -135,7 +140,7 @@ impl Process {
         }
     }
 
-    fn to_record(&self) -> checkpoint::Process {
+    fn to_record(&self, paused: DurationMs) -> checkpoint::Process {
         checkpoint::Process {
             container_id: self.container.to_string(),
             parent_container_id: self
@@ -144,9 +149,9 @@ impl Process {
                 .map(ToString::to_string)
                 .unwrap_or_default(),
             pid: self.pid.unwrap_or_default(),
-            started_at_ms: self.started_at.unwrap_or_default().0,
+            started_at_ms: self.started_at.map_or(0, |at| (at + paused).0),
             kill: self.kill.map(|kill| checkpoint::Kill {
-                at_ms: kill.at.0,
+                at_ms: (kill.at + paused).0,
                 grace_ms: kill.grace.0,
                 cause: kill.cause.to_record() as i32,
             }),

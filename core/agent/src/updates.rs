@@ -42,7 +42,7 @@ impl Agent {
             message: Some(message.to_string()),
             agent_id: self.agent_id().map(|id| id.to_proto()),
             executor_id: Some(executor.to_proto()),
-            timestamp: Some(self.now.seconds_f64()),
+            timestamp: Some(self.timestamp().seconds_f64()),
             uuid: Some(self.ids.uuid()),
             ..TaskStatus::default()
         }
@@ -84,7 +84,7 @@ impl Agent {
             source: Some(Source::Executor as i32),
             agent_id: self.agent_id().map(|id| id.to_proto()),
             executor_id: Some(executor.to_proto()),
-            timestamp: Some(self.now.seconds_f64()),
+            timestamp: Some(self.timestamp().seconds_f64()),
             uuid: Some(self.ids.uuid()),
             container_status: self.container_status(framework, executor, task),
             ..TaskStatus::default()
@@ -146,7 +146,9 @@ impl Agent {
         status
             .executor_id
             .get_or_insert_with(|| executor.to_proto());
-        status.timestamp.get_or_insert(self.now.seconds_f64());
+        status
+            .timestamp
+            .get_or_insert(self.timestamp().seconds_f64());
         let Some(ours) = self.container_status(framework, executor, &task) else {
             return;
         };

@@ -38,7 +38,7 @@ pub struct Host {
     pub state: HostState,
     /// The kinds of the agent's conditions. It accepts no new tasks while it has one.
     pub conditions: Vec<String>,
-    /// When the leader lost contact with the agent.
+    /// The running time at which the leader lost contact with the agent.
     pub silent_since: Option<Millis>,
     /// Its persistent volumes, whether or not they are in use.
     pub volumes: Resources,

@@ -91,7 +91,7 @@ pub struct ScheduleLog {
 /// the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// When `ready` last grew; `None` while all instances are ready.
+    /// The running time at which `ready` last grew; `None` while all instances are ready.
     pub since: Option<Millis>,
     pub ready: usize,
     /// The progress deadline has passed.
@@ -505,8 +505,9 @@ pub struct Live {
     pub healthy_since: Option<Millis>,
     /// Whether the task has been healthy for the service's `min_healthy_time`.
     pub stable: bool,
+    /// The running time at which the task became unreachable.
     pub unreachable_since: Option<Millis>,
-    /// When the leader lost contact with its agent, which precedes `unreachable_since`.
+    /// The running time at which its agent fell silent, which precedes `unreachable_since`.
     pub silent_since: Option<Millis>,
     /// Contact with its agent has been lost for `lost_after`.
     pub overdue: bool,

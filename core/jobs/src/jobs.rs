@@ -18,6 +18,7 @@ mod gathering;
 mod guarantees;
 mod lanes;
 mod offers;
+mod pauses;
 mod phases;
 mod placement;
 mod plan;
@@ -172,6 +173,8 @@ pub struct Jobs {
     starts: BTreeSet<(Millis, JobId)>,
     /// The wall-clock time minus the steady-clock time. The times in `starts` are wall-clock times.
     wall_offset: Option<DurationMs>,
+    /// The sum of the leader's pauses.
+    paused: DurationMs,
     /// When each service has to be evaluated again.
     rollouts: BTreeSet<(Millis, JobId)>,
     /// When the next task reaches its `lost_after`.

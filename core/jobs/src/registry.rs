@@ -100,6 +100,7 @@ impl AgentTracker {
         now: Millis,
     ) {
         let framework = FrameworkId::from(jobs.framework_id());
+        let now = jobs.running_time(now);
         let ids = self.changed(registry, view).unwrap_or_else(|| {
             let removed = self.known.keys().filter(|id| registry.agent(id).is_none());
             let present = registry.agents().map(|agent| &agent.id);

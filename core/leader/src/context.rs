@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::session::from_master;
 use caprock_proto::mesos::v1::scheduler;
 use caprock_registry::Registry;
@@ -18,13 +18,21 @@ use crate::metrics::Counters;
 pub(crate) struct StepContext<'a> {
     /// The applied state. It may be ahead of the `Applied` inputs.
     pub registry: &'a Registry,
+    /// The running time, for timeouts. It stands still while this process is paused.
     pub now: Millis,
+    /// The sum of those pauses.
+    pub paused: DurationMs,
     pub config: &'a Config,
     pub metrics: &'a mut Counters,
     pub out: &'a mut Effects,
 }
 
 impl StepContext<'_> {
+    /// Returns the time to record or report, which includes the pauses.
+    pub fn timestamp(&self) -> Millis {
+        self.now + self.paused
+    }
+
     pub fn reply(&mut self, request: RequestId, reply: Reply) {
         self.out.push(Effect::Reply { request, reply });
     }

@@ -16,10 +16,13 @@ impl LeaderState {
             LogLine::info("took over the cluster")
                 .detail(format!("term {}, master {}", self.term, self.master.id)),
         );
-        self.proposals.log_age = LogAge::since(Election {
-            at: cx.now,
-            index: cx.registry.applied(),
-        });
+        self.proposals.log_age = LogAge::since(
+            cx.now,
+            Election {
+                at: cx.timestamp(),
+                index: cx.registry.applied(),
+            },
+        );
         let turns = self.pace.duration(cx.config.reattach_rate);
         self.announced_by = cx.now + turns;
         self.give_turns(cx);

@@ -101,6 +101,7 @@ pub struct Leader {
     metrics: Counters,
     state: Option<Box<LeaderState>>,
     standby: Standby,
+    paused: DurationMs,
 }
 
 impl Leader {
@@ -111,7 +112,14 @@ impl Leader {
             config,
             metrics: Counters::default(),
             state: None,
+            paused: DurationMs::ZERO,
         }
+    }
+
+    /// Sets the sum of this process's pauses. The `now` of a step excludes them, so that no timeout
+    /// counts them. Timestamps include them.
+    pub fn set_paused(&mut self, paused: DurationMs) {
+        self.paused = paused;
     }
 
     /// Returns whether this member believes that it is the leader.
@@ -178,6 +186,7 @@ impl Leader {
         let cx = StepContext {
             registry,
             now,
+            paused: self.paused,
             config: &self.config,
             metrics: &mut self.metrics,
             out,
@@ -189,7 +198,7 @@ impl Leader {
     pub fn view(&self) -> LeaderView {
         self.state
             .as_ref()
-            .map(|state| state.view(&self.metrics))
+            .map(|state| state.view(&self.metrics, self.paused))
             .unwrap_or_default()
     }
 

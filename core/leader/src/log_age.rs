@@ -10,6 +10,7 @@ use caprock_registry::{LogIndex, Task};
 /// The start of this leader's term.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Election {
+    /// The timestamp of the election, which is comparable with those of this term's entries.
     pub at: Millis,
     /// The index of the last entry written by previous leaders.
     pub index: LogIndex,
@@ -35,10 +36,10 @@ pub(crate) struct LogAge {
 }
 
 impl LogAge {
-    pub fn since(election: Election) -> Self {
+    pub fn since(now: Millis, election: Election) -> Self {
         Self {
             election,
-            ends: VecDeque::from([(election.at, election.index)]),
+            ends: VecDeque::from([(now, election.index)]),
             expired_to: 0,
         }
     }
@@ -77,10 +78,13 @@ mod tests {
     #[test]
     fn entries_are_never_older_than_the_term() {
         let most = DurationMs(1_000);
-        let mut ages = LogAge::since(Election {
-            at: Millis(5_000),
-            index: 7,
-        });
+        let mut ages = LogAge::since(
+            Millis(5_000),
+            Election {
+                at: Millis(5_000),
+                index: 7,
+            },
+        );
         let old = |ages: &LogAge, now, age| ages.older_than(Millis(now), DurationMs(age));
         assert_eq!((ages.election().index, old(&ages, 5_099, 100)), (7, 0));
         assert_eq!(old(&ages, 5_100, 100), 7);

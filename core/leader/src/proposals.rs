@@ -311,7 +311,7 @@ impl Proposals {
         let entry = Entry {
             format: FORMAT,
             history_limits: history.filter(|_| cx.registry.history_limits() != history),
-            time_ms: cx.now.0,
+            time_ms: cx.timestamp().0,
             principal,
             forget_keys_to,
             idempotency_key: receipt

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::{AgentId, FrameworkId, Millis};
+use caprock_model::{AgentId, DurationMs, FrameworkId, Millis};
 use caprock_proto::mesos::v1::MasterInfo;
 
 use crate::agents::Agents;
@@ -117,10 +117,11 @@ impl LeaderState {
         }
     }
 
-    pub fn view(&self, metrics: &Counters) -> LeaderView {
+    pub fn view(&self, metrics: &Counters, paused: DurationMs) -> LeaderView {
         LeaderView {
             term: self.term,
-            elected_at: self.elected_at,
+            elected_at: self.proposals.log_age.election().at,
+            paused,
             announced_by: self.announced_by,
             master: Arc::clone(&self.master),
             offers: self.offers.view().clone(),

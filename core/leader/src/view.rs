@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use caprock_model::lending::Lending;
-use caprock_model::{AgentId, FrameworkId, Millis, OfferId, Resources, Role};
+use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, OfferId, Resources, Role};
 use caprock_proto::caprock::session::{Condition, Health};
 use caprock_proto::mesos::v1::allocator::InverseOfferStatus;
 use caprock_proto::mesos::v1::offer::operation;
@@ -20,6 +20,9 @@ use crate::input::Term;
 pub struct LeaderView {
     pub term: Term,
     pub elected_at: Millis,
+    /// The sum of the leader's pauses. `announced_by`, `silent_agents` and the deadlines of
+    /// frameworks are running times, which are behind the timestamps by this much.
+    pub paused: DurationMs,
     /// When the last agent gets its turn to attach after the election. An agent that has not
     /// attached in this term counts as absent only from then on.
     pub announced_by: Millis,

@@ -42,14 +42,14 @@ pub(super) async fn run(
         lock(&drivers.proofs).insert(scheduler.clone(), record.proof.clone());
         Ok(link.send(cram_md5::verdict(true)).await?)
     };
-    let ended = tokio::time::timeout(TIMEOUT, exchange).await;
+    let ended = caprock_process::pauses::timeout(TIMEOUT, exchange).await;
     if let Err(error) = ended.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         tracing::warn!(from = record.address, %error, "driver authentication failed");
     }
     // The proof expires in a separate task, because the next process on the driver's port reuses
     // the helper's PID.
     tokio::spawn(async move {
-        tokio::time::sleep(TIMEOUT).await;
+        caprock_process::pauses::sleep(TIMEOUT).await;
         let mut proofs = lock(&drivers.proofs);
         if proofs.get(&scheduler) == Some(&record.proof) {
             proofs.remove(&scheduler);

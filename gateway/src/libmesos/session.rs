@@ -14,10 +14,11 @@ use caprock_libprocess::{Link, is_gone};
 use caprock_master_api::headers;
 use caprock_model::scheduler_view;
 use caprock_process::clock;
+use caprock_process::pauses::{Stopwatch, timeout};
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use http::{HeaderValue, StatusCode};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use super::offers::{self, HeldOffers};
 use super::view::{self, StoredView};
@@ -147,13 +148,13 @@ impl Session {
 
     async fn connect(&self) -> io::Result<Link> {
         // A driver that waits for a response retries by itself.
-        let deadline = Instant::now()
-            + self
-                .unanswered
-                .map_or(RECONNECT_TIMEOUT, |_| Duration::ZERO);
+        let limit = self
+            .unanswered
+            .map_or(RECONNECT_TIMEOUT, |_| Duration::ZERO);
+        let waited = Stopwatch::start();
         loop {
             match Link::open(&self.record.master_pid, &self.sender.0).await {
-                Err(error) if !is_gone(&error) && Instant::now() < deadline => {
+                Err(error) if !is_gone(&error) && waited.elapsed() < limit => {
                     sleep(RETRY_DELAY).await;
                 }
                 link => return link,

@@ -91,7 +91,7 @@ impl Row for FrameworkRow<'_> {
             "allocated": Amounts { cpus, mem, disk, gpus },
             "registered_ms": framework.registered_at,
             "removed_ms": framework.unregistered_at,
-            "deadline_ms": framework.deadline,
+            "deadline_ms": framework.deadline.map(|at| at + self.snapshot.view.paused),
         })
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use caprock_leader::{Effects, Input, Leader, SessionId, Term, TimerKey};
 use caprock_model::{DurationMs, Millis};
-use caprock_process::clock;
+use caprock_process::pauses;
 use caprock_proto::caprock::session;
 use caprock_raft_store::Leadership;
 use tokio::sync::{mpsc, watch};
@@ -153,7 +153,7 @@ impl Driver {
     }
 
     async fn wait(&mut self) -> Wakeup {
-        let now = clock::now();
+        let now = pauses::running();
         let timer = self
             .term
             .map_or(Some(self.standby_at), |_| self.timers.next_at());
@@ -218,7 +218,7 @@ impl Driver {
             };
             self.take_closed(session);
         }
-        let now = clock::now();
+        let now = pauses::running();
         while let Some(key) = self.timers.pop_due(now) {
             self.step(Input::Timer(key));
         }
@@ -234,13 +234,13 @@ impl Driver {
     /// effect also finds its cause in the view.
     fn finish_turn(&mut self) {
         if self.term.is_some() {
+            let now = self.read_clock();
             let registry = self.published.registry();
-            self.leader
-                .flush(&registry, clock::now(), &mut self.effects);
+            self.leader.flush(&registry, now, &mut self.effects);
             self.published.set_view(self.leader.view());
-        } else if clock::now() >= self.standby_at {
+        } else if pauses::running() >= self.standby_at {
             self.leader.stand_by(&self.published.registry());
-            self.standby_at = clock::now() + STANDBY_INTERVAL;
+            self.standby_at = pauses::running() + STANDBY_INTERVAL;
         }
         // Closing a stream that is too slow produces new effects, which must be performed too.
         while !self.effects.is_empty() {
@@ -257,8 +257,15 @@ impl Driver {
         });
     }
 
+    /// Reads the running time for a step of the state machine.
+    fn read_clock(&mut self) -> Millis {
+        let reading = pauses::read();
+        self.leader.set_paused(reading.paused);
+        reading.running()
+    }
+
     fn step(&mut self, input: Input) {
-        let now = clock::now();
+        let now = self.read_clock();
         let registry = self.published.registry();
         let allocates = matches!(
             input,

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use caprock_jobs::session::{self, Intervals};
 use caprock_jobs::{Jobs, QueueLimits, Record, RestoreError};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
-use caprock_model::FrameworkId;
-use caprock_process::{clock, threads};
+use caprock_model::{FrameworkId, Millis};
+use caprock_process::{clock, pauses, threads};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
 use caprock_proto::mesos::v1::scheduler::{Event, call};
@@ -166,16 +166,24 @@ impl<'a> Session<'a> {
             let more = std::iter::from_fn(|| requests.try_recv().ok()).take(BATCH);
             let answers = self.step(work.into_iter().chain(more), event);
             self.apply_effects(answers).await?;
-            if self.core.reconcile_if_due(clock::now(), &cluster) {
+            let now = self.read_clock();
+            if self.core.reconcile_if_due(now, &cluster) {
                 self.apply_effects(Vec::new()).await?;
             }
         }
         Ok(())
     }
 
+    /// Reads the steady clock, and reports the pauses that it includes to the runner.
+    fn read_clock(&mut self) -> Millis {
+        let reading = pauses::read();
+        self.core.jobs.set_leader_pauses(reading.paused);
+        reading.steady
+    }
+
     /// Takes one step with these requests, this event, and the events that are waiting.
     fn step(&mut self, work: impl Iterator<Item = Work>, event: Option<Arc<Event>>) -> Vec<Answer> {
-        let (master, now) = (self.master, clock::now());
+        let (master, now) = (self.master, self.read_clock());
         let jobs = &mut self.core.jobs;
         jobs.set_wall_clock(now, clock::wall());
         jobs.set_state_space(crate::state_size::space(&master.config, &master.published));
@@ -293,14 +301,15 @@ impl<'a> Session<'a> {
             CallAnswer::Stream(stream) if stream.error.is_none() => {
                 self.stream = Some(stream);
                 // The runner reads all agents now, which must not delay the other frameworks.
-                let cluster = Cluster(self.master);
-                return threads::compute(true, || self.core.subscribed(clock::now(), &cluster));
+                let (now, cluster) = (self.read_clock(), Cluster(self.master));
+                return threads::compute(true, || self.core.subscribed(now, &cluster));
             }
             CallAnswer::Stream(stream)
                 if stream.error == Some(SubscribeError::FrameworkRemoved) =>
             {
                 tracing::info!("job runner framework was removed; subscribing with a new ID");
-                return self.core.framework_removed(clock::now());
+                let now = self.read_clock();
+                return self.core.framework_removed(now);
             }
             CallAnswer::Stream(mut stream) => match stream.events.recv().await {
                 Some(event) => event.error.as_ref().map(|error| error.message.clone()),

@@ -39,7 +39,7 @@ pub(super) async fn take(
     let shared = Arc::clone(agents);
     agents.spawn(async move {
         let exchange = exchange(&shared, &route, &helper, &agent, steps);
-        let result = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
+        let result = caprock_process::pauses::timeout(EXCHANGE_TIMEOUT, exchange).await;
         // A restarted agent reuses the helper's name, so the entry may belong to a newer exchange.
         lock(&shared.authentications).retain(|_, inbox| !inbox.is_closed());
         drop(place);

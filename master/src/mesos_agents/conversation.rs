@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use caprock_libprocess::{Link, Pid};
 use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, Outgoing, ping};
+use caprock_process::pauses::{Stopwatch, sleep, timeout};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::MesosAgents;
 use super::takeover::mesos_takes_over;
@@ -38,7 +39,7 @@ pub(super) async fn run(
     let mut effects = adapter.step(Input::Agent(registration));
     let mut upstream = Upstream::open(host, agent, proof, adapter.hello());
     let mut mesos_masters = host.takeover.watch();
-    let mut heard_at = Instant::now();
+    let mut silence = Stopwatch::start();
     let error = 'connected: loop {
         let mut is_session_lost = false;
         for effect in effects {
@@ -55,6 +56,7 @@ pub(super) async fn run(
                 }
             }
         }
+        let left = SILENCE_MAX.saturating_sub(silence.elapsed());
         let input = tokio::select! {
             biased;
             () = agents.stopping.cancelled() => return send(&link, ping(false)).await,
@@ -65,10 +67,10 @@ pub(super) async fn run(
             error = link.closed() => break 'connected error,
             message = upstream.next() => message.map_or(Input::SessionClosed, Input::Master),
             Some(message) = inbox.recv() => {
-                heard_at = Instant::now();
+                silence = Stopwatch::start();
                 Input::Agent(message)
             }
-            () = sleep_until(heard_at + SILENCE_MAX), if !adapter.is_attached() => return Ok(()),
+            () = sleep(left), if !adapter.is_attached() => return Ok(()),
         };
         if !matches!(input, Input::Agent(_)) {
             let term = host.store.watch().borrow().term;

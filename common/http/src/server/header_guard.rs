@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use caprock_process::pauses::{Sleep, sleep};
 use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
 
 use super::{CLOSE_TIMEOUT, closing_response};
 use crate::limits::Limits;
@@ -49,10 +49,10 @@ pub struct HeaderGuard<S> {
     awaited: Option<u64>,
     /// The number of header bytes received so far.
     bytes: usize,
-    deadline: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Sleep>,
     /// Set after a rejection. Input is discarded until then, because closing a socket with unread
     /// data resets it and loses the response.
-    linger: Option<Pin<Box<Sleep>>>,
+    linger: Option<Sleep>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> HeaderGuard<S> {
@@ -89,11 +89,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> HeaderGuard<S> {
                 &text,
             ));
         }
-        let deadline = self
-            .deadline
-            .get_or_insert_with(|| Box::pin(sleep(self.timeout)));
+        let deadline = self.deadline.get_or_insert_with(|| sleep(self.timeout));
         let text = "Timed out reading the request headers (--request-header-timeout)";
-        let has_expired = deadline.as_mut().poll(context).is_ready();
+        let has_expired = Pin::new(deadline).poll(context).is_ready();
         has_expired.then(|| closing_response(StatusCode::REQUEST_TIMEOUT, text))
     }
 }
@@ -110,11 +108,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeaderGuard<S> {
         {
             // If even one line cannot be written, the client is not reading and gets no response.
             let _written = Pin::new(&mut this.stream).poll_write(context, answer.as_bytes())?;
-            this.linger = Some(Box::pin(sleep(CLOSE_TIMEOUT)));
+            this.linger = Some(sleep(CLOSE_TIMEOUT));
         }
         let before = buffer.filled().len();
         if let Some(linger) = &mut this.linger {
-            while linger.as_mut().poll(context).is_pending() {
+            while Pin::new(&mut *linger).poll(context).is_pending() {
                 ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
                 if buffer.filled().len() == before {
                     break;

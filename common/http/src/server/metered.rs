@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
+use caprock_process::pauses::{Sleep, sleep};
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
 
 use super::AnyBody;
 use crate::accept;
@@ -113,7 +113,7 @@ pub(super) struct Metered<S> {
     may_stall: MayStall,
     limits: Limits,
     /// The deadline of a write that is blocked.
-    stall: Option<Pin<Box<Sleep>>>,
+    stall: Option<Sleep>,
 }
 
 impl<S> Metered<S> {
@@ -136,10 +136,8 @@ impl<S> Metered<S> {
             return polled;
         }
         let timeout = self.limits.response_write_timeout;
-        let stall = self
-            .stall
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
-        ready!(stall.as_mut().poll(context));
+        let stall = self.stall.get_or_insert_with(|| sleep(timeout));
+        ready!(Pin::new(stall).poll(context));
         self.limits.responses().count_eviction();
         tracing::warn!(
             client = %self.account.client(), limit = "--response-write-timeout",

@@ -78,7 +78,7 @@ impl Probation {
     pub async fn failed(&self) {
         let mut passed = self.passed.subscribe();
         let decided = passed.wait_for(Option::is_some);
-        let passes = match tokio::time::timeout(FIRST_REQUEST_TIMEOUT, decided).await {
+        let passes = match caprock_process::pauses::timeout(FIRST_REQUEST_TIMEOUT, decided).await {
             Ok(Ok(passed)) => *passed == Some(true),
             Ok(Err(_)) | Err(_) => false,
         };

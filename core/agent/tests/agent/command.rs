@@ -221,3 +221,28 @@ fn exceeding_max_completion_time_fails_the_task() {
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::MaxCompletionTimeReached);
 }
+
+#[test]
+fn earlier_pause_shifts_neither_timestamps_nor_deadlines_after_a_restart() {
+    let mut rig = AgentRig::attached();
+    let paused = DurationMs::from_secs(3_600);
+    rig.agent.set_paused(paused);
+    let container = rig.run(TaskInfo {
+        max_completion_time: Some(DurationMs(10_000).to_proto()),
+        ..task("t")
+    });
+    let other = rig.run(task("other"));
+    let finished = statuses(&rig.exited(&other, 0)).remove(0);
+    assert_eq!(finished.timestamp, Some((rig.now + paused).seconds_f64()));
+
+    // The next process starts without pauses.
+    rig.now += paused;
+    let mut effects = rig.restart(|it| match it.container == container {
+        true => alive(it),
+        false => dead(it),
+    });
+    effects.extend(rig.advance(9_000));
+    let kill = (container, Signal::Kill);
+    assert!(!signals(&effects).contains(&kill));
+    assert!(signals(&rig.advance(1_000)).contains(&kill));
+}

@@ -84,7 +84,7 @@ impl Jobs {
             let host = self.hosts.get(&task.agent.id);
             task.silent_since = host.and_then(|host| host.silent_since);
             task.draining = host.is_some_and(|host| host.state == HostState::Draining);
-            let deadline = task.lost_since().map(|since| since + timeout);
+            let deadline = task.lost_since().map(|since| since + timeout + self.paused);
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.next_lost = next.chain(self.next_lost).min();

@@ -29,12 +29,12 @@ pub struct KnownTask {
 }
 
 impl KnownTask {
-    fn live(&self, place: &Place, now: Millis) -> Live {
+    fn live(&self, place: &Place, running: Millis) -> Live {
         Live {
             state: self.state,
             running_since: self.running_since,
             healthy: self.healthy,
-            unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(now),
+            unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(running),
             killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),
             seen_whole: false,
             ..task::live(&self.info, place, self.agent.clone(), self.launched_at)
@@ -126,6 +126,7 @@ impl Jobs {
             return;
         }
         let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
+        let running = self.running_time(now);
         self.add_surplus_run(id, index);
         let Some(job) = self
             .jobs
@@ -147,7 +148,7 @@ impl Jobs {
             }
             return;
         }
-        let live = task.live(place, now);
+        let live = task.live(place, running);
         let claim = self.claims.get(&(spec.name.clone(), index));
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
@@ -193,7 +194,7 @@ impl Jobs {
 
     /// Records a terminal status that needed no acknowledgement and is therefore not sent again.
     fn record_missed_end(&mut self, now: Millis, place: &Place, task: &KnownTask) {
-        let (id, index) = (place.job, place.index);
+        let (id, index, running) = (place.job, place.index, self.running_time(now));
         let Some(run) = self.run_mut(id, index) else {
             return;
         };
@@ -206,7 +207,7 @@ impl Jobs {
             self.changed.insert(crate::record::Key::Run(id, index));
             return;
         }
-        let live = task.live(place, now);
+        let live = task.live(place, running);
         self.dequeue(id, index);
         self.task_ended(now, id, index, &live, &task.end());
         self.instance_ended(id, index, live.version);

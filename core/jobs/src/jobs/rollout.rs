@@ -260,9 +260,9 @@ impl Jobs {
         }
         let progress = &mut job.progress;
         if progress.since.is_none() || ready > progress.ready {
-            (progress.since, progress.ready) = (Some(now), ready);
+            (progress.since, progress.ready) = (Some(now - self.paused), ready);
         }
-        let deadline = progress.since.unwrap_or(now) + limit;
+        let deadline = progress.since.map_or(now, |since| since + self.paused) + limit;
         progress.stalled = deadline <= now;
         if !progress.stalled && !faults::is(Fault::RollBackEarly) {
             self.wake_service_at(id, deadline);

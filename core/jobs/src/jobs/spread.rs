@@ -59,7 +59,7 @@ impl Jobs {
         else {
             return;
         };
-        let deadline = job.progress.since.unwrap_or(now) + MOVE_TIMEOUT;
+        let deadline = job.progress.since.map_or(now, |since| since + self.paused) + MOVE_TIMEOUT;
         if now < deadline && run.not_before.is_none() {
             self.wake_service_at(id, deadline);
         } else if let Some(previous) = &mut run.previous {

@@ -30,6 +30,7 @@ impl Jobs {
     }
 
     fn apply_status(&mut self, now: Millis, status: &TaskStatus) {
+        let running = self.running_time(now);
         let id = status.task_id.value.as_str();
         let state = status.state();
         let Some(place) = task::place(id) else {
@@ -56,7 +57,7 @@ impl Jobs {
             live.running_since.get_or_insert(now);
         }
         live.unreachable_since = match state {
-            TaskState::TaskUnreachable => live.unreachable_since.or(Some(now)),
+            TaskState::TaskUnreachable => live.unreachable_since.or(Some(running)),
             _ => None,
         };
         if !live.is_healthy() {

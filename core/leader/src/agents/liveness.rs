@@ -239,7 +239,7 @@ impl LeaderState {
             let update = RecordedUpdate {
                 framework_id: framework_id.to_string(),
                 agent_id: agent.to_string(),
-                status: Some(status.at(cx.now)),
+                status: Some(status.at(cx.timestamp())),
                 latest_state: TaskState::TaskLost as i32,
             };
             self.task_handler().record_update(cx, update);

@@ -78,8 +78,11 @@ impl LeaderState {
                 reason: Reason::AgentReregistered,
                 message: "The agent runs this task, which the master did not know".to_owned(),
             };
-            self.sessions
-                .send(cx, &task.framework_id, event::update(status.at(cx.now)));
+            self.sessions.send(
+                cx,
+                &task.framework_id,
+                event::update(status.at(cx.timestamp())),
+            );
         }
     }
 

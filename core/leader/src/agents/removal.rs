@@ -402,12 +402,12 @@ impl LeaderState {
             reason,
             message,
         }
-        .at(cx.now);
+        .at(cx.timestamp());
         if pending.reason.removal().is_none() {
             let known = cx.registry.agent(&pending.agent);
             let since = known
                 .and_then(|agent| agent.unreachable_since())
-                .unwrap_or(cx.now);
+                .unwrap_or(cx.timestamp());
             status.unreachable_time = Some(since.to_proto());
         }
         if is_terminal(state) {

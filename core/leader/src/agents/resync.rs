@@ -87,7 +87,7 @@ impl LeaderState {
     pub(crate) fn launch_limit(&self, cx: &StepContext<'_>) -> LaunchLimit {
         LaunchLimit {
             election: self.proposals.log_age.election(),
-            oldest: cx.now - cx.config.relaunch_limit,
+            oldest: cx.timestamp() - cx.config.relaunch_limit,
         }
     }
 
@@ -119,7 +119,7 @@ impl LeaderState {
         if let Some(known) = known
             && !is_repeated
         {
-            self.agents.note_attached(known, cx.now);
+            self.agents.note_attached(known, cx.timestamp());
         }
         let attached = Attached {
             agent_id: agent.to_string(),
@@ -159,8 +159,11 @@ impl LeaderState {
             reason: Reason::AgentReregistered,
             message: RETURNED.to_owned(),
         };
-        self.sessions
-            .send(cx, &task.framework_id, event::update(status.at(cx.now)));
+        self.sessions.send(
+            cx,
+            &task.framework_id,
+            event::update(status.at(cx.timestamp())),
+        );
     }
 
     /// Tells the agent about frameworks that were updated or removed while it was disconnected.

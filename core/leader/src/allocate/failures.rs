@@ -65,7 +65,7 @@ impl Allocation {
         };
         let interval = cx.config.allocation_interval;
         let launched_at = ages.election().launched_at(task);
-        if cx.now.since(launched_at) < interval {
+        if cx.timestamp().since(launched_at) < interval {
             let agent = AgentId::from(update.agent_id.as_str());
             self.failures.note(framework, agent);
         }

@@ -126,7 +126,7 @@ impl LeaderState {
             agents: &self.agents,
             launching: &self.launching,
             exits: &self.exits,
-            now: cx.now,
+            now: cx.timestamp(),
             awaits_agents: cx.now < self.announced_by + cx.config.agent_reregister_timeout,
             events: Vec::new(),
         }

@@ -183,7 +183,7 @@ impl OfferHandler<'_> {
             let answer = InverseOfferStatus {
                 status: status as i32,
                 framework_id: framework.to_proto(),
-                timestamp: cx.now.to_proto(),
+                timestamp: cx.timestamp().to_proto(),
             };
             self.inverse
                 .answers

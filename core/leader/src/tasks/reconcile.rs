@@ -68,7 +68,7 @@ impl TaskHandler<'_> {
             reason: Reason::Reconciliation,
             message: message.to_owned(),
         }
-        .at(cx.now);
+        .at(cx.timestamp());
         if state == TaskState::TaskUnreachable {
             let known = agent.as_ref().and_then(|agent| cx.registry.agent(agent));
             let since = known.and_then(|known| known.unreachable_since());
@@ -130,7 +130,7 @@ fn latest_status(cx: &StepContext<'_>, task: &Task) -> TaskStatus {
         reason: Reason::Reconciliation,
         message: "Reconciliation: Latest task state".to_owned(),
     }
-    .at(cx.now);
+    .at(cx.timestamp());
     let Some(last) = task.statuses.last() else {
         return status;
     };

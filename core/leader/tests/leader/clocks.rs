@@ -145,3 +145,26 @@ fn idempotency_keys_expire() {
         assert_eq!(harness.registry.remembered(&key).is_some(), is_there);
     }
 }
+
+#[test]
+fn timestamps_include_the_pauses_that_timeouts_exclude() {
+    let (mut harness, _, scheduler) = pair(&[]);
+    let paused = DurationMs::from_secs(3_600);
+    harness.leader.set_paused(paused);
+    let offer = harness.offers(scheduler.session).remove(0);
+    let tasks = vec![task("t", &offer, "cpus:1"), task("big", &offer, "cpus:999")];
+    let timestamp = harness.now + paused;
+    harness.accept(&scheduler, &[&offer], vec![launch(tasks)]);
+    let launched = harness
+        .registry
+        .task(&scheduler.id.as_str().into(), &"t".into());
+    assert_eq!(launched.unwrap().launched_at, timestamp);
+    let rejection = harness.statuses(scheduler.session).remove(0);
+    assert_eq!(rejection.timestamp, Some(timestamp.seconds_f64()));
+
+    harness.step(Input::SessionClosed(scheduler.session));
+    harness.pass(59_000);
+    assert!(is_there(&harness, &scheduler));
+    harness.pass(2_000);
+    assert!(!is_there(&harness, &scheduler));
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use caprock_leader::{AgentSessionId, Caller, Effect, Input, Reply, RequestId, SessionId};
 use caprock_master_api::NO_LEADER;
-use caprock_process::clock;
+use caprock_process::pauses;
 use caprock_proto::caprock::registry::{AuditRecord, RequestKill, entry};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler;
@@ -58,7 +58,7 @@ impl Driver {
             }
             Command::ClusterView(answer) => {
                 let registry = self.published.registry();
-                let view = self.leader.cluster_view(&registry, clock::now());
+                let view = self.leader.cluster_view(&registry, pauses::running());
                 if answer.send(view.map(Box::new)).is_err() {
                     tracing::debug!("client disconnected before the response");
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use caprock_leader::{Input, LeaderView, Reply, Term};
 use caprock_master_api::NO_LEADER;
-use caprock_process::clock;
+use caprock_process::pauses;
 use caprock_proto::caprock::session;
 use caprock_raft_store::Leadership;
 
@@ -15,7 +15,8 @@ impl Driver {
     pub(super) fn follow_leadership(&mut self, leadership: &Leadership) {
         let own = leadership.own();
         let led = self.term.is_some();
-        self.announcements.restart(clock::now(), self.agents.len());
+        self.announcements
+            .restart(pauses::running(), self.agents.len());
         if led && own.map(|(_, serial)| serial) != Some(self.serial) {
             self.deposed();
         }
@@ -104,10 +105,10 @@ impl Driver {
     pub(super) fn announce_leader(&mut self) {
         // Agents do not follow a member that cannot name its cluster yet.
         if self.published.registry().cluster_id().is_none() {
-            return self.announcements.postpone(clock::now());
+            return self.announcements.postpone(pauses::running());
         }
         let sessions = self.agents.sessions_from(self.announcements.from);
-        let slice = self.announcements.slice(clock::now(), sessions);
+        let slice = self.announcements.slice(pauses::running(), sessions);
         let (stamp, standing) = (self.stamp(), self.leader_notice());
         for session in slice {
             let message = session::from_master::Message::Standing(standing.clone());

@@ -306,3 +306,37 @@ proptest! {
         stays_available(parallel, &steps)?;
     }
 }
+
+/// Pauses the leader for an hour, for the first time.
+fn pause_leader(world: &mut World) {
+    let paused = caprock_model::DurationMs::from_secs(3_600);
+    world.now += paused;
+    world.jobs.set_leader_pauses(paused);
+}
+
+#[test]
+fn pause_of_the_leader_does_not_count_towards_lost_after() {
+    let mut world = World::new(&[1, 1]);
+    let mut spec = web("ok 90000", 1);
+    spec.lost_after = Some(Span::secs(10));
+    deploy(&mut world, spec);
+    world.agent("a1").silent_since = Some(world.now);
+    world.run(2);
+    pause_leader(&mut world);
+    world.run(6);
+    assert_eq!(world.starts("web"), 1);
+    world.run(3);
+    assert_eq!(world.starts("web"), 2);
+}
+
+#[test]
+fn pause_of_the_leader_does_not_count_towards_the_progress_deadline() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, web("ok 90000", 2));
+    deploy(&mut world, web("sick 90000", 2));
+    pause_leader(&mut world);
+    world.run(530);
+    assert_eq!(state(&world, id), RolloutState::Progressing);
+    world.run(20);
+    assert!(world.reason(id).contains("rolled back: no progress"));
+}

@@ -536,7 +536,7 @@ impl OfferHandler<'_> {
             reason,
             message,
         };
-        Some(status.at(cx.now))
+        Some(status.at(cx.timestamp()))
     }
 
     fn explain_not_committed(
@@ -554,6 +554,6 @@ impl OfferHandler<'_> {
             reason: Reason::InvalidOffers,
             message: "The registry could not commit the launch".to_owned(),
         };
-        Some(status.at(cx.now))
+        Some(status.at(cx.timestamp()))
     }
 }

@@ -66,7 +66,7 @@ impl OfferHandler<'_> {
         let (mut operations, failed) = operations::split_denied(accept.operations, denied);
         pending_accept.failed = failed;
         pending_accept.rejected =
-            unauthorized::take_out(cx.now, &mut operations, admitted.denied_tasks);
+            unauthorized::take_out(cx.timestamp(), &mut operations, admitted.denied_tasks);
         let todo = Todo::new(
             cx,
             &framework,
@@ -164,7 +164,14 @@ impl OfferHandler<'_> {
             exits: self.exits,
             volumes: &volumes,
         };
-        let mut plan = AcceptPlan::new(cx.now, framework, agent, pending, &role, resources.clone());
+        let mut plan = AcceptPlan::new(
+            cx.timestamp(),
+            framework,
+            agent,
+            pending,
+            &role,
+            resources.clone(),
+        );
         plan.lapsed = lapsed;
         plan.space = Space::new(cx, self.proposals, admitted);
         for (operation, run) in todo.operations.into_iter().zip(todo.runs) {
@@ -286,7 +293,7 @@ fn drop_all(
     operations
         .iter()
         .flat_map(tasks_of)
-        .map(|task| launch::rejection(cx.now, task, state, reason, message))
+        .map(|task| launch::rejection(cx.timestamp(), task, state, reason, message))
         .collect()
 }
 

@@ -148,7 +148,7 @@ fn repeated_outcome(
     let status = |task: &TaskInfo| {
         let id = TaskId::from(&task.task_id);
         if let Some(text) = &remembered.rejection {
-            return Some(dropped(cx.now, framework, task, text));
+            return Some(dropped(cx.timestamp(), framework, task, text));
         }
         let refused = remembered
             .rejected_tasks
@@ -156,7 +156,7 @@ fn repeated_outcome(
             .find(|(task, _)| *task == id);
         if let Some((_, text)) = refused {
             let state = TaskState::TaskError;
-            return Some(rejection(cx.now, task, state, invalid, text));
+            return Some(rejection(cx.timestamp(), task, state, invalid, text));
         }
         // If the registry has no record of the task and did not reject it, a leader rejected it
         // before proposing the launch. Of the possible reasons, only the size does not depend on
@@ -169,7 +169,7 @@ fn repeated_outcome(
             Err(too_large) => too_large.to_string(),
         };
         Some(rejection(
-            cx.now,
+            cx.timestamp(),
             task,
             TaskState::TaskError,
             invalid,
