@@ -23,7 +23,6 @@ use crate::access::{self, Access};
 use crate::audit::Requester;
 use crate::config::MemberId;
 use crate::http::Server;
-use crate::machine::{Leading, RegistryStore};
 use crate::mesos_agents::MesosAgents;
 
 const NEEDS_TLS: &str =
@@ -41,7 +40,6 @@ const UNCHARGED_SERVICES: [&str; 3] = [
 #[derive(Debug)]
 pub(crate) struct Port {
     pub member: MemberId,
-    pub store: RegistryStore,
     pub access: Arc<Access>,
     pub drivers: Arc<Drivers>,
     pub mesos_agents: Arc<MesosAgents>,
@@ -73,11 +71,6 @@ impl Service for Port {
     fn runtime_for(&self, request: &Request<Incoming>) -> Option<Handle> {
         let threads = self.raft_threads.as_ref()?;
         (self.rank(request) == Rank::Member).then(|| threads.clone())
-    }
-
-    /// Only the leader acts on a lost agent, and agents check their own connections to followers.
-    fn needs_pings(&self, rank: Rank) -> bool {
-        rank != Rank::Attached || self.store.leads()
     }
 
     fn forwarded_for(&self, request: &Request<Incoming>) -> Option<IpAddr> {

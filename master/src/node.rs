@@ -158,7 +158,6 @@ async fn run_until_disk_full(
         mesos_agents: Arc::clone(&mesos_agents),
         limits: master.config.limits.clone(),
         member: master.member.id,
-        store: master.store.clone(),
         access: Arc::clone(&master.access),
         http: Arc::clone(&master.server),
         grpc: routes(&master).prepare(),

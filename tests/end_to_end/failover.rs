@@ -91,6 +91,28 @@ async fn new_leader_knows_which_agents_are_in_sync_before_they_reregister() -> R
 }
 
 #[tokio::test]
+async fn every_master_closes_the_session_of_a_silent_agent() -> Result<()> {
+    let cluster = Cluster::start(3, 2).await?;
+    let wait_for_sessions = async |count: f64| {
+        eventually("the sessions of every master", async || {
+            for master in &cluster.masters {
+                let sessions = wire::metrics(&master.address()).await?["caprock/agent_streams"];
+                anyhow::ensure!(sessions == count, "{sessions} instead of {count}");
+            }
+            Ok(())
+        })
+        .await;
+    };
+    wait_for_sessions(2.0).await;
+    // Its kernel still answers TCP keepalive probes, so only pings can detect this.
+    cluster.agents[0].signal(Signal::STOP);
+    wait_for_sessions(1.0).await;
+    cluster.agents[0].signal(Signal::CONT);
+    wait_for_sessions(2.0).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn stopped_leader_transfers_leadership_first() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let leader = cluster.stop_leader().await;

@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -41,6 +41,7 @@ use crate::tally::{Place, Tally};
 use header_guard::{HeaderGuard, Requests};
 pub use metered::Uncharged;
 use metered::{MayStall, Metered};
+pub use ping_timer::LastRead;
 use ping_timer::PingTimer;
 pub use pipeline::Pipeline;
 use pipeline::Pipelined;
@@ -52,7 +53,7 @@ use spelling::Spelling;
 const BACKLOG: u32 = 4096;
 /// The delay after `accept` fails, for example because memory is short.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// An HTTP/2 connection is closed if a ping is not answered within this time.
+/// An HTTP/2 connection is pinged after this much silence, and closed after as much again.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// TCP keepalive detects machines that disappear without closing their connections. Probes start
 /// after this idle time.
@@ -94,12 +95,6 @@ pub trait Service: Send + Sync + 'static {
     /// one.
     fn runtime_for(&self, _request: &Request<Incoming>) -> Option<Handle> {
         None
-    }
-
-    /// Returns whether idle HTTP/2 connections of this rank must be pinged at the moment. Without
-    /// pings, only TCP keepalive detects that the peer's machine has disappeared.
-    fn needs_pings(&self, _rank: Rank) -> bool {
-        true
     }
 
     /// Returns the client on whose behalf a trusted proxy sends this request.
@@ -285,30 +280,32 @@ impl<S: Service> Connections<S> {
         let pipeline = Pipeline::default();
         let (account, may_stall) = (limits.account(peer.address.ip()), MayStall::default());
         let stream = Placed::new(stream, placement.clone());
+        let stream = Metered::new(stream, account.clone(), may_stall.clone(), limits);
+        let last_read = stream.last_read();
         let stream = Pipelined {
-            stream: Metered::new(stream, account.clone(), may_stall.clone(), limits),
+            stream,
             pipeline: pipeline.clone(),
         };
         let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
-        let first_rank = Arc::new(OnceLock::new());
-        let timer = self.ping_timer(Arc::clone(&first_rank));
         let answer = hyper::service::service_fn(|mut request: Request<Incoming>| {
             requests.begin();
             // HTTP/2 sends frames between requests, and detects dead peers with pings.
-            let requests = (request.version() < Version::HTTP_2)
-                .then(|| (Arc::clone(&requests), pipeline.clone()));
+            let is_http2 = request.version() >= Version::HTTP_2;
+            let requests = (!is_http2).then(|| (Arc::clone(&requests), pipeline.clone()));
             if requests.is_some() && pipeline.begin() {
                 request.extensions_mut().insert(pipeline.clone());
             }
             let (this, probation) = (Arc::clone(&self), Arc::clone(&probation));
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
+            if is_http2 {
+                request.extensions_mut().insert(last_read.clone());
+            }
             let client = self.service.forwarded_for(&request);
             let account = client.map_or_else(|| account.clone(), |it| account.on_behalf_of(it));
             request.extensions_mut().insert(account.clone());
             let (is_grpc, may_stall) = (accept::is_grpc(request.headers()), may_stall.clone());
             placement.decide(|| self.service.runtime_for(&request));
-            first_rank.get_or_init(|| self.service.rank(&request));
             // The future is boxed because hyper keeps its memory while the response streams, which
             // for an agent is indefinitely.
             Box::pin(async move {
@@ -321,7 +318,7 @@ impl<S: Service> Connections<S> {
                 Ok::<_, Infallible>(answer)
             })
         });
-        let protocol = protocol(limits, placement.clone(), timer);
+        let protocol = protocol(limits, placement.clone(), PingTimer(last_read.clone()));
         let connection = protocol.serve_connection(TokioIo::new(stream), answer);
         tokio::pin!(connection);
         let ended = tokio::select! {
@@ -336,13 +333,6 @@ impl<S: Service> Connections<S> {
         if let Err(error) = ended {
             tracing::debug!(%error, "connection failed");
         }
-    }
-
-    /// Returns the timer for a connection, given the rank of its first request.
-    fn ping_timer(self: &Arc<Self>, rank: Arc<OnceLock<Rank>>) -> PingTimer {
-        let this = Arc::clone(self);
-        let is_needed = move || rank.get().is_none_or(|it| this.service.needs_pings(*it));
-        PingTimer(Arc::new(is_needed))
     }
 
     /// Completes when the connection must be closed.

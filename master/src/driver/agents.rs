@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use caprock_http::backlog::Backlog;
+use caprock_http::server::LastRead;
 use caprock_leader::AgentSessionId;
 use caprock_proto::caprock::session::{Hello, Members, from_master};
 use tokio::sync::{mpsc, oneshot};
@@ -21,6 +23,7 @@ pub struct AgentStream {
     pub orders: mpsc::Sender<Box<Queued>>,
     pub budget: StreamBudget,
     pub backlog: Backlog,
+    pub last_read: Option<LastRead>,
     /// Dropped with the stream, which stops the task that reads from the agent.
     #[expect(dead_code, reason = "only its drop matters")]
     pub alive: oneshot::Sender<()>,
@@ -138,6 +141,13 @@ impl Agents {
     /// Returns the open sessions, starting at this one.
     pub fn sessions_from(&self, first: AgentSessionId) -> impl Iterator<Item = AgentSessionId> {
         self.streams.range(first..).map(|(session, _)| *session)
+    }
+
+    /// Returns the sessions whose agents are late in answering a keepalive ping.
+    pub fn overdue(&self, now: Instant) -> Vec<AgentSessionId> {
+        let is_overdue = |it: &AgentStream| it.last_read.iter().any(|it| it.is_overdue(now));
+        let overdue = self.streams.iter().filter(|(_, stream)| is_overdue(stream));
+        overdue.map(|(session, _)| *session).collect()
     }
 
     /// Returns the sessions and the `Hello` that each began with.

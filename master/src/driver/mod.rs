@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use caprock_explain::ClusterView;
 use caprock_http::backlog::Backlog;
+use caprock_http::server::LastRead;
 use caprock_leader::{AgentSessionId, Caller, Reply};
 use caprock_master_api::NO_LEADER;
 use caprock_proto::call::OperatorChange;
@@ -216,12 +217,14 @@ impl DriverHandle {
         &self,
         hello: Hello,
         orders: mpsc::Sender<Box<Queued>>,
+        last_read: Option<LastRead>,
     ) -> Option<(AgentSessionId, oneshot::Receiver<()>)> {
         let session = AgentSessionId(self.agent_sessions.fetch_add(1, Ordering::Relaxed));
         let (alive, ended) = oneshot::channel();
         let stream = AgentStream {
             hello,
             orders,
+            last_read,
             backlog: Backlog::default(),
             budget: self.agent_budgets.for_stream(),
             alive,

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use caprock_http::backlog;
+use caprock_http::server::LastRead;
 use caprock_leader::AgentSessionId;
 use caprock_proto::caprock::session::agent_session_server::AgentSession;
 use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSession;
@@ -107,6 +108,7 @@ impl AgentService {
         origin: Origin,
         request: Request<Streaming<FromAgent>>,
     ) -> Result<Response<Orders>, Status> {
+        let last_read = request.extensions().get::<LastRead>().cloned();
         let mut from_agent = request.into_inner();
         let first = from_agent.message().await?.and_then(|first| first.message);
         let Some(from_agent::Message::Hello(hello)) = first else {
@@ -115,7 +117,7 @@ impl AgentService {
         access::check_agent(&self.access, origin.peer.as_ref(), &hello.agent_id)?;
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
         let mut expander = crate::driver::Expander::new(&hello);
-        let opened = self.driver.agent_opened(hello, orders).await;
+        let opened = self.driver.agent_opened(hello, orders, last_read).await;
         let Some((session, ended)) = opened else {
             return Err(Status::unavailable("this master is stopping"));
         };

@@ -13,7 +13,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::AnyBody;
+use super::{AnyBody, LastRead};
 use crate::accept;
 use crate::account::Account;
 use crate::limits::Limits;
@@ -114,6 +114,7 @@ pub(super) struct Metered<S> {
     limits: Limits,
     /// The deadline of a write that is blocked.
     stall: Option<Sleep>,
+    last_read: LastRead,
 }
 
 impl<S> Metered<S> {
@@ -124,7 +125,12 @@ impl<S> Metered<S> {
             may_stall,
             limits: limits.clone(),
             stall: None,
+            last_read: LastRead::default(),
         }
+    }
+
+    pub fn last_read(&self) -> LastRead {
+        self.last_read.clone()
     }
 
     fn watch<T>(
@@ -153,7 +159,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if buffer.filled().len() > before {
+            self.last_read.note();
+        }
+        polled
     }
 }
 

@@ -1,26 +1,55 @@
-//! The timer for HTTP/2 keepalive pings. A master has thousands of idle connections, so the timer
-//! rounds deadlines up to share wakeups, and skips the pings that its service does not need.
+//! The timer for HTTP/2 keepalive pings, which detect peers that disappear without closing their
+//! connections. A connection is pinged after it has been silent for `PING_TIMEOUT`, and closed
+//! after twice that time.
+//!
+//! A master has thousands of idle connections. The timer therefore rounds deadlines up to share
+//! wakeups, and counts the peer's own pings as a sign of life, which hyper does not.
 
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use caprock_process::pauses;
 use hyper::rt::{Sleep, Timer};
 
 use super::PING_TIMEOUT;
 
 const STEP: Duration = Duration::from_millis(100);
+/// A healthy peer answers a ping within this time.
+const USUAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The common reference time from which the deadlines of all connections are rounded up.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Returns whether a connection must be pinged at the moment.
-type IsNeeded = Arc<dyn Fn() -> bool + Send + Sync>;
+/// A request extension that tracks when its connection last received anything.
+#[derive(Debug, Clone)]
+pub struct LastRead(Arc<Mutex<Instant>>);
 
-/// A timer that expires only while pings are needed. hyper cannot otherwise switch them off and on
-/// for an open connection.
-pub struct PingTimer(pub IsNeeded);
+impl Default for LastRead {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(now())))
+    }
+}
+
+impl LastRead {
+    pub(super) fn note(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = now();
+    }
+
+    fn ping_due_at(&self) -> Instant {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) + PING_TIMEOUT
+    }
+
+    /// Returns whether the peer of an HTTP/2 connection is late in answering a ping. Another server
+    /// may already have closed its connection to that peer.
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        now > self.ping_due_at() + USUAL_DELAY
+    }
+}
+
+/// A timer that expires only while its connection is silent.
+pub struct PingTimer(pub LastRead);
 
 impl Timer for PingTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
@@ -29,19 +58,19 @@ impl Timer for PingTimer {
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
         Box::pin(PingSleep {
-            sleep: Box::pin(tokio::time::sleep_until(round_up(deadline).into())),
-            is_needed: Arc::clone(&self.0),
+            sleep: pauses::sleep_until(round_up(deadline).into()),
+            last_read: self.0.clone(),
         })
     }
 
     fn now(&self) -> Instant {
-        tokio::time::Instant::now().into()
+        now()
     }
 }
 
 struct PingSleep {
-    sleep: Pin<Box<tokio::time::Sleep>>,
-    is_needed: IsNeeded,
+    sleep: pauses::Sleep,
+    last_read: LastRead,
 }
 
 impl Future for PingSleep {
@@ -49,17 +78,21 @@ impl Future for PingSleep {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         loop {
-            ready!(self.sleep.as_mut().poll(context));
-            if (self.is_needed)() {
+            ready!(Pin::new(&mut self.sleep).poll(context));
+            let due = self.last_read.ping_due_at();
+            if due <= now() {
                 return Poll::Ready(());
             }
-            let next = self.sleep.deadline() + PING_TIMEOUT;
-            self.sleep.as_mut().reset(next);
+            self.sleep = pauses::sleep_until(round_up(due).into());
         }
     }
 }
 
 impl Sleep for PingSleep {}
+
+fn now() -> Instant {
+    tokio::time::Instant::now().into()
+}
 
 fn round_up(deadline: Instant) -> Instant {
     let beyond_ns = deadline.saturating_duration_since(*ORIGIN).as_nanos() % STEP.as_nanos();
@@ -68,8 +101,6 @@ fn round_up(deadline: Instant) -> Instant {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
     use tokio::time::timeout;
 
     use super::*;
@@ -82,12 +113,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pings_resume_within_one_interval_once_they_are_needed() {
-        static IS_NEEDED: AtomicBool = AtomicBool::new(false);
-        let timer = PingTimer(Arc::new(|| IS_NEEDED.load(Ordering::Relaxed)));
-        let mut ping = timer.sleep(PING_TIMEOUT);
-        assert!(timeout(PING_TIMEOUT * 100, &mut ping).await.is_err());
-        IS_NEEDED.store(true, Ordering::Relaxed);
-        assert!(timeout(PING_TIMEOUT + STEP, &mut ping).await.is_ok());
+    async fn peer_is_pinged_only_after_it_has_been_silent() {
+        let last_read = LastRead::default();
+        let mut ping = PingTimer(last_read.clone()).sleep(PING_TIMEOUT);
+        for _ in 0..10 {
+            assert!(timeout(PING_TIMEOUT - STEP, &mut ping).await.is_err());
+            last_read.note();
+        }
+        assert!(timeout(PING_TIMEOUT + STEP * 2, &mut ping).await.is_ok());
+        assert!(!last_read.is_overdue(now()));
+        assert!(last_read.is_overdue(now() + USUAL_DELAY + STEP));
     }
 }

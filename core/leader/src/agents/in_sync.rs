@@ -13,9 +13,9 @@ use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
 use crate::state::LeaderState;
 
-/// How long a notice remains valid once the agent is asked to attach. Followers send no pings, so
-/// the agent may have died with the leader. This is shorter than the default allocation interval,
-/// so that a small cluster never offers such an agent.
+/// How long a notice remains valid once the agent is asked to attach. The agent may have died with
+/// the leader, too recently for a ping to show it. This is shorter than the default allocation
+/// interval, so that a small cluster never offers such an agent.
 const ATTACH_TIMEOUT: DurationMs = DurationMs(500);
 
 impl Agents {

@@ -1,6 +1,7 @@
 //! Follows elections, and notifies agents of the leader and the members.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use caprock_leader::{Input, LeaderView, Reply, Term};
 use caprock_master_api::NO_LEADER;
@@ -29,6 +30,7 @@ impl Driver {
 
     fn elected(&mut self, term: Term, serial: u64) {
         tracing::info!(term, "this member is serving as the leader");
+        self.withdraw_overdue_notices();
         self.term = Some(term);
         self.serial = serial;
         self.is_new_leader = true;
@@ -36,6 +38,15 @@ impl Driver {
         self.step(Input::Elected { term, master });
         self.published.set_view(self.leader.view());
         self.store.serve(serial);
+    }
+
+    /// Stops counting agents as in sync if the previous leader may have known that they are down.
+    /// The sessions of a dead agent with different masters expire a few seconds apart.
+    fn withdraw_overdue_notices(&mut self) {
+        for session in self.agents.overdue(Instant::now()) {
+            let message = session::from_agent::Message::InSync(session::InSync::default());
+            self.step(Input::AgentMessage { session, message });
+        }
     }
 
     fn deposed(&mut self) {
