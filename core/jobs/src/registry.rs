@@ -164,6 +164,7 @@ impl AgentTracker {
             &view.connected_agents,
             &mut changed,
         );
+        add_differences(&before.waiting_agents, &view.waiting_agents, &mut changed);
         add_differences(&before.attached_at, &view.attached_at, &mut changed);
         add_differences(&before.agent_health, &view.agent_health, &mut changed);
         add_differences(&before.silent_agents, &view.silent_agents, &mut changed);
@@ -210,6 +211,8 @@ fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis>
     }
     if !agent.is_reachable() {
         Some(now)
+    } else if view.waiting_agents.contains_key(&agent.id) {
+        None
     } else if view.connected_agents.contains_key(&agent.id) {
         view.silent_agents.get(&agent.id).copied()
     } else if view.attached_at.contains_key(&agent.id) {

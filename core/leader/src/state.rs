@@ -127,6 +127,7 @@ impl LeaderState {
             offers: self.offers.view().clone(),
             connected_frameworks: self.sessions.connected().clone(),
             connected_agents: self.agents.connected().clone(),
+            waiting_agents: self.agents.waiting().clone(),
             silent_agents: self.silent_agents.clone(),
             agent_health: self.agents.health().clone(),
             attached_at: self.agents.attached_at().clone(),

@@ -13,7 +13,7 @@ use caprock_proto::mesos::v1::{InverseOffer, MasterInfo, Offer, OperationState, 
 use caprock_registry::Agent;
 use rpds::RedBlackTreeMapSync;
 
-use crate::input::Term;
+use crate::input::{AgentSessionId, Term};
 
 /// The state that only the leader has.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +34,9 @@ pub struct LeaderView {
     /// The agents that are attached, or that were in sync with the log at the election and wait for
     /// their turn to attach.
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
+    /// The agents that have connected since the election and wait for their turn to attach, with
+    /// their streams. They are not absent, however long they wait.
+    pub waiting_agents: RedBlackTreeMapSync<AgentId, AgentSessionId>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,
     /// The problems and the revocable resources that attached agents have reported.

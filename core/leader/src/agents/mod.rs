@@ -131,6 +131,8 @@ pub(crate) struct Agents {
     pub admitting: BTreeMap<String, (AgentSessionId, Box<Attach>)>,
     /// The agents that are in sync and have not attached in this term, with their streams.
     in_sync: BTreeMap<AgentId, AgentSessionId>,
+    /// See [`LeaderView::waiting_agents`](crate::LeaderView::waiting_agents).
+    waiting: RedBlackTreeMapSync<AgentId, AgentSessionId>,
     /// The peers that are attached or in sync.
     connected: RedBlackTreeMapSync<AgentId, ()>,
     attached_at: RedBlackTreeMapSync<AgentId, Millis>,
@@ -290,10 +292,31 @@ impl Agents {
         !std::mem::replace(&mut link.waits, true)
     }
 
+    /// Records that an agent has connected to this leader, and waits for its turn.
+    fn note_waiting(&mut self, session: AgentSessionId, hello: &Hello) {
+        let link = self.links.get(&session);
+        if link.is_some_and(|link| !link.name.is_empty() && *link.name == *hello.agent_id) {
+            self.waiting
+                .insert_mut(hello.agent_id.as_str().into(), session);
+        }
+    }
+
     /// Ends a stream's wait. Returns false if the stream has closed in the meantime.
     fn end_wait(&mut self, session: AgentSessionId) -> bool {
-        let link = self.links.get_mut(&session);
-        link.is_some_and(|link| std::mem::take(&mut link.waits))
+        let Some(link) = self.links.get_mut(&session) else {
+            return false;
+        };
+        if !self.waiting.is_empty() {
+            let agent = AgentId::from(&*link.name);
+            if self.waiting.get(&agent) == Some(&session) {
+                self.waiting.remove_mut(&agent);
+            }
+        }
+        std::mem::take(&mut link.waits)
+    }
+
+    pub fn waiting(&self) -> &RedBlackTreeMapSync<AgentId, AgentSessionId> {
+        &self.waiting
     }
 
     /// Returns the agent's stream if it is still waiting for its turn after an election.
@@ -308,6 +331,7 @@ impl Agents {
     /// Removes a stream and returns the agent that was using it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
         self.end_sync(session);
+        self.end_wait(session);
         let link = self.links.remove(&session)?;
         if self.named.get(&link.name) == Some(&session) {
             self.named.remove(&link.name);
@@ -466,6 +490,10 @@ impl Agents {
         {
             found.push("an agent without a stream counts as in sync".to_owned());
         }
+        let waits = |session| self.links.get(session).is_some_and(|link| link.waits);
+        if !self.waiting.values().all(waits) {
+            found.push("an agent without a waiting stream counts as waiting".to_owned());
+        }
         for (agent, peer) in &self.peers {
             if self.is_connected(agent, peer) != self.connected.contains_key(agent) {
                 found.push(format!("the view of agent {agent} is stale"));
@@ -499,6 +527,7 @@ impl LeaderState {
             cx.log(line.agent(&hello.agent_id).detail(detail));
         }
         if self.agents.open(session, hello) {
+            self.agents.note_waiting(session, hello);
             self.wait_for_turn(cx, session);
         }
     }

@@ -64,10 +64,7 @@ impl LeaderState {
         if self.removal_limit.counted_at != Some(cx.now) {
             self.check_mass_loss(cx);
         }
-        // An agent that has reconnected may be waiting for its turn to attach.
-        let known = cx.registry.agent(agent);
-        let is_waiting = known.is_some_and(|known| self.agents.waiting_session(known).is_some());
-        if self.removal_limit.alarm.is_some() || is_waiting {
+        if self.removal_limit.alarm.is_some() || self.waits_for_turn(cx, agent) {
             // A ping or this timer will detect the missing agent again.
             let at = cx.now + cx.config.agent_ping_timeout;
             return cx.wake(at, TimerKey::AgentDeadline(agent.to_string()));
@@ -105,6 +102,12 @@ impl LeaderState {
                 cx.metrics.count(metrics::UNREACHABLE_CANCELED);
                 continue;
             }
+            if self.waits_for_turn(cx, &agent) {
+                cx.metrics.count(metrics::UNREACHABLE_CANCELED);
+                let at = cx.now + cx.config.agent_ping_timeout;
+                cx.wake(at, TimerKey::AgentDeadline(agent.to_string()));
+                continue;
+            }
             self.mark_unreachable(cx, &agent, reason);
             self.removal_limit.next_at = cx.now + limit.interval();
             break;
@@ -114,27 +117,34 @@ impl LeaderState {
         }
     }
 
+    /// Returns whether an agent has connected, but this leader has not asked it to attach yet.
+    fn waits_for_turn(&self, cx: &StepContext<'_>, agent: &AgentId) -> bool {
+        let known = cx.registry.agent(agent);
+        known.is_some_and(|known| self.agents.waiting_session(known).is_some())
+    }
+
     /// Returns whether an agent counts as missing, which requires an absence of at least one ping
     /// timeout.
-    fn is_missing(&self, cx: &StepContext<'_>, peer: &Peer) -> bool {
+    fn is_missing(&self, cx: &StepContext<'_>, agent: &AgentId, peer: &Peer) -> bool {
         let tolerated = cx.config.max_agent_ping_timeouts / 2;
         let away = |since: Millis| cx.now >= since + cx.config.agent_ping_timeout;
         let is_silent = peer.pings.misses() > tolerated;
-        match peer.presence {
+        let is_absent = match peer.presence {
             Presence::Attached(_) => is_silent,
             Presence::Recovered => away(self.announced_by),
             // A silent agent stays missing when its stream eventually breaks.
             Presence::Disconnected { since, .. } => is_silent || away(since),
-        }
+        };
+        is_absent && !self.waits_for_turn(cx, agent)
     }
 
     /// Raises or clears the mass loss alarm.
     pub(crate) fn check_mass_loss(&mut self, cx: &mut StepContext<'_>) {
         let staying = self.agents.peers().filter(|(_, peer)| !peer.removing);
         let (mut all, mut missing, mut recovered) = (0_usize, 0_usize, 0_usize);
-        for (_, peer) in staying {
+        for (agent, peer) in staying {
             all += 1;
-            if self.is_missing(cx, peer) {
+            if self.is_missing(cx, agent, peer) {
                 missing += 1;
                 recovered += usize::from(peer.presence == Presence::Recovered);
             }

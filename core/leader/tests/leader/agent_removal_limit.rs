@@ -205,3 +205,42 @@ fn recovery_limit_pauses_removals_below_the_mass_loss_minimum() {
     );
     assert_eq!(harness.leader.view().mass_loss, Some(2));
 }
+
+/// Opens a stream for each agent of the registry, without attaching any.
+fn connect_all(harness: &mut Harness) -> Vec<AgentSessionId> {
+    let ids: Vec<String> = harness
+        .registry
+        .agents()
+        .map(|it| it.id.to_string())
+        .collect();
+    let connect = |agent_id| {
+        let session = AgentSessionId(harness.fresh());
+        let hello = Hello {
+            agent_id,
+            ..Hello::default()
+        };
+        harness.step(Input::AgentConnected { session, hello });
+        session
+    };
+    ids.into_iter().map(connect).collect()
+}
+
+#[test]
+fn agents_that_connect_after_the_election_are_not_missing_while_they_wait() {
+    let config = Config {
+        reattach_rate: 1,
+        agent_ping_timeout: DurationMs::from_secs(1),
+        ..Config::default()
+    };
+    let mut harness = after_election(config, 20, 20);
+    let sessions = connect_all(&mut harness);
+    harness.pass(2_500);
+    assert_eq!(harness.logged("ALARM"), 0);
+    assert!(harness.leader.view().waiting_agents.size() >= 17);
+    for session in sessions {
+        harness.step(Input::AgentDisconnected(session));
+    }
+    harness.pass(1_000);
+    assert_eq!(harness.leader.view().mass_loss, Some(20));
+    assert!(harness.leader.view().waiting_agents.is_empty());
+}

@@ -141,3 +141,15 @@ fn silence_after_an_election_starts_when_every_agent_has_had_its_turn() {
     cluster.view.connected_agents.remove_mut(&id());
     assert_eq!(cluster.silent_since(50), Some(Millis(50)));
 }
+
+#[test]
+fn agent_that_waits_for_its_turn_is_not_silent() {
+    let mut cluster = Cluster::with_silent_agent();
+    (cluster.tracker, cluster.view) = Default::default();
+    assert_eq!(cluster.silent_since(30), Some(Millis(30)));
+    let waiting = &mut cluster.view.waiting_agents;
+    waiting.insert_mut(id(), caprock_leader::AgentSessionId(1));
+    assert_eq!(cluster.silent_since(40), None);
+    cluster.view.waiting_agents.remove_mut(&id());
+    assert_eq!(cluster.silent_since(50), Some(Millis(50)));
+}
