@@ -425,6 +425,7 @@ impl World {
     }
 
     pub fn pause(&mut self, node: Node, ms: i64) {
+        let now = self.now;
         let Some(process) = self.process(node) else {
             return;
         };
@@ -432,6 +433,7 @@ impl World {
             return;
         }
         process.paused = true;
+        process.clock.pause(now);
         process.pauses += 1;
         let pauses = process.pauses;
         self.note(|| format!("{node} is paused for {ms} ms"));
@@ -443,6 +445,7 @@ impl World {
     }
 
     pub fn resume(&mut self, node: Node, pauses: u32) {
+        let now = self.now;
         let Some(process) = self.process(node) else {
             return;
         };
@@ -450,6 +453,8 @@ impl World {
             return;
         }
         process.paused = false;
+        let paused_at = process.clock.resume(now);
+        self.note_pause(node, paused_at);
         self.note(|| format!("{node} resumes"));
         if let Node::Agent(agent) = node {
             self.harm(agent);

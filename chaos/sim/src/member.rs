@@ -295,7 +295,10 @@ impl World {
         self.note(|| format!("member {member} <- {input:?}"));
         let mut out = Effects::new();
         let state = &mut self.members[member];
-        let now = state.process.clock.read(self.now);
+        let now = state.process.clock.running(self.now);
+        state
+            .leader
+            .set_paused(state.process.clock.paused(self.now));
         state.leader.step(&state.registry, now, input, &mut out);
         self.stats.steps += 1;
         self.observe_step(member, &out);
@@ -339,7 +342,10 @@ impl World {
         let Some(((at, _), _)) = state.timers.first_key_value() else {
             return;
         };
-        let (when, life) = (state.process.clock.when(*at).max(now), state.process.life);
+        let (when, life) = (
+            state.process.clock.when_running(*at).max(now),
+            state.process.life,
+        );
         if state.process.arm(when) {
             let node = Node::Member(member);
             self.at(when, Event::Wake { node, life });
@@ -351,7 +357,7 @@ impl World {
         self.members[member].process.disarm(now);
         loop {
             let state = &mut self.members[member];
-            let local = state.process.clock.read(now);
+            let local = state.process.clock.running(now);
             let due = state
                 .timers
                 .first_entry()

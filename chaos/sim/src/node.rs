@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 
 use crate::event::Event;
 
@@ -91,7 +91,7 @@ impl Process {
         self.life += 1;
         self.backlog.clear();
         self.armed = None;
-        self.clock.started_with = None;
+        self.clock = Clock::ahead_by(self.clock.offset);
     }
 }
 
@@ -103,19 +103,48 @@ pub struct Clock {
     pub offset: i64,
     /// The offset at the time when the process read the clock.
     started_with: Option<i64>,
+    /// The sum of the finished pauses of the process.
+    paused_ms: i64,
+    /// The world time at which its current pause began.
+    paused_at: Option<i64>,
 }
 
 impl Clock {
     pub fn ahead_by(offset: i64) -> Self {
         Self {
             offset,
-            started_with: None,
+            ..Self::default()
         }
     }
 
     /// Converts a world time to the process's time.
     pub fn read(&mut self, now: i64) -> Millis {
         Millis(now + *self.started_with.get_or_insert(self.offset))
+    }
+
+    pub fn pause(&mut self, now: i64) {
+        self.paused_at = Some(now);
+    }
+
+    /// Ends a pause, and returns when it began.
+    pub fn resume(&mut self, now: i64) -> i64 {
+        self.paused_ms = self.paused(now).0;
+        self.paused_at.take().unwrap_or(now)
+    }
+
+    /// Returns the sum of the process's pauses.
+    pub fn paused(&self, now: i64) -> DurationMs {
+        DurationMs(self.paused_ms + self.paused_at.map_or(0, |at| now - at))
+    }
+
+    /// Converts a world time to the process's time without its pauses.
+    pub fn running(&mut self, now: i64) -> Millis {
+        self.read(now) - self.paused(now)
+    }
+
+    /// Returns the world time at which a running time is reached if no further pause ends.
+    pub fn when_running(&self, at: Millis) -> i64 {
+        self.when(at).saturating_add(self.paused_ms)
     }
 
     /// Converts the process's time to a world time.

@@ -139,11 +139,13 @@ impl World {
         self.note(|| format!("agent {agent} <- {input:?}"));
         let entropy = self.rngs.agents.u128();
         let host = &mut self.agents[agent];
+        let paused = host.process.clock.paused(self.now);
         let moment = Moment {
-            now: host.process.clock.read(self.now),
+            now: host.process.clock.running(self.now),
             entropy,
         };
         let mut out = Effects::new();
+        host.core.set_paused(paused);
         host.core.step(moment, input, &mut out);
         self.stats.steps += 1;
         self.observe_agent(agent, &out);
@@ -267,7 +269,10 @@ impl World {
         let Some((at, _)) = host.by_time.first() else {
             return;
         };
-        let (when, life) = (host.process.clock.when(*at).max(now), host.process.life);
+        let (when, life) = (
+            host.process.clock.when_running(*at).max(now),
+            host.process.life,
+        );
         if host.process.arm(when) {
             let node = Node::Agent(agent);
             self.at(when, Event::Wake { node, life });
@@ -279,7 +284,7 @@ impl World {
         self.agents[agent].process.disarm(now);
         while !self.agents[agent].process.is_held() && self.agents[agent].process.alive {
             let host = &mut self.agents[agent];
-            let local = host.process.clock.read(now);
+            let local = host.process.clock.running(now);
             let Some(key) = host.pop_due(local) else {
                 break;
             };

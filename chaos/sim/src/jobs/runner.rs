@@ -197,6 +197,10 @@ impl World {
         let now = state.process.clock.read(self.now);
         let cluster = Cluster(&state.registry, &state.leader);
         runner.core.jobs.set_state_space(space);
+        runner
+            .core
+            .jobs
+            .set_leader_pauses(state.process.clock.paused(self.now));
         if std::mem::take(&mut runner.has_stepped) && runner.core.reconcile_if_due(now, &cluster) {
             return self.begin_write(member, now, None);
         }

@@ -31,6 +31,15 @@ impl World {
         }
     }
 
+    /// Records the end of a pause. The leader's own pause does not count as a framework's absence.
+    pub fn note_pause(&mut self, node: Node, paused_at: i64) {
+        if matches!(node, Node::Member(member) if self.is_in_office(member)) {
+            for framework in &mut self.frameworks {
+                framework.left_at += self.now - paused_at.max(framework.left_at);
+            }
+        }
+    }
+
     /// Checks a removal in the log.
     pub fn judge_removal(&mut self, removal: &RemoveFramework) {
         if removal.expired_deadline_ms.is_none() {
@@ -55,14 +64,15 @@ impl World {
     pub fn judge_deadlines(&mut self, leader: usize) {
         let state = &self.members[leader];
         let clock = &state.process.clock;
-        let elected_at = clock.when(state.leader.view().elected_at);
+        // This allows for all pauses of the leader, including those before its election.
+        let elected_at = clock.when_running(state.leader.view().elected_at);
         let grace = self.case.pace.leader(leader).election_grace.0;
         let due = |framework: &caprock_registry::Framework| {
             let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
             let timeout = timeout.unwrap_or_default().0.max(grace);
             // A framework that disconnected before the election gets its full timeout from the
             // election. Earlier deadlines belong to a previous leader and its clock.
-            let deadline = clock.when(framework.deadline?);
+            let deadline = clock.when_running(framework.deadline?);
             let earliest = elected_at + timeout;
             let is_own = (earliest..=self.now + timeout).contains(&deadline);
             Some(if is_own { deadline } else { earliest })
