@@ -23,6 +23,8 @@ use seconds::Second;
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub verdict: &'static str,
+    /// The number of findings that checked nothing. They do not affect the verdict.
+    pub promises_unchecked: usize,
     pub settings: serde_json::Value,
     /// The time of the first line of the history, in nanoseconds.
     pub zero: u64,
@@ -98,6 +100,7 @@ impl Report {
             } else {
                 "broken"
             },
+            promises_unchecked: verdict.unchecked(),
             settings: settings(records),
             zero,
             seconds: clock::seconds(end - begin),
@@ -301,5 +304,25 @@ impl fmt::Display for Report {
             writeln!(f, "skipped {missing}")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::Finding;
+
+    #[test]
+    fn json_and_page_mark_a_promise_that_was_checked_zero_times() {
+        let findings = vec![Finding::new("a", 2, vec![]), Finding::new("b", 0, vec![])];
+        let report = Report::of(&[], &Verdict { findings });
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["verdict"], "clean");
+        assert_eq!(json["promises_unchecked"], 1);
+        assert_eq!(json["findings"][0]["status"], "ok");
+        assert_eq!(json["findings"][1]["status"], "unchecked");
+        let page = html::page(&report);
+        assert!(page.contains("<tr class=unchecked><td>b<td>unchecked"));
+        assert!(page.contains("1 of 2 promises unchecked"));
     }
 }

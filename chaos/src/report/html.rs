@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::Report;
+use crate::check::Status;
 
 const LANE: usize = 14;
 const CHART: usize = 120;
@@ -17,7 +18,7 @@ const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#2
 table{border-collapse:collapse;margin:1em 0}td,th{padding:.15em .8em;text-align:right;\
 border-bottom:1px solid #ddd}td:first-child,th:first-child{text-align:left}\
 .clean{color:#27ae60}.broken{color:#c0392b}div.wide{overflow-x:auto;border:1px solid #ddd}\
-svg text{font:11px system-ui,sans-serif}";
+.unchecked{color:#7f8c8d}svg text{font:11px system-ui,sans-serif}";
 
 /// Renders the whole page, which needs no other file.
 pub fn page(report: &Report) -> String {
@@ -37,6 +38,10 @@ fn write_page(page: &mut String, report: &Report) -> std::fmt::Result {
         page,
         "<h1>Chaos: <span class={verdict}>{verdict}</span></h1>"
     )?;
+    if report.promises_unchecked > 0 {
+        let (some, all) = (report.promises_unchecked, report.findings.len());
+        writeln!(page, "<p>{some} of {all} promises unchecked.</p>")?;
+    }
     writeln!(
         page,
         "<p>{} faults in {:.0} s, {} calls, {} leaders. Without any acknowledged write: \
@@ -58,18 +63,19 @@ fn write_page(page: &mut String, report: &Report) -> std::fmt::Result {
 fn findings(page: &mut String, report: &Report) -> std::fmt::Result {
     writeln!(
         page,
-        "<h2>Promises</h2><table><tr><th>promise<th>checked<th>broken</tr>"
+        "<h2>Promises</h2><table><tr><th>promise<th>result<th>checked<th>broken</tr>"
     )?;
     for finding in &report.findings {
-        let class = if finding.count == 0 {
-            "clean"
-        } else {
-            "broken"
+        let class = match finding.status {
+            Status::Ok => "clean",
+            Status::Unchecked => "unchecked",
+            Status::Broken => "broken",
         };
+        let result = finding.status.label();
         let (promise, checked, count) = (finding.promise, finding.checked, finding.count);
         writeln!(
             page,
-            "<tr class={class}><td>{promise}<td>{checked}<td>{count}</tr>"
+            "<tr class={class}><td>{promise}<td>{result}<td>{checked}<td>{count}</tr>"
         )?;
     }
     writeln!(page, "</table>")?;
