@@ -60,6 +60,7 @@ mod metrics;
 pub mod node;
 pub mod offline;
 mod own_log;
+pub mod peer_identity;
 pub mod pki;
 mod published;
 mod raft_threads;

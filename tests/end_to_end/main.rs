@@ -61,6 +61,7 @@ mod output;
 mod overload;
 mod own_machines;
 mod pauses;
+mod peer_identity;
 mod pipelining;
 mod preemption;
 mod program;

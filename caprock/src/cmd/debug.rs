@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use caprock_client::{Admin, ClientError, Masters, Operator};
+use caprock_master::peer_identity::Mismatch;
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -109,7 +110,7 @@ pub fn run(flags: &DebugFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the given masters and the other members that they report, each with its status or an
-/// error.
+/// error. A master of another cluster than the first counts as an error.
 pub async fn members(
     masters: &Masters,
 ) -> Vec<(String, Result<QuorumStatusResponse, ClientError>)> {
@@ -119,7 +120,18 @@ pub async fn members(
     let mut next = 0;
     while let Some(address) = addresses.get(next).cloned() {
         next += 1;
-        let status = admin.status(&address).await;
+        let status = admin.status(&address).await.and_then(|status| {
+            let mut known = found.iter().filter_map(|(_, status)| status.as_ref().ok());
+            let ours = known.find(|known| !known.cluster_id.is_empty());
+            match ours.and_then(|ours| Mismatch::of_cluster(ours, &status)) {
+                // A master of another epoch is what a support bundle should show.
+                Some(mismatch @ Mismatch::Cluster(_)) => Err(ClientError::Unreachable {
+                    tried: address.clone(),
+                    last: mismatch.describe(&address),
+                }),
+                _ => Ok(status),
+            }
+        });
         if let Ok(status) = &status {
             let mut known = found.iter().filter_map(|(_, status)| status.as_ref().ok());
             if known.any(|known| known.member == status.member) {

@@ -5,6 +5,7 @@ mod members;
 mod recover;
 mod replace;
 mod status;
+mod survey;
 
 use std::process::ExitCode;
 
@@ -17,6 +18,9 @@ use crate::cmd::retry::with_retries;
 use crate::output::{self, Format};
 
 pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
+    if let Some(query) = membership_change(&flags.command) {
+        block_on(survey::require_one_cluster(&query.target.masters))??;
+    }
     match &flags.command {
         QuorumCommand::Status(query) => status::run(query),
         QuorumCommand::TransferLeader { query, to, member } => {
@@ -47,6 +51,18 @@ pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
             &block_on(Box::pin(replace::run(flags)))??,
         ),
         QuorumCommand::Recover(flags) => recover::run(flags),
+    }
+}
+
+/// Returns the flags that name the cluster, if the command changes its members.
+fn membership_change(command: &QuorumCommand) -> Option<&QueryFlags> {
+    match command {
+        QuorumCommand::Add(flags) => Some(&flags.query),
+        QuorumCommand::Replace(flags) => Some(&flags.query),
+        QuorumCommand::Promote { query, .. } | QuorumCommand::Remove { query, .. } => Some(query),
+        QuorumCommand::Status(_)
+        | QuorumCommand::TransferLeader { .. }
+        | QuorumCommand::Recover(_) => None,
     }
 }
 

@@ -1,25 +1,17 @@
 //! The quorum as this member sees it, and the transfer of leadership.
 
-use std::time::Duration;
-
 use caprock_http::reply;
-use caprock_proto::caprock::admin::admin_client::AdminClient;
-use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::TransferError;
-use caprock_tls::{Role, Tls};
 use futures::future::join_all;
 use http::request::Parts;
 use http::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tonic::transport::Endpoint;
 
 use super::{Built, Reader};
 use crate::audit::Requester;
 use crate::events;
-
-/// A member that does not answer within this time is shown as unreachable.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+use crate::peer_identity::probe;
 
 /// Describes the members, even without a leader. The other members are queried only with `?probe`
 /// or if this member is not ready, because their responses then distinguish an election from a lost
@@ -35,7 +27,7 @@ pub(super) async fn show(reader: &Reader) -> Value {
             .iter()
             .map(async |member| match member.member_id {
                 id if id == own_id => Some(own.clone()),
-                _ if probes => probe(&console.tls, &member.address).await,
+                _ if probes => probe(&console.tls, &own, member).await?.ok(),
                 _ => None,
             }),
     );
@@ -74,17 +66,6 @@ pub(super) async fn show(reader: &Reader) -> Value {
         "failure_tolerance": of_leader.and_then(|leader| leader.failure_tolerance),
         "members": members.collect::<Value>(),
     })
-}
-
-async fn probe(tls: &Tls, address: &str) -> Option<QuorumStatusResponse> {
-    let asking = Box::pin(async {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-        let channel = endpoint.connect_with_connector(tls.link(Role::Master));
-        let mut client = AdminClient::new(channel.await.ok()?);
-        let answer = client.quorum_status(QuorumStatusRequest {}).await.ok()?;
-        Some(answer.into_inner())
-    });
-    tokio::time::timeout(PROBE_TIMEOUT, asking).await.ok()?
 }
 
 #[derive(Deserialize)]

@@ -14,6 +14,7 @@ use caprock_proto::caprock::admin::{
     TransferLeaderResponse, WatchLeaderRequest,
 };
 use caprock_raft_store::{Leader, Leadership, MemberError, MemberStatus, Role, TransferError};
+use caprock_tls::Tls;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
@@ -24,7 +25,7 @@ use crate::machine::{Leading, RegistryStore};
 use crate::member::MemberInfo;
 use crate::published::Published;
 use crate::secrets::{self, SecretStore};
-use crate::{consistency, events, snapshot_file};
+use crate::{consistency, events, peer_identity, snapshot_file};
 
 /// The default for the maximum lag of a member that is promoted to voter.
 const LAG_ENTRIES_MAX: u64 = 1_000;
@@ -35,6 +36,7 @@ pub(crate) struct AdminService {
     pub member: MemberInfo,
     pub store: RegistryStore,
     pub published: Arc<Published>,
+    pub tls: Tls,
     pub admission: Arc<Admission>,
     pub health: Arc<Health>,
     pub leader_health: Arc<LeaderHealth>,
@@ -102,6 +104,25 @@ impl AdminService {
 }
 
 impl AdminService {
+    /// Replaces the reason for a refusal if another master answers at the member's address. To the
+    /// log, such a member only looks silent.
+    async fn with_mismatch(&self, error: MemberError) -> MemberError {
+        let MemberError::Refused { member_id, .. } = error else {
+            return error;
+        };
+        let ours = self.status();
+        let Some(member) = ours.members.iter().find(|it| it.member_id == member_id) else {
+            return error;
+        };
+        match peer_identity::probe(&self.tls, &ours, member).await {
+            Some(Err(mismatch)) => MemberError::Refused {
+                member_id,
+                reason: mismatch.explain(member),
+            },
+            Some(Ok(_)) | None => error,
+        }
+    }
+
     /// Waits for a slot of the requests that read the whole state.
     async fn turn_to_read(&self) -> Result<Permit, Status> {
         match self.admission.request(Kind::Read, None, 0).await {
@@ -228,10 +249,9 @@ impl Admin for AdminService {
         } else {
             lag_entries_max
         };
-        self.store
-            .promote(member_id, lag_max, force)
-            .await
-            .map_err(|error| member_error(&error))?;
+        if let Err(error) = self.store.promote(member_id, lag_max, force).await {
+            return Err(member_error(&self.with_mismatch(error).await));
+        }
         events::note_member(&self.store, format!("promoted {member_id}")).await;
         Ok(self.members())
     }

@@ -160,7 +160,7 @@ pub(super) async fn assemble(
 
     // These parts answer requests.
     let admin = part! {
-        AdminService: member, store, published, admission, health, leader_health, secrets
+        AdminService: member, store, published, tls, admission, health, leader_health, secrets
     };
     let agent_service = part! {
         AgentService: store, published, driver, access, agent_versions, requests, takeover,

@@ -13,6 +13,8 @@ use crate::output::{self, Format};
 
 /// If the reason for waiting has not changed, it is printed again after this time.
 const REPEAT: Duration = Duration::from_secs(10);
+/// The minimum time between two reasons, which can contain figures that change with each attempt.
+const GAP: Duration = Duration::from_secs(2);
 
 /// Prints all members, as they are after a change.
 pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
@@ -35,8 +37,8 @@ pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Adds a member, and gives it a vote if it catches up within `wait`. Without `wait` it stays a
-/// learner.
+/// Adds a member, and retries its promotion for up to `wait`. Only the leader decides whether it is
+/// ready. Without `wait` it stays a learner.
 pub async fn add(
     target: &Target,
     (id, address): (u64, &str),
@@ -58,8 +60,8 @@ pub async fn add(
             Ok(members) => return Ok(members),
             Err(error) if started.elapsed() >= wait => {
                 anyhow::bail!(
-                    "member {id} has no vote after {} s ({}); it remains a learner: see \
-                     `caprock quorum status`, then `caprock quorum promote {id}`, or `remove {id}`",
+                    "member {id} has no vote after {} s ({}); it remains a learner: when that is \
+                     resolved, run `caprock quorum promote {id}`",
                     wait.as_secs(),
                     text(&error)
                 );
@@ -131,7 +133,8 @@ struct Progress {
 impl Progress {
     fn tell(&mut self, text: &str) {
         let known = self.reported.as_ref();
-        if known.is_some_and(|(reported, at)| reported == text && at.elapsed() < REPEAT) {
+        let pause = |reported: &str| if reported == text { REPEAT } else { GAP };
+        if known.is_some_and(|(reported, at)| at.elapsed() < pause(reported)) {
             return;
         }
         eprintln!("waiting: {text}");

@@ -3,6 +3,7 @@
 
 use anyhow::{Context, bail, ensure};
 use caprock_client::Admin;
+use caprock_master::peer_identity::Mismatch;
 use caprock_proto::caprock::admin::Member;
 
 use super::members;
@@ -24,15 +25,17 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     let status = status.with_context(|| {
         format!("cannot reach the new master at {address}: start it first, with an unused --id")
     })?;
+    if let Some(mismatch) = Mismatch::of_cluster(&leader, &status) {
+        bail!(
+            "{}: start it with an empty --data-dir and a --quorum that lists the current members \
+             and itself",
+            mismatch.describe(address)
+        );
+    }
     let id = status.member.map_or(0, |member| member.member_id);
     if let Some(given) = given_id.filter(|given| *given != id) {
         bail!("the master at {address} has the id {id}, not {given}");
     }
-    ensure!(
-        status.cluster_id.is_empty() || status.cluster_id == leader.cluster_id,
-        "the master at {address} belongs to another cluster: start it with an empty --data-dir \
-         and a --quorum that lists the current members and itself"
-    );
     let old = find_old(&leader.members, &flags.old, id)?;
     let voters = leader.members.iter().filter(|member| member.voter);
     let has_vote = voters.clone().any(|member| member.member_id == id);

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use caprock_client::{AccessProblem, Admin, ClientError};
+use caprock_client::{AccessProblem, ClientError};
+use caprock_master::peer_identity::Mismatch;
 use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse, Replication};
 use serde::Serialize;
-use tokio::task::JoinSet;
 
+use super::survey::{self, Answer};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::cmd::retry::PAUSE;
@@ -16,6 +17,8 @@ use crate::output::{self, Format, Row};
 /// The role of a member that still claims to lead although another member is in a newer term.
 const DEPOSED: &str = "deposed";
 const LEADER: &str = "leader";
+/// The role shown for an address at which another master than the expected one answers.
+const MISMATCH: &str = "mismatch";
 /// How long to wait for an elected leader to serve.
 const SETTLE: Duration = Duration::from_secs(1);
 
@@ -202,7 +205,7 @@ fn without_leader(rows: &[MemberRow]) -> String {
 async fn settled_members(query: &QueryFlags) -> Vec<MemberRow> {
     let started = Instant::now();
     loop {
-        let rows = all_members(query).await;
+        let rows = rows_of(survey::ask_all(&query.target.masters).await);
         let is_elected = |row: &MemberRow| row.role == LEADER || row.role == DEPOSED;
         let is_changing = rows.iter().any(is_elected) && !rows.iter().any(|row| row.serving);
         if !is_changing || started.elapsed() >= SETTLE {
@@ -212,44 +215,20 @@ async fn settled_members(query: &QueryFlags) -> Vec<MemberRow> {
     }
 }
 
-/// Queries the given masters, and the other members that they report. The queries are concurrent,
-/// so that the answers describe the same moment even if a member does not respond.
-async fn all_members(query: &QueryFlags) -> Vec<MemberRow> {
-    let admin = Admin::new(query.target.masters.clone());
-    let mut to_ask = query.target.masters.addresses().to_vec();
-    let (mut asking, mut asked, mut answers) = (JoinSet::new(), 0, Vec::new());
-    loop {
-        for address in to_ask[asked..].iter().cloned() {
-            let admin = admin.clone();
-            asking.spawn(async move { (admin.status(&address).await, address) });
-        }
-        asked = to_ask.len();
-        let (answer, address) = match asking.join_next().await {
-            Some(Ok(answered)) => answered,
-            Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
-            None => break,
-        };
-        for member in answer.iter().flat_map(|status| &status.members) {
-            if !to_ask.contains(&member.address) {
-                to_ask.push(member.address.clone());
+fn rows_of(answers: Vec<Answer>) -> Vec<MemberRow> {
+    let ours = survey::reference(&answers).cloned().unwrap_or_default();
+    let (mut rows, mut mismatches) = (Vec::<MemberRow>::new(), Vec::new());
+    for answer in answers {
+        if let Ok(status) = &answer.status
+            && let Some(mismatch) = mismatch_row(&ours, &answer.address, status)
+        {
+            mismatches.push(mismatch);
+            // A member that has moved to the address of another one still gets its own row.
+            if status.cluster_id.is_empty() || Mismatch::of_cluster(&ours, status).is_some() {
+                continue;
             }
         }
-        answers.push((address, answer));
-    }
-    answers.sort_by_key(|(address, _)| to_ask.iter().position(|it| it == address));
-    rows_of(answers)
-}
-
-fn rows_of(answers: Vec<(String, Result<QuorumStatusResponse, ClientError>)>) -> Vec<MemberRow> {
-    // Prefer the leader's member list, or else that of the member with the highest applied index.
-    let statuses = answers
-        .iter()
-        .filter_map(|(_, answer)| answer.as_ref().ok());
-    let best = statuses.max_by_key(|it| (it.epoch, it.serving, it.applied_index));
-    let members = best.map(|it| it.members.clone()).unwrap_or_default();
-    let mut rows: Vec<MemberRow> = Vec::new();
-    for (address, answer) in answers {
-        let new = row(address, answer);
+        let new = row(answer.address, answer.status);
         let is_same = |it: &MemberRow| {
             it.member_id.is_some()
                 && (it.member_id, &it.cluster_id) == (new.member_id, &new.cluster_id)
@@ -259,21 +238,46 @@ fn rows_of(answers: Vec<(String, Result<QuorumStatusResponse, ClientError>)>) ->
             rows.push(new);
         }
     }
+    // The old address of a member that has answered elsewhere is of no interest.
+    let has_answered = |id| rows.iter().any(|row| row.member_id == Some(id));
+    mismatches.retain(|row| !row.member_id.is_some_and(has_answered));
+    rows.append(&mut mismatches);
     mark_deposed(&mut rows);
-    add_members(&mut rows, &members);
+    add_members(&mut rows, &ours.members);
     rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
     rows
+}
+
+/// Returns the row for an answer that is not from the member at this address, or not from this
+/// cluster at all. The row has none of the answer's figures, because they describe something else.
+fn mismatch_row(
+    ours: &QuorumStatusResponse,
+    address: &str,
+    status: &QuorumStatusResponse,
+) -> Option<MemberRow> {
+    let member = ours.members.iter().find(|it| it.address == address);
+    let error = match member {
+        Some(member) => Mismatch::of_member(ours, member.member_id, status)?.explain(member),
+        None => {
+            let what = Mismatch::of_cluster(ours, status)?.describe(address);
+            format!("{what}, and is not a member: check --masters")
+        }
+    };
+    Some(MemberRow {
+        address: address.to_owned(),
+        member_id: member.map(|member| member.member_id),
+        role: MISMATCH.to_owned(),
+        error: Some(error),
+        ..MemberRow::default()
+    })
 }
 
 /// Marks each leader that a newer one has replaced, so that a cluster never shows two.
 fn mark_deposed(rows: &mut [MemberRow]) {
     let led = rows.iter().filter(|row| row.leader_id.is_some());
-    let led: Vec<_> = led
-        .map(|it| (it.cluster_id.clone(), (it.epoch, it.term)))
-        .collect();
-    for row in rows.iter_mut().filter(|row| row.role == LEADER) {
-        let mut of_cluster = led.iter().filter(|(cluster, _)| *cluster == row.cluster_id);
-        if of_cluster.any(|(_, term)| *term > (row.epoch, row.term)) {
+    let newest = led.map(|row| row.term).max().flatten();
+    for row in rows.iter_mut() {
+        if row.role == LEADER && row.term < newest {
             (row.role, row.serving, row.failure_tolerance) = (DEPOSED.to_owned(), false, None);
         }
     }
@@ -393,10 +397,77 @@ mod tests {
         }
     }
 
+    fn answer(address: &str, is_given: bool, status: QuorumStatusResponse) -> Answer {
+        Answer {
+            address: address.to_owned(),
+            is_given,
+            status: Ok(status),
+        }
+    }
+
+    /// Returns the status of a leader whose cluster has these members, at the addresses `mID`.
+    fn leader_of(cluster: &str, epoch: u64, id: u64, members: &[u64]) -> QuorumStatusResponse {
+        let member = |id: &u64| Member {
+            member_id: *id,
+            address: format!("m{id}"),
+            ..Member::default()
+        };
+        QuorumStatusResponse {
+            cluster_id: cluster.to_owned(),
+            epoch,
+            members: members.iter().map(member).collect(),
+            ..leader(id, 1, true)
+        }
+    }
+
+    fn roles(rows: &[MemberRow]) -> Vec<(Option<u64>, &str)> {
+        rows.iter().map(|it| (it.member_id, &*it.role)).collect()
+    }
+
+    #[test]
+    fn answer_at_a_members_address_must_match_its_id_cluster_and_epoch() {
+        let ours = leader_of("a", 2, 1, &[1, 4]);
+        let unjoined = leader_of("", 0, 1, &[]);
+        let others = [
+            (leader_of("b", 9, 4, &[4]), "another cluster (b)"),
+            (leader_of("a", 1, 4, &[4]), "is in epoch 1"),
+            (ours.clone(), "has the ID 1"),
+            (unjoined, "has the ID 1"),
+        ];
+        for (other, remark) in others {
+            let answers = [answer("m1", true, ours.clone()), answer("m4", false, other)];
+            let rows = rows_of(answers.into());
+            assert_eq!(roles(&rows), [(Some(1), LEADER), (Some(4), MISMATCH)]);
+            assert!(rows[1].remark().contains(remark), "{}", rows[1].remark());
+            assert!(!rows[1].serving);
+        }
+    }
+
+    #[test]
+    fn given_master_of_another_cluster_is_not_shown_as_a_leader() {
+        let rows = rows_of(vec![
+            answer("elsewhere", true, leader_of("b", 9, 1, &[1])),
+            answer("m1", true, leader_of("a", 1, 1, &[1, 2])),
+        ]);
+        assert_eq!(roles(&rows), [(Some(1), LEADER), (None, MISMATCH)]);
+        assert_eq!(rows[0].cluster_id.as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn members_that_have_swapped_addresses_are_each_shown_once() {
+        let mut second = leader_of("a", 1, 2, &[1, 2]);
+        (second.role, second.serving) = (MemberRole::Follower.into(), false);
+        let rows = rows_of(vec![
+            answer("m1", true, second),
+            answer("m2", true, leader_of("a", 1, 1, &[1, 2])),
+        ]);
+        assert_eq!(roles(&rows), [(Some(1), LEADER), (Some(2), "follower")]);
+    }
+
     #[test]
     fn only_the_leader_of_the_newest_term_is_shown_as_the_leader() {
         let answers = [leader(1, 4, true), leader(2, 5, false), leader(2, 5, false)];
-        let rows = rows_of(answers.map(|it| (String::new(), Ok(it))).into());
+        let rows = rows_of(answers.map(|it| answer("", true, it)).into());
         let roles: Vec<_> = rows.iter().map(|row| (&*row.role, row.serving)).collect();
         assert_eq!(roles, [(DEPOSED, false), (LEADER, false)]);
         assert!(without_leader(&rows).starts_with("member 2 was elected, but"));
