@@ -22,6 +22,7 @@ jobs:
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade 86320e8c
+          - script/test-power-failure
           - script/test-spark
     steps:
       - uses: actions/checkout@v4

@@ -63,6 +63,7 @@ mod own_machines;
 mod pauses;
 mod peer_identity;
 mod pipelining;
+mod power_failure;
 mod preemption;
 mod program;
 mod quorum_faults;

@@ -8,10 +8,11 @@
 //! ```
 //!
 //! Reading order: [`process`], [`cluster`], [`scheduler`], [`framework`], [`operations`],
-//! [`steady`], [`wire`], [`misbehave`], [`slow_disk`], [`wait`]; [`fixtures`] is what older
-//! versions have stored.
+//! [`steady`], [`wire`], [`misbehave`], [`slow_disk`], [`disk_image`], [`wait`]; [`fixtures`] is
+//! what older versions have stored.
 
 pub mod cluster;
+pub mod disk_image;
 pub mod fixtures;
 pub mod framework;
 pub mod misbehave;
