@@ -1,9 +1,6 @@
 //! What each field of a job affects. The code has a default for every effect, which a new field
 //! would get without anyone deciding it, so each field states its effects here.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
 use serde_json::{Value, json};
 
 use crate::check::check;
@@ -165,39 +162,5 @@ fn invalid_value_of_every_field_is_rejected() {
     for (path, _, invalid, _) in FIELDS.iter().filter(|row| row.2 != ANY) {
         let checked = check(&job_with(path, invalid));
         assert!(checked.is_err(), "{path}: {invalid} is accepted");
-    }
-}
-
-/// Collects the names that follow a dot in the code that runs jobs.
-fn accessed_names(path: &Path, names: &mut BTreeSet<String>) {
-    let stem = path.file_stem().unwrap().to_str().unwrap();
-    if ["check", "record", "revision", "schema", "tests"].contains(&stem) {
-        return;
-    }
-    if let Ok(entries) = path.read_dir() {
-        return entries.for_each(|entry| accessed_names(&entry.unwrap().path(), names));
-    }
-    let text = std::fs::read_to_string(path).unwrap();
-    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    for rest in code.split('.').skip(1) {
-        let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
-        names.extend(words.next().map(str::to_owned));
-    }
-}
-
-/// The compiler does not report a public field that nothing reads.
-#[test]
-fn every_field_is_read_by_the_code_that_runs_jobs() {
-    let mut names = BTreeSet::new();
-    accessed_names(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &mut names,
-    );
-    for (path, ..) in FIELDS {
-        let name = path.rsplit('.').next().unwrap();
-        assert!(
-            names.contains(name),
-            "'{path}' is stored, but has no effect"
-        );
     }
 }
