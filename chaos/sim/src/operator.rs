@@ -362,7 +362,10 @@ impl World {
             return;
         };
         self.note(|| format!("an operator is answered {reply:?}"));
-        let again = matches!(reply, None | Some(Reply::Unavailable(_)));
+        let again = matches!(
+            reply,
+            None | Some(Reply::Unavailable(_) | Reply::NoSpace(_))
+        );
         let attempts = if number >= HEALING { 100 } else { ATTEMPTS };
         if !again || attempt + 1 >= attempts {
             return;

@@ -47,7 +47,7 @@ impl NotAdmitted {
         match self {
             Self::TooLarge(_) => Reply::BadRequest(self.to_string()),
             Self::StateFull(_) => Reply::Conflict(self.to_string()),
-            Self::QueueFull => Reply::Unavailable(self.to_string()),
+            Self::QueueFull => Reply::NoSpace(self.to_string()),
         }
     }
 }

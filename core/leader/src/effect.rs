@@ -85,6 +85,8 @@ pub enum Reply {
     NotImplemented,
     /// 503 with this text: this member is not the leader, or the log is overloaded.
     Unavailable(String),
+    /// 503 with this text: the leader has no space for the request, and has done nothing.
+    NoSpace(String),
 }
 
 impl Reply {

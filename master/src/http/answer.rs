@@ -14,7 +14,9 @@ pub fn reply(from_leader: LeaderReply) -> Reply {
         LeaderReply::NotFound(text) => reply::text(StatusCode::NOT_FOUND, text),
         LeaderReply::Conflict(text) => reply::text(StatusCode::CONFLICT, text),
         LeaderReply::NotImplemented => reply::status_line(StatusCode::NOT_IMPLEMENTED),
-        LeaderReply::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
+        LeaderReply::Unavailable(text) | LeaderReply::NoSpace(text) => {
+            reply::text(StatusCode::SERVICE_UNAVAILABLE, text)
+        }
         LeaderReply::Stream(session) | LeaderReply::Refused(session, _) => {
             tracing::error!(
                 ?session,

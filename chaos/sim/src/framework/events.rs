@@ -138,7 +138,7 @@ impl World {
                 self.close_pipe(pipe, End::Client);
                 if let Some(reply) = reply
                     && !differs
-                    && !matches!(reply, Reply::Unavailable(_))
+                    && !matches!(reply, Reply::Unavailable(_) | Reply::NoSpace(_))
                 {
                     self.fail(
                         property::ANSWERS,

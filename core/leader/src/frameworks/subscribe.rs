@@ -107,7 +107,7 @@ impl LeaderState {
                 NotAdmitted::TooLarge(_) => {
                     refuse(cx, request, &session, SubscribeError::Invalid, &text);
                 }
-                _ => cx.reply(request, Reply::Unavailable(text)),
+                _ => cx.reply(request, Reply::NoSpace(text)),
             };
         }
         if let Err((error, text)) = check_content(cx.config, cx.registry, &subscribe) {

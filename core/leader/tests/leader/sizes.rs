@@ -281,7 +281,7 @@ fn full_queues_turn_away_only_large_updates_and_calls() {
     let tasks = |id, size| vec![sized(id, &offer, size)];
     assert_eq!(setup.send_accept("1", &offer, tasks("d", MB)), None);
     let second = setup.send_accept("2", &offer, tasks("e", LARGE_BYTES));
-    assert!(matches!(&second, Some(reply @ Reply::Unavailable(_)) if says(reply, "queue-size")));
+    assert!(matches!(&second, Some(reply @ Reply::NoSpace(_)) if says(reply, "queue-size")));
     let small = setup.send_accept("3", &offer, tasks("f", 1_000));
     assert_eq!(small, Some(Reply::Accepted));
 
@@ -486,7 +486,7 @@ fn at_the_quota_only_new_work_is_refused() {
         ..call::Subscribe::default()
     };
     let (request, _) = harness.send_subscribe(Caller::default(), None, subscribe);
-    assert!(matches!(harness.reply_to(request), Reply::Unavailable(_)));
+    assert!(matches!(harness.reply_to(request), Reply::NoSpace(_)));
     let weights = weight("eng", 2.0);
     assert!(says(&harness.operate(None, weights), "--max-state-size"));
     setup.scheduler = harness.resubscribe(&setup.scheduler, framework_info(&[]));
