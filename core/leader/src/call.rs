@@ -72,7 +72,10 @@ impl LeaderState {
             .filter(|_| call.r#type() == Type::Accept);
         let key = key
             .zip(accept)
-            .map(|(key, accept)| CallKey::new(&framework.id, key, accept));
+            .map(|(key, accept)| match caller.has_unique_key {
+                true => CallKey::unique(&framework.id, key),
+                false => CallKey::new(&framework.id, key, accept),
+            });
         if let Err(reply) = self.check_stream(framework, caller)
             && !key
                 .as_ref()

@@ -76,6 +76,8 @@ pub struct Caller {
     pub term: Option<Term>,
     /// A key chosen by the sender that is the same for all retries of one call.
     pub idempotency_key: Option<String>,
+    /// Whether this master generated the key, so that no different call can have it.
+    pub has_unique_key: bool,
     /// Whether the call is from the job runner, which applies the quota of the state itself.
     pub is_job_runner: bool,
     /// Whether a gateway sent the call on behalf of the scheduler.

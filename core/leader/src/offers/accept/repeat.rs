@@ -38,8 +38,17 @@ impl CallKey {
     /// digest is of the decoded call, because a gateway may encode each attempt differently.
     pub fn new(framework: &FrameworkId, key: &str, accept: &Accept) -> Self {
         Self {
-            name: format!("{framework}/{key}").into(),
             digest: request_digest(&[&accept.encode_to_vec()]),
+            ..Self::unique(framework, key)
+        }
+    }
+
+    /// Creates a key that no different call can have. It saves the cost of a digest, and matches
+    /// every retry.
+    pub fn unique(framework: &FrameworkId, key: &str) -> Self {
+        Self {
+            name: format!("{framework}/{key}").into(),
+            digest: Bytes::new(),
         }
     }
 
@@ -225,7 +234,7 @@ impl OfferHandler<'_> {
         let in_flight = in_flight.and_then(|pending| pending.key.as_ref());
         let expired_to = self.proposals.log_age.expired_to();
         let mut logged = key.logged(cx.registry, accept);
-        in_flight.is_some_and(|first| first.digest != key.digest)
+        in_flight.is_some_and(|first| !first.digest.is_empty() && first.digest != key.digest)
             || logged.any(|first| first.index > expired_to && !first.is_for(&key.digest))
     }
 
