@@ -99,7 +99,8 @@ impl OfferHandler<'_> {
     }
 
     /// Restores offers whose ACCEPT was not committed, so that the framework can retry the same
-    /// call.
+    /// call. If the unused part of an offer has been offered again in the meantime, the offer stays
+    /// valid like a rescinded one.
     pub(crate) fn give_back(&mut self, cx: &mut StepContext<'_>, taken: Vec<Taken>) {
         for Taken { id, offer, shown } in taken {
             let known = cx.registry.agent(&offer.agent);
@@ -110,6 +111,8 @@ impl OfferHandler<'_> {
             if is_free && has_stream && self.agents.is_active(&offer.agent) {
                 self.agents.touch(&offer.agent);
                 self.offers.insert(id, offer, shown);
+            } else {
+                self.rescinded.insert(id, offer, false, cx.now);
             }
         }
     }

@@ -33,6 +33,16 @@ struct Rescinded {
 }
 
 impl RescindedOffers {
+    /// Starts the grace period of an offer.
+    pub fn insert(&mut self, id: OfferId, offer: Outstanding, was_shrunk: bool, now: Millis) {
+        let rescinded = Rescinded {
+            offer,
+            was_shrunk,
+            until: now + CROSSING,
+        };
+        self.0.insert(id, rescinded);
+    }
+
     /// Returns the offer if it is still within its grace period.
     pub fn get(&self, id: &OfferId, now: Millis) -> Option<&Outstanding> {
         let rescinded = self.0.get(id)?;
@@ -80,12 +90,9 @@ impl OfferHandler<'_> {
 
     fn begin_grace(&mut self, cx: &StepContext<'_>, id: &OfferId) {
         if let Some(offer) = self.offers.get(id) {
-            let rescinded = Rescinded {
-                offer: offer.clone(),
-                was_shrunk: self.offers.is_shrunk(id),
-                until: cx.now + CROSSING,
-            };
-            self.rescinded.0.insert(id.clone(), rescinded);
+            let was_shrunk = self.offers.is_shrunk(id);
+            self.rescinded
+                .insert(id.clone(), offer.clone(), was_shrunk, cx.now);
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use caprock_leader::{AgentSessionId, Caller, Effect, Effects, Input, Reply, RequestId};
+use caprock_leader::{
+    AgentSessionId, Caller, Effect, Effects, Input, ProposalFailure, Reply, RequestId,
+};
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::session::order::Order;
@@ -677,4 +679,38 @@ fn uncommitted_call_can_be_retried_in_the_same_term() {
     let framework = failover.scheduler.id.as_str().into();
     let task = failover.harness.registry.task(&framework, &"t".into());
     assert!(task.is_some(), "it is launched");
+}
+
+#[test]
+fn uncommitted_call_can_be_retried_after_the_rest_of_its_offer_was_offered_again() {
+    let mut failover = Failover::offered();
+    let operations = vec![failover.launch(&[("t", SMALL)])];
+    failover.harness.held = Some(VecDeque::new());
+    let first = failover.send("key", operations.clone());
+    failover.harness.pass(1_100);
+    assert_eq!(failover.harness.offers(failover.scheduler.session).len(), 1);
+    for (proposal, _) in failover.harness.held.take().unwrap() {
+        let result = Err(ProposalFailure::NotCommitted);
+        failover.harness.step(Input::Applied { proposal, result });
+    }
+    let refused = failover.harness.reply_to(first);
+    assert!(matches!(refused, Reply::Unavailable(_)), "{refused:?}");
+    assert_eq!(failover.accept("key", false, operations), Reply::Accepted);
+    assert_eq!(failover.ends(), []);
+    assert_eq!(failover.tasks(), ["t"]);
+}
+
+#[test]
+fn call_with_a_generated_key_is_not_applied_again_by_the_next_leader() {
+    let mut failover = Failover::offered();
+    let operations = vec![failover.launch(&[("t", SMALL)])];
+    let (mut caller, call) = failover.call("key", false, operations.clone());
+    caller.has_unique_key = true;
+    let (scheduler, kind) = (failover.scheduler.clone(), call::Type::Accept);
+    let reply = failover.harness.call_as(&scheduler, caller, kind, call);
+    assert_eq!(reply, Reply::Accepted);
+    failover.elect();
+    assert_eq!(failover.accept("key", true, operations), Reply::Accepted);
+    assert_eq!(failover.ends(), []);
+    assert_eq!(failover.tasks(), ["t"]);
 }
