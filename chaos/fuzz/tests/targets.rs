@@ -93,7 +93,7 @@ fn hammer(target: &Target) {
     });
     let config = Config {
         cases,
-        failure_persistence: None,
+        source_file: Some(file!()),
         ..Config::default()
     };
     let input = (any::<Index>(), prop::collection::vec(mutation(), 1..6));

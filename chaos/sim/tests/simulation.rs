@@ -1,4 +1,4 @@
-//! Seeds that every change must pass. `script/test` also runs fresh ones.
+//! Seeds that every change must pass, beside those in `regressions.txt`.
 //!
 //! `CAPROCK_SEEDS` sets the number of seeds per test, and `CAPROCK_SEED` runs a single one. A
 //! failure prints the command that repeats it.

@@ -14,7 +14,6 @@ use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 const AGENT: &str = "cpus:4;mem:4096";
 /// The default grace period, plus one second.
@@ -393,23 +392,8 @@ fn revocable_offer_is_rescinded_when_the_owner_uses_the_resources() {
     assert!(cpus(&rig, "a") == 1.0 && rescinded.any(|it| it.offer_id == offer.id));
 }
 
-/// Fixes the seed and runs few cases, unless proptest's variables say otherwise.
-fn config() -> ProptestConfig {
-    let usual = ProptestConfig::default();
-    let rng_seed = match usual.rng_seed {
-        RngSeed::Random => RngSeed::Fixed(1),
-        fixed @ RngSeed::Fixed(_) => fixed,
-    };
-    ProptestConfig {
-        cases: usual.cases / 8,
-        rng_seed,
-        failure_persistence: None,
-        ..usual
-    }
-}
-
 proptest! {
-    #![proptest_config(config())]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     /// Whatever two roles borrow, a third gets its guarantee within the grace period. Evictions
     /// then cease, no agent is overcommitted, and every job succeeds without a retry.

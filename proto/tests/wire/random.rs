@@ -118,11 +118,7 @@ fn check<T: MesosMessage>(seed: u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 96,
-        failure_persistence: None,
-        ..Default::default()
-    })]
+    #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
     fn every_message_survives_both_encodings(seed: u64) {

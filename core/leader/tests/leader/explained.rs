@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, FrameworkInfo, Offer, Resource, TaskState, master, value};
 use proptest::prelude::*;
-use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
+use proptest::test_runner::TestRunner;
 
 use crate::harness::*;
 
@@ -299,16 +299,14 @@ fn explained_by_agent(view: &ClusterView) -> Grants {
     reported
 }
 
-/// The cases are the same on every run.
 #[test]
 fn explanations_agree_with_the_allocator() {
     let config = ProptestConfig {
         cases: 64,
-        failure_persistence: None,
+        source_file: Some(file!()),
         ..ProptestConfig::default()
     };
-    let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    let mut runner = TestRunner::new_with_rng(config, random);
+    let mut runner = TestRunner::new(config);
     let lives = prop::collection::vec(any_event(), 10..40);
     let outcome = runner.run(&lives, |events| {
         let mut cluster = Cluster::new();

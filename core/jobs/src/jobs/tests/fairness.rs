@@ -3,7 +3,6 @@
 use caprock_model::DurationMs;
 use proptest::prelude::*;
 
-use super::sequences::config;
 use super::world::World;
 use crate::view::State;
 use crate::{JobId, Order, Refusal, Rules};
@@ -121,7 +120,7 @@ fn other_policies_record_no_usage_and_fair_waits_for_the_upgrade() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 8, ..config() })]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     /// Users who always have work waiting get the same CPU time, whatever the size of their tasks.
     #[test]

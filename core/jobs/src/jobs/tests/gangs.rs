@@ -3,7 +3,6 @@
 use caprock_model::{DurationMs, Scalar};
 use proptest::prelude::*;
 
-use super::sequences::config;
 use super::world::{World, spec};
 use crate::changes::Change;
 use crate::cluster::HostState;
@@ -262,8 +261,6 @@ fn invalid_gangs_are_rejected() {
 }
 
 proptest! {
-    #![proptest_config(config())]
-
     /// Tasks that have not been killed always form whole gangs, and every gang finishes.
     #[test]
     fn no_gang_runs_in_part_through_crashes_and_failovers(

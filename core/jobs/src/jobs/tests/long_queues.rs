@@ -4,7 +4,6 @@ use caprock_model::Resources;
 use caprock_proto::mesos::v1::Offer;
 use proptest::prelude::*;
 
-use super::sequences::config;
 use super::world::{World, spec};
 use crate::job::JobId;
 use crate::jobs::offers::Room;
@@ -127,8 +126,6 @@ fn no_policy_examines_the_middle_of_jobs_that_all_differ() {
 }
 
 proptest! {
-    #![proptest_config(config())]
-
     #[test]
     fn classes_and_lanes_start_the_same_runs_as_the_whole_queue(
         (order, backfill) in (0..3usize, any::<bool>()),

@@ -3,7 +3,6 @@
 use caprock_model::{DurationMs, Scalar};
 use proptest::prelude::*;
 
-use super::sequences::config;
 use super::service;
 use super::world::{World, spec};
 use crate::changes::Change;
@@ -247,7 +246,7 @@ fn service_cannot_be_preemptible() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: config().cases / 4, ..config() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// Every job finishes without a retry, so no jobs evict each other in turn. Only preemptible
     /// tasks are stopped, and only for a higher priority that is waiting.

@@ -295,7 +295,7 @@ fn unproven_instance_on_a_draining_agent_displaces_no_instance_of_an_interrupted
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..super::sequences::config() })]
+    #![proptest_config(ProptestConfig::with_cases(96))]
     /// No sequence of updates, rollbacks, drains and failovers reduces the number of healthy
     /// instances, and the service always converges.
     #[test]

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::TaskInfo;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::rollouts::{deploy, state, web};
 use super::rules::{index_of, racks, two_racks};
@@ -318,18 +317,7 @@ fn spread_is_restored_after_a_failed_canary_is_rolled_back() {
     model.converge().unwrap();
 }
 
-/// Repeats the same sequences, unless `PROPTEST_RNG_SEED` selects others as in `script/soak`.
-pub(super) fn config() -> ProptestConfig {
-    let mut config = ProptestConfig::default();
-    if matches!(config.rng_seed, RngSeed::Random) {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
-    config
-}
-
 proptest! {
-    #![proptest_config(config())]
-
     #[test]
     fn every_sequence_of_changes_keeps_the_rules_of_a_service(
         (count, parallel, canaries) in (1u32..5, 1u32..3, 0u32..3),
