@@ -41,20 +41,53 @@ enum Next {
     Retry,
 }
 
-struct Held<'a> {
+/// What a session has recorded for a call that is not answered yet.
+#[derive(Debug)]
+pub struct Begun {
+    claim: Claim,
+    /// The tasks and operations that the call creates.
+    pub launches: SchedulerView,
+}
+
+impl Begun {
+    /// Records a call before its first attempt.
+    pub fn new(session: &SharedSession, call: &Call) -> Self {
+        let kind = call.r#type();
+        if kind == call::Type::Teardown {
+            session.tear_down();
+        }
+        if !matches!(kind, call::Type::Accept | call::Type::Decline) {
+            return Self {
+                claim: Claim::default(),
+                launches: SchedulerView::default(),
+            };
+        }
+        let claim = session.subscription().claim(call, Instant::now());
+        let launches = scheduler_view::launches(call, claim.agent());
+        session.subscription().view.begin(&launches);
+        Self { claim, launches }
+    }
+
+    /// Records that the scheduler receives an error for the call.
+    pub fn undo(self, session: &SharedSession) {
+        session.subscription().view.withdraw(&self.launches);
+        session.release_claim(self.claim);
+    }
+}
+
+/// A call on its way to the leader.
+pub struct Held<'a> {
     gateway: &'a Gateway,
     session: &'a SharedSession,
     parts: Parts,
     body: Bytes,
     call: &'a Call,
     kind: call::Type,
-    claim: Claim,
-    /// The tasks and operations that the call creates.
-    launches: SchedulerView,
+    begun: Begun,
     /// Whether an earlier attempt may have been processed.
-    maybe_applied: bool,
+    pub maybe_applied: bool,
     /// The call's position among the pipelined calls of the scheduler.
-    ticket: Option<Ticket>,
+    pub ticket: Option<Ticket>,
 }
 
 /// Delivers a call to the leader and returns its response.
@@ -65,25 +98,24 @@ pub async fn deliver(
     body: Bytes,
     call: &Call,
 ) -> Reply {
-    prepare(gateway, session, parts, body, call).run().await
+    let begun = Begun::new(session, call);
+    prepare(gateway, session, parts, body, call, begun)
+        .run()
+        .await
 }
 
-fn prepare<'a>(
+/// Prepares the delivery of a call that the session has recorded.
+pub fn prepare<'a>(
     gateway: &'a Gateway,
     session: &'a SharedSession,
     mut parts: Parts,
     body: Bytes,
     call: &'a Call,
+    begun: Begun,
 ) -> Held<'a> {
     let key = parts.headers.entry(IDEMPOTENCY_KEY);
     key.or_insert_with(headers::next_key);
     let kind = call.r#type();
-    let claim = session.subscription().claim(call, Instant::now());
-    let launches = scheduler_view::launches(call, claim.agent());
-    session.subscription().view.begin(&launches);
-    if kind == call::Type::Teardown {
-        session.tear_down();
-    }
     // A MESSAGE is not retried, so it is sent alone and is not lost if a batch fails.
     if kind != call::Type::Message {
         parts.extensions.insert(Batchable);
@@ -95,8 +127,7 @@ fn prepare<'a>(
         body,
         call,
         kind,
-        claim,
-        launches,
+        begun,
         maybe_applied: false,
         ticket: None,
     }
@@ -110,10 +141,14 @@ pub async fn begin(
     body: Bytes,
     call: Call,
 ) -> impl Future<Output = Reply> + use<> {
+    if let Some(direct) = &session.direct {
+        direct.decided_before(u64::MAX).await;
+    }
     let ticket = session.in_flight.enter(&call).await;
     let (gateway, session) = (gateway.clone(), Arc::clone(session));
     let delivery = tokio::spawn(async move {
-        let mut held = prepare(&gateway, &session, parts, body, &call);
+        let begun = Begun::new(&session, &call);
+        let mut held = prepare(&gateway, &session, parts, body, &call, begun);
         held.ticket = Some(ticket);
         held.run().await
     });
@@ -125,7 +160,8 @@ pub async fn begin(
 }
 
 impl Held<'_> {
-    async fn run(mut self) -> Reply {
+    /// Sends the call until it is answered, or no leader appears in time.
+    pub async fn run(mut self) -> Reply {
         let deadline = Instant::now() + self.gateway.settings.hold;
         loop {
             let upstream = match self.session.upstream(deadline).await {
@@ -170,6 +206,7 @@ impl Held<'_> {
             headers.insert(STREAM_ID, value);
         }
         let vouched: Vec<Offer> = self
+            .begun
             .claim
             .made_before(&upstream.stream_id)
             .cloned()
@@ -227,8 +264,8 @@ impl Held<'_> {
             }
             status
                 if status.is_success()
-                    && !scheduler_view::is_empty(&self.launches)
-                    && !self.session.confirm(upstream, &self.launches) =>
+                    && !scheduler_view::is_empty(&self.begun.launches)
+                    && !self.session.confirm(upstream, &self.begun.launches) =>
             {
                 self.maybe_applied = true;
                 Next::Retry
@@ -250,15 +287,13 @@ impl Held<'_> {
         if response.status().is_success() {
             self.session.subscription().note_call(self.call);
         } else {
-            self.session.subscription().view.withdraw(&self.launches);
-            self.session.release_claim(self.claim);
+            self.begun.undo(self.session);
         }
         mask_uncertain_rejection(pass_on(response), self.maybe_applied)
     }
 
     fn give_up(self) -> Reply {
-        self.session.subscription().view.withdraw(&self.launches);
-        self.session.release_claim(self.claim);
+        self.begun.undo(self.session);
         unavailable(&ForwardError::NoLeader)
     }
 
@@ -277,7 +312,7 @@ impl Held<'_> {
 
 /// Turns a 4xx response into 503 if an earlier attempt may have been processed, because 4xx means
 /// that nothing was done.
-fn mask_uncertain_rejection(reply: Reply, maybe_applied: bool) -> Reply {
+pub fn mask_uncertain_rejection(reply: Reply, maybe_applied: bool) -> Reply {
     if !(maybe_applied && reply.status().is_client_error()) {
         return reply;
     }

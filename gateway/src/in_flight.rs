@@ -11,7 +11,7 @@ use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-const CALLS_MAX: usize = 256;
+const CALLS_MAX: u16 = 256;
 
 /// The calls of one scheduler that are in flight.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub struct Ticket {
 impl Default for InFlight {
     fn default() -> Self {
         Self {
-            places: Arc::new(Semaphore::new(CALLS_MAX)),
+            places: Arc::new(Semaphore::new(CALLS_MAX.into())),
             calls: Mutex::default(),
         }
     }
@@ -53,6 +53,13 @@ impl InFlight {
     pub fn takes(call: &Call) -> bool {
         use call::Type::{Accept, Acknowledge, Revive};
         matches!(call.r#type(), Acknowledge | Accept | Revive)
+    }
+
+    /// Waits until all registered calls are answered.
+    pub async fn wait_until_empty(&self) {
+        if self.places.available_permits() < CALLS_MAX.into() {
+            drop(self.places.acquire_many(CALLS_MAX.into()).await);
+        }
     }
 
     /// Registers a call, and waits if too many are in flight.

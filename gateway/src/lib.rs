@@ -9,12 +9,14 @@
 //! ```
 //!
 //! Reading order: `leader`, `forward`, `batch`, `response`, `session`, `sessions`, `subscription`,
-//! `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`libmesos`]
-//! serves schedulers that use the older protocol, [`relay`] streams requests for agents, and
-//! [`zookeeper`] supports discovery through `zk://`.
+//! `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`direct`]
+//! keeps the streams that a master opens while it leads, [`libmesos`] serves schedulers that use
+//! the older protocol, [`relay`] streams requests for agents, and [`zookeeper`] supports discovery
+//! through `zk://`.
 
 mod access;
 mod batch;
+pub mod direct;
 mod forward;
 mod hold;
 mod in_flight;
@@ -31,6 +33,7 @@ pub mod tracked;
 pub mod zookeeper;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -86,6 +89,7 @@ pub struct Gateway {
     forwarder: Forwarder,
     leader: LeaderAddress,
     sessions: GatewaySessions,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl Gateway {
@@ -96,19 +100,20 @@ impl Gateway {
             settings: Arc::new(settings),
             leader,
             sessions: GatewaySessions::default(),
+            is_stopping: Arc::default(),
         }
     }
 
-    /// Returns the number of open scheduler streams.
+    /// Returns the number of scheduler streams that are forwarded.
     pub fn session_count(&self) -> usize {
-        self.sessions.len()
+        self.sessions.count_forwarded()
     }
 
-    /// Returns whether the request belongs to a stream that this gateway holds. The gateway keeps
-    /// its streams when its own member becomes the leader.
+    /// Returns whether the request belongs to a stream that this gateway forwards. The gateway
+    /// keeps its streams when its own member becomes the leader.
     pub fn holds_stream_of(&self, headers: &HeaderMap) -> bool {
         headers::text(headers, &STREAM_ID)
-            .is_some_and(|stream_id| self.sessions.contains(stream_id))
+            .is_some_and(|stream_id| self.sessions.is_forwarded(stream_id))
     }
 
     /// Forwards a request that is not a scheduler call. All attempts carry the same idempotency
@@ -197,10 +202,19 @@ impl Gateway {
         }
     }
 
+    /// Repeats a SUBSCRIBE that this master could not complete as the leader. `parts` has the key
+    /// of the first attempt.
+    pub async fn repeat_subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
+        if self.is_stopping() {
+            return unavailable(&ForwardError::NoLeader);
+        }
+        remove_internal_headers(&mut parts.headers);
+        self.subscribe(parts, subscribe).await
+    }
+
     /// Opens a session. The key determines the ID of a new framework, so the call can be retried.
     async fn subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
-        let key = parts.headers.entry(IDEMPOTENCY_KEY);
-        key.or_insert_with(headers::new_key);
+        subscribe.set_key(&mut parts.headers);
         let deadline = Instant::now() + self.settings.hold;
         match tracked::open(self, parts.clone(), &subscribe, deadline).await {
             Ok(opened) => session::begin(self, parts, subscribe, opened),

@@ -1,6 +1,7 @@
 //! A scheduler's stream through a gateway. Each record is read whole from the leader and sent as
 //! one chunk. When the connection to the leader is lost the stream stays open: the session
-//! resubscribes with the scheduler's view, and the leader sends the events that were missed.
+//! resubscribes with the scheduler's view, and the leader sends the events that were missed. A
+//! session that begins at the leader itself receives its first events in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use caprock_process::pauses::Stopwatch;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
+use futures::StreamExt;
 use http::StatusCode;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
@@ -21,6 +23,7 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
+use super::direct::{Direct, DirectStream};
 use super::forward::Responded;
 use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::sessions::{SharedSession, Upstream};
@@ -66,32 +69,34 @@ pub fn begin(gateway: &Gateway, parts: Parts, subscribe: Subscribe, opened: Open
     let Some((event_media, upstream)) = stream_of(&opened.answer).filter(|_| is_ok) else {
         return pass_on(opened.answer.response);
     };
-    let stream_id = upstream.stream_id.clone();
-    let (to_scheduler, mut reply) = Outbox::open(
-        gateway.settings.limits.account_of(&parts.extensions),
-        event_media.as_str(),
-        gateway.settings.event_buffer,
-    );
-    let passes_baselines = subscribe.view.is_some();
-    let mut subscription = Subscription::new(subscribe.call);
-    subscription.view = subscribe.view.unwrap_or_default().into();
-    let shared = SharedSession::new(subscription, upstream, to_scheduler, event_media);
-    let shared = Arc::new(shared);
-    let known = Arc::clone(&shared);
-    gateway.sessions.insert(stream_id.clone(), known);
-    if let Ok(value) = HeaderValue::from_str(&stream_id) {
-        reply.headers_mut().insert(STREAM_ID, value);
-    }
-    let session = Session {
-        gateway: gateway.clone(),
-        parts,
-        passes_baselines,
-        event_media,
-        stream_id,
-        shared,
-        heartbeat_at: Instant::now(),
+    let (mut session, reply) =
+        Session::open(gateway, parts, subscribe, upstream, event_media, None);
+    tokio::spawn(async move {
+        let end = session.follow(opened, None).await;
+        session.resume_after(end).await;
+    });
+    reply
+}
+
+/// Starts a session with a stream that this master has opened as the leader.
+pub fn begin_direct(
+    gateway: &Gateway,
+    parts: Parts,
+    subscribe: Subscribe,
+    stream: DirectStream,
+) -> Reply {
+    let upstream = Upstream {
+        // The address is missing or wrong only if the leadership has ended, and the stream with it.
+        address: gateway.leader.now().unwrap_or_default(),
+        stream_id: stream.stream_id.clone(),
+        term: stream.term,
     };
-    tokio::spawn(session.run(opened));
+    let (media, direct) = (stream.media, Some(Direct::new(&stream)));
+    let (mut session, reply) = Session::open(gateway, parts, subscribe, upstream, media, direct);
+    tokio::spawn(async move {
+        let end = session.relay_direct(stream).await;
+        Box::pin(session.resume_after(end)).await;
+    });
     reply
 }
 
@@ -107,13 +112,55 @@ fn stream_of(answer: &Responded) -> Option<(MediaType, Upstream)> {
 }
 
 impl Session {
-    async fn run(mut self, mut opened: Opened) {
-        let mut resumed = None;
+    /// Registers a session, and returns it with the response that carries its events.
+    fn open(
+        gateway: &Gateway,
+        parts: Parts,
+        subscribe: Subscribe,
+        upstream: Upstream,
+        event_media: MediaType,
+        direct: Option<Direct>,
+    ) -> (Self, Reply) {
+        let stream_id = upstream.stream_id.clone();
+        let (to_scheduler, mut reply) = Outbox::open(
+            gateway.settings.limits.account_of(&parts.extensions),
+            event_media.as_str(),
+            gateway.settings.event_buffer,
+        );
+        let passes_baselines = subscribe.view.is_some();
+        let mut subscription = Subscription::new(subscribe.call);
+        subscription.view = subscribe.view.unwrap_or_default().into();
+        let mut shared = SharedSession::new(subscription, upstream, to_scheduler, event_media);
+        shared.direct = direct;
+        let shared = Arc::new(shared);
+        let known = Arc::clone(&shared);
+        gateway.sessions.insert(stream_id.clone(), known);
+        if let Ok(value) = HeaderValue::from_str(&stream_id) {
+            reply.headers_mut().insert(STREAM_ID, value);
+        }
+        let session = Self {
+            gateway: gateway.clone(),
+            parts,
+            passes_baselines,
+            event_media,
+            stream_id,
+            shared,
+            heartbeat_at: Instant::now(),
+        };
+        (session, reply)
+    }
+
+    /// Follows one subscription to its end. `resumed` is how the previous one ended.
+    async fn follow(&mut self, opened: Opened, resumed: Option<End>) -> End {
+        if !opened.is_tracked {
+            tracked::reconcile(&self.gateway, &self.shared, self.parts.clone());
+        }
+        self.relay(opened.answer, resumed).await
+    }
+
+    /// Resumes the stream at one leader after another, until the scheduler's stream ends.
+    async fn resume_after(mut self, mut end: End) {
         loop {
-            if !opened.is_tracked {
-                tracked::reconcile(&self.gateway, &self.shared, self.parts.clone());
-            }
-            let end = self.relay(opened.answer, resumed).await;
             let torn_down = end == End::Closed && self.shared.is_tearing_down();
             if end == End::Finished || torn_down || faults::is(Fault::StreamsEndWithLeaders) {
                 break;
@@ -128,8 +175,7 @@ impl Session {
             let Some(next) = self.resubscribe().await else {
                 break;
             };
-            opened = next;
-            resumed = Some(end);
+            end = self.follow(next, Some(end)).await;
         }
         self.shared.end();
         self.gateway.sessions.remove(&self.stream_id);
@@ -181,7 +227,7 @@ impl Session {
                 let continues = if first {
                     self.forward_first_event(&record, &resumed, code.as_deref())
                 } else {
-                    self.forward_event(&record)
+                    self.forward_event(self.note(&record), &record)
                 };
                 if !continues {
                     return End::Finished;
@@ -191,9 +237,33 @@ impl Session {
         }
     }
 
+    /// Forwards the events of this master until its leadership or the stream ends. The leader's own
+    /// reasons to close a stream, such as a slow reader, are final.
+    async fn relay_direct(&mut self, mut stream: DirectStream) -> End {
+        let shared = Arc::clone(&self.shared);
+        let relay = async {
+            while let Some(event) = stream.events.next().await {
+                let mut record = Vec::new();
+                caprock_proto::encode(self.event_media, &*event, &mut record);
+                let kind = self.shared.subscription().note_event(event);
+                if !self.forward_event(kind, &record) {
+                    return End::Finished;
+                }
+            }
+            match self.shared.is_direct() || self.gateway.is_stopping() {
+                true => End::Finished,
+                false => End::Lost,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shared.scheduler_left() => End::Finished,
+            end = relay => end,
+        }
+    }
+
     /// Forwards one event, and returns false if it is the last.
-    fn forward_event(&mut self, record: &Bytes) -> bool {
-        let kind = self.note(record);
+    fn forward_event(&mut self, kind: EventKind, record: &[u8]) -> bool {
         match kind {
             EventKind::Resumed => return true,
             EventKind::Baseline if !self.passes_baselines => return true,
@@ -237,13 +307,13 @@ impl Session {
 
     fn note(&self, record: &Bytes) -> EventKind {
         match caprock_proto::decode::<Event>(self.event_media, record.clone()) {
-            Ok(event) => self.shared.subscription().note_event(&event),
+            Ok(event) => self.shared.subscription().note_event(Arc::new(event)),
             // This may be an event of a newer version, which the scheduler may understand.
             Err(_) => EventKind::Ordinary,
         }
     }
 
-    fn send(&self, record: &Bytes) -> bool {
+    fn send(&self, record: &[u8]) -> bool {
         self.is_delivered(self.shared.send(record))
     }
 
@@ -260,8 +330,13 @@ impl Session {
 
     /// Subscribes at the current leader. Returns `None` on a timeout, or if the scheduler left.
     async fn resubscribe(&mut self) -> Option<Opened> {
-        let (limit, waited) = (self.gateway.settings.stream_wait, Stopwatch::start());
         let call = self.shared.subscription().resubscribe();
+        let settings = &self.gateway.settings;
+        let direct = self.shared.direct.as_ref();
+        let longest = direct.map_or(Duration::MAX, |it| {
+            it.longest_wait(&call).max(settings.hold)
+        });
+        let (limit, waited) = (settings.stream_wait.min(longest), Stopwatch::start());
         let is_subscribed = self.shared.subscription().is_subscribed();
         let mut subscribe = Subscribe {
             call,

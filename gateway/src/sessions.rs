@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::scheduler::Event;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::direct::Direct;
 use super::in_flight::InFlight;
 use super::subscription::{Claim, Subscription};
 
@@ -51,6 +52,8 @@ pub struct SharedSession {
     /// Whether a TEARDOWN was sent, so that the end of the stream is expected.
     tearing_down: AtomicBool,
     pub in_flight: InFlight,
+    /// Set if the session began at this master while it was the leader.
+    pub(crate) direct: Option<Direct>,
 }
 
 impl SharedSession {
@@ -68,6 +71,7 @@ impl SharedSession {
             media,
             tearing_down: AtomicBool::new(false),
             in_flight: InFlight::default(),
+            direct: None,
         };
         shared.open(upstream);
         shared
@@ -93,6 +97,21 @@ impl SharedSession {
             Ok(Err(_)) => Err(NoUpstream::Ended),
             Err(_) => Err(NoUpstream::TimedOut),
         }
+    }
+
+    /// Returns whether the leadership of this master in which the session began still lasts.
+    pub fn is_direct(&self) -> bool {
+        self.direct.as_ref().is_some_and(|it| !it.is_deposed())
+    }
+
+    /// Returns the stream that this master opened, as long as its leadership lasts.
+    pub(crate) fn direct_upstream(&self) -> Option<(&Direct, Arc<Upstream>)> {
+        // The state is read first, because it names another stream only after the deposition.
+        let State::Open(upstream) = self.state.borrow().clone() else {
+            return None;
+        };
+        let direct = self.direct.as_ref().filter(|it| !it.is_deposed())?;
+        Some((direct, upstream))
     }
 
     /// Waits until this leader no longer has the stream.
@@ -212,9 +231,9 @@ impl GatewaySessions {
         self.map().get(stream_id).cloned()
     }
 
-    /// Returns whether there is a session with this stream id.
-    pub fn contains(&self, stream_id: &str) -> bool {
-        self.map().contains_key(stream_id)
+    /// Returns whether there is a session with this stream id whose calls are forwarded.
+    pub fn is_forwarded(&self, stream_id: &str) -> bool {
+        self.map().get(stream_id).is_some_and(|it| !it.is_direct())
     }
 
     /// Forgets a session.
@@ -222,9 +241,9 @@ impl GatewaySessions {
         self.map().remove(stream_id);
     }
 
-    /// Returns the number of sessions.
-    pub fn len(&self) -> usize {
-        self.map().len()
+    /// Returns the number of sessions whose calls are forwarded.
+    pub fn count_forwarded(&self) -> usize {
+        self.map().values().filter(|it| !it.is_direct()).count()
     }
 }
 

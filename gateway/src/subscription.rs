@@ -125,9 +125,9 @@ impl Subscription {
             .reconciliation(self.subscribe.framework_id.as_ref())
     }
 
-    /// Records an event that is sent to the scheduler.
-    pub fn note_event(&mut self, event: &Event) -> EventKind {
-        self.view.note_event(event);
+    /// Records an event that is sent to the scheduler. Its offers are kept without a copy.
+    pub fn note_event(&mut self, event: Arc<Event>) -> EventKind {
+        self.view.note_event(&event);
         match event.r#type() {
             event::Type::Subscribed => {
                 if let Some(subscribed) = &event.subscribed {
@@ -140,14 +140,11 @@ impl Subscription {
                 }
             }
             event::Type::Offers => {
-                let stream = &self.stream;
-                let known = |offer: &Offer| HeldOffer {
-                    offer: offer.clone(),
-                    stream: stream.clone(),
-                };
-                let offers = event.offers.iter().flat_map(|offers| &offers.offers);
-                let offers = offers.map(|offer| (offer.id.value.clone(), known(offer)));
-                self.offers.extend(offers);
+                let offers = Arc::unwrap_or_clone(event).offers;
+                for offer in offers.into_iter().flat_map(|offers| offers.offers) {
+                    let (id, stream) = (offer.id.value.clone(), self.stream.clone());
+                    self.offers.insert(id, HeldOffer { offer, stream });
+                }
                 EventKind::Ordinary
             }
             event::Type::Rescind => {
@@ -176,7 +173,7 @@ impl Subscription {
                 }
             }
             event::Type::Heartbeat => EventKind::Heartbeat,
-            _ if is_baseline(event) => EventKind::Baseline,
+            _ if is_baseline(&event) => EventKind::Baseline,
             _ => EventKind::Ordinary,
         }
     }
@@ -186,6 +183,17 @@ impl Subscription {
         if let Some(subscribe) = &mut self.subscribe.subscribe {
             subscribe.framework_info.id = Some(id.clone());
         }
+    }
+
+    /// Returns whether `note_call` has anything to record for this call.
+    pub fn is_changed_by(call: &Call) -> bool {
+        use call::Type::{
+            AcceptInverseOffers, DeclineInverseOffers, Revive, Suppress, UpdateFramework,
+        };
+        matches!(
+            call.r#type(),
+            Suppress | Revive | UpdateFramework | AcceptInverseOffers | DeclineInverseOffers
+        )
     }
 
     /// Records a call that the leader accepted.
@@ -346,8 +354,8 @@ mod tests {
         Call::from_json(json.as_bytes()).unwrap()
     }
 
-    fn event(json: &str) -> Event {
-        Event::from_json(json.as_bytes()).unwrap()
+    fn event(json: &str) -> Arc<Event> {
+        Event::from_json(json.as_bytes()).unwrap().into()
     }
 
     fn subscription() -> Subscription {
@@ -358,7 +366,7 @@ mod tests {
         assert_eq!(subscription.resubscribe().framework_id, None);
         let subscribed =
             event(r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#);
-        assert_eq!(subscription.note_event(&subscribed), EventKind::Subscribed);
+        assert_eq!(subscription.note_event(subscribed), EventKind::Subscribed);
         subscription
     }
 
@@ -377,7 +385,7 @@ mod tests {
         let mut subscription = subscription();
         let subscribed =
             event(r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#);
-        assert_eq!(subscription.note_event(&subscribed), EventKind::Resumed);
+        assert_eq!(subscription.note_event(subscribed), EventKind::Resumed);
     }
 
     #[test]
@@ -396,7 +404,7 @@ mod tests {
     }
 
     fn offer(subscription: &mut Subscription, id: &str) {
-        subscription.note_event(&event(&format!(
+        subscription.note_event(event(&format!(
             r#"{{"type":"OFFERS","offers":{{"offers":[{{"id":{{"value":"{id}"}},
                 "framework_id":{{"value":"f"}},"agent_id":{{"value":"a"}},
                 "hostname":"h"}}]}}}}"#
@@ -422,7 +430,7 @@ mod tests {
         for id in ["o1", "o2", "o3"] {
             offer(&mut subscription, id);
         }
-        subscription.note_event(&event(
+        subscription.note_event(event(
             r#"{"type":"RESCIND","rescind":{"offer_id":{"value":"o1"}}}"#,
         ));
         let decline = call(r#"{"type":"DECLINE","decline":{"offer_ids":[{"value":"o2"}]}}"#);
@@ -435,7 +443,7 @@ mod tests {
     fn only_unanswered_inverse_offers_are_rescinded() {
         let mut subscription = subscription();
         for id in ["accepted", "declined", "rescinded", "unanswered"] {
-            subscription.note_event(&event(&format!(
+            subscription.note_event(event(&format!(
                 r#"{{"type":"INVERSE_OFFERS","inverse_offers":{{"inverse_offers":[{{
                     "id":{{"value":"{id}"}},"framework_id":{{"value":"f"}},
                     "unavailability":{{"start":{{"nanoseconds":1}}}}}}]}}}}"#
@@ -455,9 +463,12 @@ mod tests {
                     "rescind_inverse_offer":{{"inverse_offer_id":{{"value":"{id}"}}}}}}"#
             ))
         };
-        subscription.note_event(&rescind("rescinded"));
+        subscription.note_event(rescind("rescinded"));
         let now = Instant::now();
-        assert_eq!(subscription.rescind_all(now), [rescind("unanswered")]);
+        assert_eq!(
+            subscription.rescind_all(now),
+            [(*rescind("unanswered")).clone()]
+        );
         assert!(subscription.rescind_all(now).is_empty());
     }
 

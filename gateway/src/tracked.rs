@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, accept, reply};
-use caprock_master_api::headers::{IDEMPOTENCY_KEY, RESUMES};
+use caprock_master_api::headers::{self, IDEMPOTENCY_KEY, RESUMES};
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -34,7 +34,25 @@ pub struct Subscribe {
 }
 
 impl Subscribe {
-    pub(crate) fn is_summarized(&self) -> bool {
+    /// Gives the request the key that identifies its stream at every leader.
+    ///
+    /// Client libraries use one key for all their subscriptions, so a resumed stream could evict a
+    /// newer one with the same key. The client's key is kept only where it is needed: to repeat
+    /// the first subscription, and for a client that resumes streams itself.
+    pub fn set_key(&self, headers: &mut HeaderMap) {
+        let subscribe = self.call.subscribe.as_ref();
+        let id = subscribe.and_then(|it| it.framework_info.id.as_ref());
+        let needs_own_key = self.view.is_some() || id.is_none_or(|id| id.value.is_empty());
+        match headers::idempotency_key(headers) {
+            Ok(Some(_)) if needs_own_key => {}
+            Ok(_) => drop(headers.insert(IDEMPOTENCY_KEY, headers::new_key())),
+            // The leader rejects the invalid key.
+            Err(_) => {}
+        }
+    }
+
+    /// Returns whether the view is only a summary.
+    pub fn is_summarized(&self) -> bool {
         self.view
             .as_ref()
             .is_some_and(|view| view.running.is_some())

@@ -183,6 +183,7 @@ async fn run_until_disk_full(
         }
         never = master.answers.evict_expired() => match never {},
     };
+    master.gateway.prepare_to_stop();
     drop(announcement);
     chores.abort_all();
     if failure

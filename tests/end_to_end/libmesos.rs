@@ -9,6 +9,7 @@ use caprock_tests::cluster::free_ports;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::Value;
 
+use crate::handover::lead;
 use crate::program::{Program, clients, given, zookeeper};
 
 fn libmesos() -> Option<PathBuf> {
@@ -132,6 +133,27 @@ async fn driver_survives_ten_leaders_and_a_gateway_restart_and_can_fail_over() -
     second.hears("update long TASK_KILLED").await;
     second.order("stop")?;
     state_has(&cluster, "/completed_frameworks/0/id", id).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn driver_at_the_leader_survives_transfers_there_and_back() -> Result<()> {
+    let Some(libmesos) = libmesos() else {
+        return Ok(());
+    };
+    let cluster = Cluster::start(3, 1).await?;
+    let home = cluster.leader().await;
+    let mut driver = Driver::start(&libmesos, &cluster, &[&cluster.masters[home].address()])?;
+    let id = driver.hears("registered").await;
+    driver.runs("before").await?;
+    for (task, next) in [("there", (home + 1) % 3), ("back", home)] {
+        lead(&cluster, next).await;
+        driver.runs(task).await?;
+    }
+    let healthy = ["offers", "rescinded", "STARTING", "RUNNING", "FINISHED"];
+    let mut others = driver.callbacks("");
+    others.retain(|line| !healthy.iter().any(|end| line.ends_with(end)));
+    assert_eq!(others, [format!("registered {id}")]);
     Ok(())
 }
 

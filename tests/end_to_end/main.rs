@@ -35,6 +35,7 @@ mod forwarding;
 mod full_disk;
 mod gateway;
 mod guestbook;
+mod handover;
 mod health;
 mod hold;
 mod http;

@@ -98,6 +98,18 @@ async fn paused_follower_delivers_the_events_of_the_next_leader() -> Result<()> 
 }
 
 #[tokio::test]
+async fn paused_leader_delivers_the_events_of_the_next_leader() -> Result<()> {
+    let cluster = Cluster::start(3, 1).await?;
+    let home = cluster.leader().await;
+    let address = cluster.masters[home].address();
+    let (mut scheduler, agent) = take_over(&cluster, &address, MediaType::Json).await?;
+    cluster.pause(home);
+    mark_gone(&cluster, &agent).await;
+    cluster.resume(home);
+    tokio::time::timeout(WAIT_TIMEOUT, expect_loss(&mut scheduler, &agent)).await?
+}
+
+#[tokio::test]
 async fn malformed_tracked_subscription_is_rejected() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     let gateway = cluster.start_gateway(&[]).await?;

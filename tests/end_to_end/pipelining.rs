@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Pipelines the calls between two health requests, and returns their statuses.
-async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>> {
+pub async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>> {
     let mut requests = "GET /health HTTP/1.1\r\n\r\n".to_owned();
     for (stream, call) in calls {
         let call = call.to_string();
@@ -38,7 +38,7 @@ async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>
 
 #[tokio::test]
 async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() -> Result<()> {
-    // The scheduler's stream would end with its leader.
+    // The calls must reach the leader itself.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     let address = cluster.masters[leader].address();
@@ -59,7 +59,7 @@ async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() 
 
 #[tokio::test]
 async fn task_id_is_reusable_right_after_a_pipelined_acknowledgement() -> Result<()> {
-    // The scheduler's stream would end with its leader.
+    // The calls must reach the leader itself.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     for member in [leader, (leader + 1) % 3] {

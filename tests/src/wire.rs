@@ -275,7 +275,8 @@ impl WireScheduler {
     }
 }
 
-pub(crate) fn encoded(media: MediaType, call: &impl MesosMessage) -> Vec<u8> {
+/// Encodes a message as the body of a request.
+pub fn encoded(media: MediaType, call: &impl MesosMessage) -> Vec<u8> {
     let mut body = Vec::new();
     caprock_proto::encode(media, call, &mut body);
     body

@@ -99,7 +99,10 @@ fn decode_here<M: MesosMessage>(
 }
 
 /// Returns the declared media type of the request body.
-fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
+///
+/// # Errors
+/// Returns the error response.
+pub fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     let Some(content_type) = accept::content_type(headers) else {
         return Err(Box::new(reply::bad_request(
             "Expecting 'Content-Type' to be present",

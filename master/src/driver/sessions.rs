@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use caprock_http::backlog::{self, Backlog};
 use caprock_leader::{Reply, RequestId, SessionId, SubscribeError};
@@ -25,6 +26,8 @@ pub struct EventStream {
     /// The error, if the stream closes after an ERROR event.
     pub error: Option<SubscribeError>,
     pub events: mpsc::Receiver<Arc<Event>>,
+    /// Set when the leadership ends, before the stream is closed because of that.
+    pub is_deposed: Arc<AtomicBool>,
     guard: SessionGuard,
 }
 
@@ -69,6 +72,7 @@ pub struct Sessions {
     buffer: usize,
     open: BTreeMap<SessionId, (mpsc::Sender<Arc<Event>>, Backlog)>,
     waiting: BTreeMap<RequestId, Waiting>,
+    is_deposed: Arc<AtomicBool>,
     closed: mpsc::UnboundedSender<SessionId>,
 }
 
@@ -80,6 +84,7 @@ impl Sessions {
             buffer: buffer.max(1),
             open: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            is_deposed: Arc::default(),
             closed,
         }
     }
@@ -102,6 +107,7 @@ impl Sessions {
             stream_id,
             error: None,
             events,
+            is_deposed: Arc::clone(&self.is_deposed),
             guard,
         });
         self.waiting.insert(request, Waiting { answer, stream });
@@ -158,6 +164,11 @@ impl Sessions {
     /// Closes a stream after its queued events. Returns false if it does not exist.
     pub fn close(&mut self, session: SessionId) -> bool {
         self.open.remove(&session).is_some()
+    }
+
+    /// Marks all existing streams as belonging to a leadership that has ended.
+    pub fn mark_deposed(&mut self) {
+        std::mem::take(&mut self.is_deposed).store(true, Ordering::Release);
     }
 
     /// Closes all streams and answers all requests with `reply`.

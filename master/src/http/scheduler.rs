@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
-use caprock_gateway::tracked;
+use bytes::Bytes;
+use caprock_gateway::direct::CallRoute;
+use caprock_gateway::{Gateway, tracked};
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
 use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, body, call as request_call, reply};
-use caprock_leader::{Caller, SubscribeError};
+use caprock_leader::{Caller, Reply as LeaderReply, SubscribeError};
 use caprock_master_api::headers::{
     self, FORWARDED_BY, FRAMEWORK_REMOVED, RESUMES, STREAM_ID, SUBSCRIBE_ERROR, TERM,
     VOUCHED_ACCEPT,
@@ -21,6 +23,7 @@ use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::{MediaType, footprint};
+use futures::FutureExt;
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
@@ -32,7 +35,7 @@ use super::{answer, scheduler_stream};
 use crate::access::{self, Access};
 use crate::acl::Acls;
 use crate::admission::Admission;
-use crate::config::MasterConfig;
+use crate::config::{FollowerMode, MasterConfig};
 use crate::driver::{Answer, DriverHandle, EventStream};
 use crate::framework_metrics::FrameworkMetrics;
 use crate::machine::{Leading, RegistryStore};
@@ -46,6 +49,7 @@ pub(crate) struct SchedulerApi {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub driver: DriverHandle,
+    pub gateway: Gateway,
     pub access: Arc<Access>,
     pub acls: Arc<Acls>,
     pub admission: Arc<Admission>,
@@ -59,53 +63,46 @@ pub(crate) struct SchedulerApi {
 pub async fn handle<B>(
     api: &SchedulerApi,
     principal: Option<String>,
-    parts: &Parts,
+    parts: Parts,
     body: B,
-) -> Reply
+) -> Result<Reply, Box<Reply>>
 where
-    B: http_body::Body<Data = bytes::Bytes>,
+    B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let headers = &parts.headers;
-    let limits = &api.config.limits;
-    let (call, from_body) = match read(headers, body, limits).await {
-        Ok(read) => read,
-        Err(refused) => return *refused,
-    };
-    let caller = match caller(principal, headers, from_body) {
-        Ok(caller) => caller,
-        Err(refused) => return *refused,
-    };
-    pass_to_leader(api, caller, parts, call)
-        .await
-        .unwrap_or_else(|refused| *refused)
+    let (call, from_body, body) = read(&parts.headers, body, &api.config.limits).await?;
+    let caller = caller(principal, &parts.headers, from_body)?;
+    pass_to_leader(api, caller, parts, body, call).await
 }
 
 /// Reads the call, and the extra data in Caprock's own media types: the offers that a gateway
-/// vouches for, or the scheduler's view.
+/// vouches for, or the scheduler's view. Returns the body too.
 async fn read<B>(
     headers: &HeaderMap,
     body: B,
     limits: &Limits,
-) -> Result<(Call, Caller), Box<Reply>>
+) -> Result<(Call, Caller, Bytes), Box<Reply>>
 where
-    B: http_body::Body<Data = bytes::Bytes>,
+    B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     if let Some(TRACKED_SUBSCRIBE | SUMMARIZED_SUBSCRIBE) = accept::content_type(headers) {
-        let subscribe = tracked::decode(&body::read(headers, body, limits).await?, limits)?;
+        let bytes = body::read(headers, body, limits).await?;
+        let subscribe = tracked::decode(&bytes, limits)?;
         let caller = Caller {
             view: subscribe.view.map(Arc::new),
             resumes: subscribe.resumes,
             ..Caller::default()
         };
-        return Ok((subscribe.call, caller));
+        return Ok((subscribe.call, caller, bytes));
     }
     let from_gateway =
         headers.contains_key(FORWARDED_BY) && accept::content_type(headers) == Some(VOUCHED_ACCEPT);
     if !from_gateway {
-        let call = request_call::read::<Call, _>(headers, body, limits).await?;
-        return Ok((call, Caller::default()));
+        let media = request_call::media_type(headers)?;
+        let bytes = body::read(headers, body, limits).await?;
+        let call = request_call::decode(media, &bytes, limits)?;
+        return Ok((call, Caller::default(), bytes));
     }
     let bytes = body::read(headers, body, limits).await?;
     let bad = |text: String| Box::new(reply::bad_request(text));
@@ -118,7 +115,7 @@ where
         previous_offers: accept.offers,
         ..Caller::default()
     };
-    Ok((call, caller))
+    Ok((call, caller, bytes))
 }
 
 /// Identifies the caller. Only other members and gateways may name a term.
@@ -145,7 +142,8 @@ fn caller(
 async fn pass_to_leader(
     api: &SchedulerApi,
     mut caller: Caller,
-    parts: &Parts,
+    parts: Parts,
+    body: Bytes,
     call: Call,
 ) -> Result<Reply, Box<Reply>> {
     let kind = call.r#type();
@@ -167,14 +165,18 @@ async fn pass_to_leader(
     let turn = api
         .admission
         .call(&api.published.registry(), principal, &call);
-    let permit = turn.await?;
+    let slot = (place, turn.await?);
     // A deposed leader would report tasks that it does not know as lost.
     let is_read = matches!(
         kind,
         call::Type::Reconcile | call::Type::ReconcileOperations
     );
     if is_read && !leadership::proves(&api.store, Proof::Quorum).await {
-        return Err(leadership::not_leader());
+        drop(slot);
+        return match acts_as_gateway(api, &caller) {
+            true => Ok(api.gateway.forward_scheduler(parts, body).boxed().await),
+            false => Err(leadership::not_leader()),
+        };
     }
     if let Some(metric) = metric_of(kind) {
         api.requests.received(metric);
@@ -182,43 +184,95 @@ async fn pass_to_leader(
     api.framework_metrics.count_call(&call);
     access::check_framework_update(&api.access, &call, caller.principal.as_deref())?;
     deny(api, &call, &mut caller);
-    let call = match call {
-        Call {
-            subscribe: Some(subscribe),
-            framework_id,
-            ..
-        } if kind == call::Type::Subscribe => {
-            let framework_id = framework_id.map(|id| id.value).filter(|id| !id.is_empty());
-            let driver = &api.driver;
-            return Ok(
-                match driver.subscribe(caller, framework_id, subscribe).await {
-                    Answer::Reply(verdict) => answer::reply(verdict),
-                    Answer::Stream(events) => streaming(api, parts, events, media),
-                },
-            );
-        }
-        call => call,
-    };
-    let queued = api.driver.submit(caller, call).await;
-    // The slot is held for as long as the leader works on the call, whatever the client does.
-    let task = tokio::spawn(async move {
-        let _held = (place, permit);
-        queued.await
-    });
-    let answer = async {
-        match task.await {
-            Ok(Answer::Reply(verdict)) => answer::reply(verdict),
-            Ok(Answer::Stream(_)) | Err(_) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
-        }
-    };
-    let is_ordered = matches!(kind, call::Type::Accept | call::Type::Revive);
-    if let Some(pipeline) = pipeline.filter(|_| is_ordered || kind == call::Type::Acknowledge) {
-        return Ok(pipeline.answer_later(answer).await);
+    if kind == call::Type::Subscribe && call.subscribe.is_some() {
+        return Ok(subscribe(api, caller, parts, call, media, slot)
+            .boxed()
+            .await);
     }
+    let route = match acts_as_gateway(api, &caller) {
+        true => api.gateway.route(&parts, &call).await,
+        false => CallRoute::NoSession,
+    };
+    let direct = match route {
+        CallRoute::Direct(direct) => Some(direct),
+        CallRoute::NoSession => None,
+        CallRoute::Forward => {
+            drop(slot);
+            return Ok(api.gateway.forward_scheduler(parts, body).boxed().await);
+        }
+    };
+    if let Some(key) = direct.as_ref().and_then(|direct| direct.generated_key()) {
+        (caller.idempotency_key, caller.has_unique_key) = (Some(key.to_owned()), true);
+    }
+    let is_ordered = matches!(kind, call::Type::Accept | call::Type::Revive);
+    let pipeline = pipeline.filter(|_| is_ordered || kind == call::Type::Acknowledge);
+    let pipeline = pipeline.cloned();
+    let queued = api.driver.submit(caller, call).await;
     if let Some(notice) = parts.extensions.get::<QueueNotice>().filter(|_| is_ordered) {
         notice.send();
     }
-    Ok(answer.await)
+    let direct = direct.map(|direct| (direct, parts, body));
+    // The slot is held for as long as the leader works on the call, whatever the client does.
+    let task = tokio::spawn(async move {
+        let answer = queued.await;
+        drop(slot);
+        let Answer::Reply(verdict) = answer else {
+            return reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
+        };
+        let Some((direct, parts, body)) = direct else {
+            return answer::reply(verdict);
+        };
+        let is_decided = !matches!(verdict, LeaderReply::Unavailable(_));
+        let reply = is_decided.then(|| answer::reply(verdict));
+        direct.finish(parts, body, reply).await
+    });
+    let failed = |_| reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
+    let answer = async move { task.await.unwrap_or_else(failed) };
+    Ok(match pipeline {
+        Some(pipeline) => pipeline.answer_later(answer).await,
+        None => answer.await,
+    })
+}
+
+/// Returns whether this master keeps the caller's stream and calls when its leadership ends.
+fn acts_as_gateway(api: &SchedulerApi, caller: &Caller) -> bool {
+    api.config.follower_mode == FollowerMode::Gateway && !caller.through_gateway
+}
+
+/// Opens a stream. `slot` is held until the leader has replied.
+async fn subscribe(
+    api: &SchedulerApi,
+    mut caller: Caller,
+    mut parts: Parts,
+    call: Call,
+    media: MediaType,
+    slot: impl Send,
+) -> Reply {
+    let kept = acts_as_gateway(api, &caller).then(|| tracked::Subscribe {
+        call: call.clone(),
+        view: caller.view.as_deref().cloned(),
+        resumes: caller.resumes,
+    });
+    let kept = kept.filter(|kept| !kept.is_summarized());
+    if let Some(kept) = &kept {
+        kept.set_key(&mut parts.headers);
+        let key = headers::text(&parts.headers, &headers::IDEMPOTENCY_KEY);
+        caller.idempotency_key = key.map(str::to_owned);
+        // The leader answers a view with the baseline that the session needs.
+        caller.view.get_or_insert_default();
+    }
+    let framework_id = call.framework_id.map(|id| id.value);
+    let framework_id = framework_id.filter(|id| !id.is_empty());
+    let subscribe = call.subscribe.unwrap_or_default();
+    let answer = api.driver.subscribe(caller, framework_id, subscribe).await;
+    drop(slot);
+    match (answer, kept) {
+        (Answer::Reply(LeaderReply::Unavailable(_)), Some(kept)) => {
+            api.gateway.repeat_subscribe(parts, kept).await
+        }
+        (Answer::Reply(verdict), _) => answer::reply(verdict),
+        (Answer::Stream(events), kept) => streaming(api, parts, kept, events, media),
+    }
 }
 
 /// Returns whether earlier calls must be committed first. The leader processes calls in order, but
@@ -304,11 +358,26 @@ fn deny(api: &SchedulerApi, call: &Call, caller: &mut Caller) {
 }
 
 /// Builds the response with a scheduler's event stream, and the headers that gateways need.
-fn streaming(api: &SchedulerApi, parts: &Parts, events: EventStream, media: MediaType) -> Reply {
+/// If `kept` is set, the gateway keeps the stream open when the leadership ends.
+fn streaming(
+    api: &SchedulerApi,
+    parts: Parts,
+    kept: Option<tracked::Subscribe>,
+    events: EventStream,
+    media: MediaType,
+) -> Reply {
     let stream_id = HeaderValue::from_str(&events.stream_id).expect("a UUID is visible ASCII");
     let error = events.error;
-    let mut reply =
-        scheduler_stream::open(&api.config, &api.framework_metrics, parts, events, media);
+    let term = api.store.current_leadership().leading_term();
+    let (config, metrics) = (&api.config, &api.framework_metrics);
+    let mut reply = match kept.filter(|_| error.is_none()) {
+        Some(kept) => {
+            let term = term.unwrap_or_default();
+            let stream = scheduler_stream::direct(config, metrics, events, media, term);
+            api.gateway.keep_open(parts, kept, stream)
+        }
+        None => scheduler_stream::open(config, metrics, &parts, events, media),
+    };
     let headers = reply.headers_mut();
     headers.insert(STREAM_ID, stream_id);
     if let Some(error) = error {
@@ -316,7 +385,7 @@ fn streaming(api: &SchedulerApi, parts: &Parts, events: EventStream, media: Medi
         headers.insert(SUBSCRIBE_ERROR, HeaderValue::from_static(code));
     }
     // A deposed leader sends no term, and the driver closes the stream.
-    if let Some(term) = api.store.current_leadership().leading_term() {
+    if let Some(term) = term {
         headers.insert(TERM, HeaderValue::from(term));
     }
     reply

@@ -127,6 +127,13 @@ impl Server {
         let kind = call.as_ref().map(|call| SmallCall(call.r#type()));
         let proof = Proof::needed_for(route.endpoint, &parts.method, kind);
         match self.decide(route, &parts, proof).await {
+            // The scheduler API keeps the request, to forward it if the leadership ends.
+            Decision::Handle if route.endpoint == Endpoint::SchedulerApi => {
+                self.authorize(of_method?, principal.as_deref())?;
+                return scheduler::handle(&self.scheduler_api, principal, parts, body)
+                    .boxed()
+                    .await;
+            }
             Decision::Handle => {}
             Decision::HandleAsFollower => {
                 return self
@@ -188,6 +195,12 @@ impl Server {
         })
     }
 
+    fn authorize(&self, route: &Route, principal: Option<&str>) -> Result<(), Box<Reply>> {
+        Ok(route
+            .rule
+            .authorize(&self.acls.common, principal, route.path)?)
+    }
+
     /// `call` is the body of a request to the operator API, if it has been decoded already.
     async fn dispatch(
         &self,
@@ -197,9 +210,7 @@ impl Server {
         body: RequestBody,
         call: Option<Box<Call>>,
     ) -> Result<Reply, Box<Reply>> {
-        route
-            .rule
-            .authorize(&self.acls.common, principal.as_deref(), route.path)?;
+        self.authorize(route, principal.as_deref())?;
         let limits = &self.config.limits;
         if let Some(kind) = Kind::of_view(route.endpoint) {
             // The body is read first, so that a slow sender holds no slot.
@@ -213,11 +224,6 @@ impl Server {
         }
         // Without the boxes, every request would copy the state of the largest handler.
         Ok(match route.endpoint {
-            Endpoint::SchedulerApi => {
-                scheduler::handle(&self.scheduler_api, principal, parts, body)
-                    .boxed()
-                    .await
-            }
             Endpoint::OperatorApi => {
                 let call = match call {
                     Some(call) => call,

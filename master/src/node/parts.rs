@@ -175,7 +175,7 @@ pub(super) async fn assemble(
     };
     let scheduler_api = part! {
         SchedulerApi: config, store, published, driver, access, acls, admission, framework_metrics,
-        requests, open_calls = Tally::default()
+        requests, gateway, open_calls = Tally::default()
     };
     let operator_api = part! {
         OperatorApi: config, member, started_at, store, published, driver, access, acls, admission,

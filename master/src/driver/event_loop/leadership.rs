@@ -51,6 +51,7 @@ impl Driver {
 
     fn deposed(&mut self) {
         tracing::warn!(term = self.term, "this member is no longer the leader");
+        self.sessions.mark_deposed();
         self.step(Input::Deposed);
         for effect in std::mem::take(&mut self.effects) {
             self.carry_out(effect);
