@@ -1,4 +1,4 @@
-//! Streams through gateways and followers stay open, and their events are never mixed up.
+//! A stream ends only with its master or gateway, and its events are never mixed up.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,7 +11,7 @@ const PROMISE: &str = "streams are intact: one SUBSCRIBED, and no error, silence
 /// The longest allowed silence. Heartbeats come every 15 seconds, and a client may treat two missed
 /// ones as a dead stream.
 const SILENCE_NS: u64 = 35_000_000_000;
-/// How long after a process exit or leader change a stream may end because of it.
+/// How long after a process exit a stream may end because of it.
 const EXPLAINS_NS: u64 = 20_000_000_000;
 
 /// An open stream.
@@ -31,8 +31,10 @@ struct Causes<'a> {
     names: HashMap<&'a str, &'a str>,
     /// The times at which each process started and exited.
     lives: HashMap<&'a str, Vec<u64>>,
-    /// The time and the winner of each leader change.
-    leaders: Vec<(u64, &'a str)>,
+    /// When each master first became the leader.
+    first_led: HashMap<&'a str, u64>,
+    /// When each process was replaced with a newer version.
+    upgraded: HashMap<&'a str, u64>,
 }
 
 pub fn check(records: &[Record]) -> Finding {
@@ -129,7 +131,12 @@ fn causes(records: &[Record]) -> Causes<'_> {
             What::Fault { kind, detail, .. } if kind == "full-disk" => {
                 causes.lives.entry(detail).or_default().push(record.at);
             }
-            What::Leads { .. } => causes.leaders.push((record.at, &record.by)),
+            What::Fault { kind, detail, .. } if kind == "upgrade" => {
+                causes.upgraded.entry(detail).or_insert(record.at);
+            }
+            What::Leads { .. } => {
+                causes.first_led.entry(&record.by).or_insert(record.at);
+            }
             _ => {}
         }
     }
@@ -137,21 +144,17 @@ fn causes(records: &[Record]) -> Causes<'_> {
 }
 
 impl Causes<'_> {
-    /// Returns whether the process at this address has exited or lost its leadership.
+    /// Returns whether the process at this address has exited, or is a leader of an older version.
     fn explain(&self, address: &str, at: u64) -> bool {
         let Some(name) = self.names.get(address) else {
             return false;
         };
         let near = |then: u64| then <= at + EXPLAINS_NS && at <= then + EXPLAINS_NS;
         let lives = self.lives.get(name).map(Vec::as_slice).unwrap_or_default();
-        if lives.iter().any(|then| near(*then)) {
-            return true;
-        }
-        let next = self.leaders.iter().skip(1).map(|(then, _)| *then);
-        let ends = next.chain([u64::MAX - EXPLAINS_NS]);
-        let mut led = self.leaders.iter().zip(ends);
-        // An isolated leader may notice much later that it was deposed.
-        led.any(|((begin, who), end)| who == name && *begin <= at && at <= end + EXPLAINS_NS)
+        // Up to release 0.4.0, a master closes its streams when it stops leading.
+        let is_old_leader = self.first_led.get(name).is_some_and(|then| *then <= at)
+            && self.upgraded.get(name).is_some_and(|then| at <= *then);
+        is_old_leader || lives.iter().any(|then| near(*then))
     }
 }
 
@@ -204,11 +207,28 @@ mod tests {
         history.add(3, "master-1", What::Leads { term, member });
         history.add(90 * second, "master-2", What::Leads { term: 2, member: 2 });
         close(&mut history, 95 * second, "ended");
-        assert_eq!(check(&history.done()).count, 0, "it led until just now");
+        assert_eq!(check(&history.done()).count, 1, "it led until just now");
         let mut history = opened("master-1");
         history.add(3, "master-2", What::Leads { term, member });
         close(&mut history, 95 * second, "ended");
         assert_eq!(check(&history.done()).count, 1, "it never led");
+    }
+
+    #[test]
+    fn leader_may_close_its_streams_only_before_its_upgrade() {
+        for (closed_at, violations) in [(50, 0), (150, 1)] {
+            let mut history = opened("master-1");
+            history.add(3, "master-1", What::Leads { term: 1, member: 1 });
+            let fault = What::Fault {
+                fault: 1,
+                kind: "upgrade".to_owned(),
+                phase: crate::history::Phase::Begin,
+                detail: "master-1".to_owned(),
+            };
+            history.add(100, "nemesis", fault);
+            close(&mut history, closed_at, "ended");
+            assert_eq!(check(&history.done()).count, violations, "{closed_at}");
+        }
     }
 
     #[test]
