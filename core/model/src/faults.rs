@@ -193,6 +193,14 @@ faults! {
     TransferDeadline,
     /// Bulk data is sent as fast as possible, so that heartbeats queue behind it.
     BulkUnpaced,
+    /// Every member that answers heartbeats counts as usable.
+    AnsweringIsUsable,
+    /// A leader stays although its entries do not reach the other members.
+    StarvingLeaderStays,
+    /// A member whose state differs keeps running.
+    DifferenceIgnored,
+    /// A damaged snapshot is not replaced.
+    DamagedSnapshotKept,
 
     // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
 

@@ -1,0 +1,30 @@
+//! Decides which masters the quorum can rely on. `raft-store` supplies the facts.
+//!
+//! A member is *usable* if it has recently stored the end of the log durably, and its state is not
+//! known to differ. Answering heartbeats is not enough: a member whose disk hangs still answers.
+//!
+//! Reading order: `survey` (the definition, and every decision that uses it), `log_ends` (what
+//! "recently" requires), `digests` (when a state is known to differ).
+
+mod digests;
+mod log_ends;
+mod survey;
+
+use std::collections::BTreeSet;
+
+pub use digests::{Finding, compare};
+pub use log_ends::LogEnds;
+pub use survey::{Member, Survey, Unusable};
+
+/// Identifies a member permanently. The ID of a removed member is never reused.
+pub type MemberId = u64;
+
+/// A set of members.
+pub type Members = BTreeSet<MemberId>;
+
+/// Returns whether these members are a majority of each set of voters. There are two sets during
+/// some membership changes.
+pub fn is_majority(members: &Members, voters: &[Members]) -> bool {
+    let of_set = |set: &Members| set.intersection(members).count() > set.len() / 2;
+    !voters.is_empty() && voters.iter().all(of_set)
+}
