@@ -101,7 +101,7 @@ impl Admin {
     /// Promotes a learner that has caught up. Returns all members.
     ///
     /// # Errors
-    /// Fails if the member is too far behind or does not respond, unless `force` is set. Try again
+    /// Fails if the member has not stored the end of the log, unless `force` is set. Try again
     /// later.
     pub async fn promote_member(
         &self,

@@ -10,12 +10,12 @@ use caprock_process::metrics::Values;
 use caprock_process::{clock, pauses};
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
-use caprock_raft_store::ReplicationState;
+use caprock_raft_store::{Finding, ReplicationState};
 use caprock_registry::{EVENTS_REVISION, Registry};
 
 use crate::backups::Backups;
 use crate::config::MasterConfig;
-use crate::consistency::Verdicts;
+use crate::consistency::{self, Verdicts};
 use crate::events::alarms::{Alarms, Problems, STATE_DIFFERS};
 use crate::events::{agent_conditions, notice};
 use crate::jobs::JobsHandle;
@@ -29,6 +29,8 @@ use crate::state_size;
 const TICK: Duration = Duration::from_secs(1);
 /// The time without a response after which a member counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long a damaged snapshot is reported, although it is replaced immediately.
+const DAMAGE_ALARM: Duration = Duration::from_secs(3_600);
 /// The interval between certificate checks. Reading all certificates is too slow for every check.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -164,7 +166,11 @@ fn of_mass_loss(
 /// Finds the members whose state differs. An alarm lasts until this leader has compared the member,
 /// or the member is removed.
 fn of_digests(checks: &AlarmChecks, term: u64, alarms: &Alarms) -> Problems {
-    let findings = checks.verdicts.of_term(term);
+    let mut findings = checks.verdicts.of_term(term);
+    // A leader that finds its own state to differ stops before it can record the alarm.
+    for (id, index) in checks.store.differing_members() {
+        findings.insert(id, consistency::describe(id, index, Finding::Differs));
+    }
     let problem = |id: u64| {
         let name = format!("{STATE_DIFFERS}{id}");
         let earlier = || alarms.raised.get(&name).cloned();
@@ -199,6 +205,15 @@ fn of_leader(checks: &AlarmChecks) -> Problems {
     if config.leader_max_fsync_ms > 0 && fsync_ms > config.leader_max_fsync_ms.into() {
         let message = format!("the disk of leader {member} is slow: fsync takes {fsync_ms} ms");
         add("slow_disk", Severity::Warning, message);
+    }
+    if let Some((found, error)) = checks.store.snapshot_damage()
+        && found.elapsed() < DAMAGE_ALARM
+    {
+        let message = format!(
+            "the stored snapshot of member {member} was damaged, so it writes a new one from \
+             memory; check its disk: {error}"
+        );
+        add("snapshot_damaged", Severity::Error, message);
     }
     let mut values = Values::default();
     checks.jobs.gauges(&mut values);

@@ -2,18 +2,18 @@
 //! cannot make them diverge unnoticed.
 //!
 //! The leader commits a checkpoint entry, after which every member keeps a clone of its registry.
-//! It then asks each member for the digest of that clone. `events::alarms` records the result.
+//! It then asks each usable member for the digest of that clone. The log stops a member that
+//! differs from the majority, and `events::alarms` records the result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use caprock_process::clock;
 use caprock_proto::caprock::admin::{DigestRequest, DigestResponse};
 use caprock_proto::caprock::registry::RecordUpdates;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_raft_store::ProposeError;
+use caprock_raft_store::{Finding, LogIndex, ProposeError};
 use caprock_registry::{CHECKPOINT_REVISION, Registry};
 use caprock_tls::Tls;
 use futures::future::join_all;
@@ -22,7 +22,6 @@ use tonic::Status;
 use crate::config::MasterConfig;
 use crate::config::MemberId;
 use crate::leader_health;
-use crate::leader_health::LeaderHealth;
 use crate::machine::{Leading, RegistryStore};
 use crate::member::MemberInfo;
 use crate::published::Published;
@@ -68,7 +67,6 @@ pub(crate) struct Checker {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
-    pub leader_health: Arc<LeaderHealth>,
     pub verdicts: Arc<Verdicts>,
 }
 
@@ -90,13 +88,16 @@ pub(crate) async fn run(checker: Arc<Checker>) {
 }
 
 async fn compare(checker: &Checker, term: u64) -> Result<(), ProposeError> {
+    // A member that is behind would not reach the checkpoint in time, and would delay the result.
+    let usable = checker.store.usable_members();
     let nothing = Command::RecordUpdates(RecordUpdates::default());
     let mut entry = caprock_registry::entry(clock::now(), nothing);
     entry.checkpoint = true;
     let entry = crate::audit::encode(&checker.store, entry);
     let index = checker.store.propose_in_term(term, entry).await?.index.0;
     let (own, members) = (checker.member.id, checker.store.status().members);
-    let asked = members.iter().map(async |member| {
+    let members = members.iter().filter(|member| usable.contains(&member.id));
+    let asked = members.map(async |member| {
         let asking = async {
             if member.id == own {
                 return digest(&checker.published, index).await.ok();
@@ -113,48 +114,28 @@ async fn compare(checker: &Checker, term: u64) -> Result<(), ProposeError> {
         (answer.applied_index == index).then_some((member.id, answer.digest))
     });
     let digests: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-    let voters = members.iter().filter(|member| member.voter);
-    let voters: Vec<MemberId> = voters.map(|member| member.id).collect();
-    let findings = judge(index, &digests, &voters);
-    for (member, finding) in &findings {
-        if let Some(finding) = finding {
+    let mut findings = Findings::new();
+    for (member, finding) in checker.store.compare_states(LogIndex(index), &digests) {
+        let finding = describe(member, index, finding);
+        if let Some(finding) = &finding {
             tracing::error!(member, index, finding, "the digests of members differ");
         }
+        findings.insert(member, finding);
     }
-    let mut agreeing = voters.iter().filter(|id| findings.get(id) == Some(&None));
-    let successor = agreeing.next();
-    let is_odd = findings.get(&own).is_some_and(Option::is_some);
     checker.verdicts.add(term, findings);
-    if let Some(successor) = successor.filter(|_| is_odd) {
-        let reason = "its state differs from that of the majority";
-        if let Err(error) =
-            leader_health::transfer(&checker.leader_health, Some(*successor), reason).await
-        {
-            tracing::warn!(%error, "leadership transfer failed");
-        }
-    }
     Ok(())
 }
 
-/// Compares each member with the majority of the voters. Without such a majority, a difference is
-/// reported for all members, and agreement proves nothing.
-fn judge(index: u64, digests: &BTreeMap<MemberId, Bytes>, voters: &[MemberId]) -> Findings {
-    let has_majority = |digest: &&Bytes| {
-        let holders = voters.iter().filter(|id| digests.get(id) == Some(*digest));
-        holders.count() > voters.len() / 2
+/// Describes a difference, if the finding is one.
+pub(crate) fn describe(member: MemberId, index: u64, finding: Finding) -> Option<String> {
+    let other = match finding {
+        Finding::Agrees => return None,
+        Finding::Differs => "the majority; replace this member",
+        Finding::Disputed => "another member, and no majority agrees",
     };
-    let majority = digests.values().find(has_majority);
-    let finding = |(id, digest): (&MemberId, &Bytes)| {
-        let differs = format!("the state of member {id} at index {index} differs from that of");
-        let finding = match majority {
-            Some(majority) if majority == digest => None,
-            Some(_) => Some(format!("{differs} the majority; replace this member")),
-            None if digests.values().all(|other| other == digest) => return None,
-            None => Some(format!("{differs} another member, and no majority agrees")),
-        };
-        Some((*id, finding))
-    };
-    digests.iter().filter_map(finding).collect()
+    Some(format!(
+        "the state of member {member} at index {index} differs from that of {other}"
+    ))
 }
 
 /// Returns the digest of this member's registry at a checkpoint, or of its current one for index 0.
@@ -187,35 +168,4 @@ async fn take_checkpoint(published: &Published, index: u64) -> Option<Arc<Regist
     let mut taken = None;
     checkpoint.send_modify(|kept| taken = kept.take_if(|it| it.applied() == index));
     taken
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Judges members 1 and up, with one letter for each digest and `-` for no response. The first
-    /// three are voters. The result has `=` for agreement, `!` for a difference, and `?` otherwise.
-    fn judged(digests: &str) -> String {
-        let members = (1..).zip(digests.bytes());
-        let answers = members.clone().filter(|(_, digest)| *digest != b'-');
-        let answers = answers.map(|(id, digest)| (id, Bytes::from(vec![digest])));
-        let findings = judge(7, &answers.collect(), &[1, 2, 3]);
-        let sign = |(id, _)| match findings.get(&id) {
-            Some(None) => '=',
-            Some(Some(_)) => '!',
-            None => '?',
-        };
-        members.map(sign).collect()
-    }
-
-    #[test]
-    fn only_a_majority_of_voters_decides_which_member_is_odd() {
-        assert_eq!(judged("aaa"), "===");
-        assert_eq!(judged("aa-"), "==?");
-        assert_eq!(judged("baa"), "!==");
-        assert_eq!(judged("aabb"), "==!!");
-        assert_eq!(judged("ab-"), "!!?");
-        assert_eq!(judged("abcb"), "!!!!");
-        assert_eq!(judged("a--a"), "????");
-    }
 }

@@ -77,4 +77,4 @@ pub use admission::ClientLoad;
 pub use caprock_master_api::api_reference;
 pub use caprock_process::version::{CAPROCK_VERSION, MESOS_VERSION};
 pub use config::{FollowerMode, MasterConfig, MemberId};
-pub use node::run;
+pub use node::{is_permanent, run};

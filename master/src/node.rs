@@ -93,6 +93,16 @@ async fn run_until(
 #[error("{0}")]
 struct DiskFull(String);
 
+/// The error of a log that has stopped because this member can never take part in it again.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Excluded(String);
+
+/// Returns whether [`run`] failed for a reason that a restart cannot fix, such as a removal.
+pub fn is_permanent(error: &anyhow::Error) -> bool {
+    error.is::<Excluded>() || error.downcast_ref().is_some_and(OpenError::is_permanent)
+}
+
 /// The master's own name has started to resolve. The IP address is part of `MasterInfo`, of the
 /// ZooKeeper announcement and of the certificate, so all parts are assembled again.
 #[derive(Debug, thiserror::Error)]
@@ -238,6 +248,8 @@ async fn log_failure(store: &RegistryStore) -> anyhow::Error {
             let failure = status.failure.clone().unwrap_or_default();
             if status.disk_full {
                 DiskFull(failure).into()
+            } else if status.is_failure_permanent {
+                Excluded(failure).into()
             } else {
                 anyhow!(failure)
             }

@@ -9,6 +9,8 @@
 //!
 //! While a member is catching up, the leader defers its snapshots. A new one would purge the
 //! entries that the member needs next, and an interrupted transfer could not resume.
+//!
+//! A snapshot that turns out to be damaged is replaced immediately, while memory still has the state.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -66,7 +68,8 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
             true => (budget.saturating_mul(BUDGETS_FOR_CATCH_UP), false),
             false => (budget, has_many_entries || node.deferral.is_overdue()),
         };
-        if is_overdue || sizes.bytes_after(snapshot) > staggered(budget, node.id()) {
+        let is_damaged = node.snapshots().is_some_and(|store| store.needs_repair());
+        if is_damaged || is_overdue || sizes.bytes_after(snapshot) > staggered(budget, node.id()) {
             node.take_snapshot().await;
         }
         let point = sizes.purge_point(snapshot, budget / 2);

@@ -1,6 +1,6 @@
 //! Records what a follower has received from its leader, and when.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use crate::departure::Departures;
 pub(crate) struct Contact {
     messages: AtomicU64,
     latest: Mutex<Instant>,
+    /// Whether the leader reports that this member has not stored its entries in time.
+    is_behind: AtomicBool,
     /// The last term whose leader has resigned.
     resigned: watch::Sender<u64>,
     pub(crate) catch_up: CatchUp,
@@ -26,6 +28,7 @@ impl Default for Contact {
         Self {
             messages: AtomicU64::new(0),
             latest: Mutex::new(Instant::now()),
+            is_behind: AtomicBool::new(false),
             resigned: watch::Sender::default(),
             catch_up: CatchUp::default(),
             departures: Departures::default(),
@@ -37,6 +40,14 @@ impl Contact {
     pub(crate) fn heard(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    pub(crate) fn set_behind(&self, is_behind: bool) {
+        self.is_behind.store(is_behind, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
     }
 
     pub(crate) fn resigned(&self, term: u64) {

@@ -177,6 +177,18 @@ pub enum OpenError {
         /// The last entry that this member knows to be committed.
         index: u64,
     },
+    /// A majority of the voters had another state than this member at the same index.
+    #[error(
+        "the state in {} differed from that of the majority at log index {index}, so this member \
+         must neither lead nor answer reads. Keep a copy of the directory for a bug report, and \
+         replace the member with `caprock quorum replace`",
+        path.display()
+    )]
+    StateDiffers {
+        path: PathBuf,
+        /// The index at which the states were compared.
+        index: u64,
+    },
     /// The disk has too little free space.
     #[error(
         "the disk of {} is full ({reason}); free up some space, and the member will resume",
@@ -190,6 +202,35 @@ pub enum OpenError {
     /// openraft rejected the stored data, or the request contradicts it.
     #[error("the data directory {} cannot be used: {reason}", path.display())]
     Unusable { path: PathBuf, reason: String },
+}
+
+impl OpenError {
+    /// Returns whether this member can never take part in its cluster with this data directory, so
+    /// that restarting it is useless.
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::OldEpoch { .. }
+            | Self::Removed { .. }
+            | Self::Damaged { .. }
+            | Self::RolledBack { .. }
+            | Self::VoteRolledBack { .. }
+            | Self::Contradicted { .. }
+            | Self::StateDiffers { .. } => true,
+            // The right disk may not be mounted yet, or the cause may be at another member.
+            Self::Options { .. }
+            | Self::Unreadable { .. }
+            | Self::NoStore { .. }
+            | Self::NotEmpty { .. }
+            | Self::Locked { .. }
+            | Self::ForeignFormat { .. }
+            | Self::NewerFormat { .. }
+            | Self::OtherMember { .. }
+            | Self::OtherCluster { .. }
+            | Self::WipedMember { .. }
+            | Self::DiskFull { .. }
+            | Self::Unusable { .. } => false,
+        }
+    }
 }
 
 /// An error from proposing a command.
@@ -229,15 +270,15 @@ pub enum TransferError {
         /// The current leader, if known.
         leader: Option<Leader>,
     },
-    /// The target is not a voter, or is already the leader.
+    /// The target is not a usable voter, or is already the leader.
     #[error("member {to} cannot become the leader: {reason}")]
     BadTarget {
         /// The target of the transfer.
         to: MemberId,
         reason: String,
     },
-    /// There is no other voter that could take over.
-    #[error("no other voter can take over")]
+    /// No other voter is usable, or too few to elect one.
+    #[error("no other voter can take over; see `caprock quorum status`")]
     NoCandidate,
     /// The target did not take over, and this member won the election that followed.
     #[error("no other member took over in time, so the leader was elected again")]

@@ -74,7 +74,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         anyhow::Ok(())
     };
     if let Err(error) = result.await {
-        node.refuse(format!("{error:#}")).await;
+        node.refuse(error).await;
     }
 }
 
@@ -425,6 +425,9 @@ impl AdmitJoin for Node {
             self.replicas
                 .note_contradiction(request.member_id, request.contradicted_index);
         }
+        if let Some(header) = asking {
+            (self.differing).merge(&header.cluster_id, header.epoch, &header.differing);
+        }
         let asked = request.checksum_of.filter(|_| self.leads());
         let entry_checksum = asked.and_then(|question| self.landmark.answer(self.id(), question));
         let leader = self.known_leader().unwrap_or_default();
@@ -456,7 +459,7 @@ impl AdmitJoin for Node {
             acknowledged: self.rollback.acknowledged(),
             voted: self.rollback.voted(),
             entry_checksum,
-            differing: BTreeMap::new(),
+            differing: self.differing.members(),
         }
     }
 

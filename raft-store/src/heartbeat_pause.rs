@@ -1,8 +1,9 @@
-//! Pauses the heartbeats of a leader that gets no responses from a quorum. If only the responses
-//! are lost, its heartbeats would prevent the others from electing a leader that they can reach.
+//! Pauses the heartbeats of a leader that cannot commit, because they would prevent the others from
+//! electing one that can. That happens if only the responses to this leader are lost, or only its
+//! large messages, as on a link with a wrong MTU.
 //!
-//! openraft can do this itself, but it pauses as soon as the lease expires, so a short delay on a
-//! busy machine would cost the leadership.
+//! openraft can do the former itself, but it pauses as soon as the lease expires, so a short
+//! delay on a busy machine would cost the leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,12 +23,17 @@ pub(crate) async fn run(node: Arc<Node>) {
         tokio::time::sleep(lease).await;
         let is_unanswered = node.leads() && !node.is_followed();
         without_quorum = if is_unanswered { without_quorum + 1 } else { 0 };
-        if without_quorum < LEASES_BEFORE {
+        let cause = if without_quorum >= LEASES_BEFORE {
+            "a majority does not respond"
+        } else if node.survey().is_some_and(|it| it.leader_must_step_down()) {
+            "heartbeats reach the other members, but entries do not; check this machine's MTU"
+        } else {
             continue;
-        }
+        };
         tracing::warn!(
             member = node.id(),
-            "no response from a quorum; pausing heartbeats so that another leader can be elected"
+            cause,
+            "this leader cannot commit; pausing heartbeats so that another leader can be elected"
         );
         // Replication pauses too, because each resent entry counts as a heartbeat.
         node.paused.store(true, Ordering::Relaxed);

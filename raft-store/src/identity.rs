@@ -28,20 +28,20 @@ pub(crate) enum Loss {
     Vote(u64),
     /// A leader lacks entries up to this index, which are committed; see `contradiction`.
     Contradicted(u64),
+    /// This member's state at this index differs from that of a majority; see `differing`.
+    State(u64),
 }
 
 impl Loss {
     pub(crate) fn marked_in(identity: &StoreIdentity) -> Option<Self> {
-        match (
-            identity.lost_index,
-            identity.lost_term,
-            identity.contradicted_index,
-        ) {
-            (0, 0, 0) => None,
-            (0, 0, index) => Some(Self::Contradicted(index)),
-            (0, term, _) => Some(Self::Vote(term)),
-            (index, _, _) => Some(Self::Entry(index)),
-        }
+        let marks = [
+            (identity.lost_index, Self::Entry as fn(u64) -> Self),
+            (identity.lost_term, Self::Vote),
+            (identity.contradicted_index, Self::Contradicted),
+            (identity.differing_index, Self::State),
+        ];
+        let (number, loss) = marks.into_iter().find(|(number, _)| *number != 0)?;
+        Some(loss(number))
     }
 
     pub(crate) fn mark_in(self, identity: &mut StoreIdentity) {
@@ -49,6 +49,7 @@ impl Loss {
             Self::Entry(index) => identity.lost_index = index,
             Self::Vote(term) => identity.lost_term = term,
             Self::Contradicted(index) => identity.contradicted_index = index,
+            Self::State(index) => identity.differing_index = index,
         }
     }
 
@@ -57,6 +58,7 @@ impl Loss {
             Self::Entry(lost_index) => OpenError::RolledBack { path, lost_index },
             Self::Vote(term) => OpenError::VoteRolledBack { path, term },
             Self::Contradicted(index) => OpenError::Contradicted { path, index },
+            Self::State(index) => OpenError::StateDiffers { path, index },
         }
     }
 }
@@ -139,6 +141,11 @@ impl MemberIdentity {
     /// Returns the cluster's epoch, or 0 until this member knows the cluster.
     pub(crate) fn epoch(&self) -> u64 {
         epoch_of(&self.get())
+    }
+
+    /// Returns whether a member with this cluster ID and epoch has the same log as this one.
+    pub(crate) fn shares_log(&self, cluster_id: &str, epoch: u64) -> bool {
+        !cluster_id.is_empty() && cluster_id == self.cluster_id() && epoch == self.epoch()
     }
 
     /// Stores the cluster's ID and epoch. Fails if a different ID is already stored. A lower epoch

@@ -51,8 +51,12 @@ impl Latencies {
         took.sort_unstable_by(|a, b| b.cmp(a));
         let rank = OUTLIERS.max(took.len() / 100);
         let ended = took.get(rank).copied().unwrap_or_default();
-        let in_flight = self.begun.map(|begun| now.saturating_sub(begun));
-        ended.max(in_flight.unwrap_or_default())
+        ended.max(self.in_flight(now).unwrap_or_default())
+    }
+
+    /// Returns the elapsed time of the operation in flight.
+    pub fn in_flight(&self, now: Duration) -> Option<Duration> {
+        self.begun.map(|begun| now.saturating_sub(begun))
     }
 
     fn expire(&mut self, now: Duration) {

@@ -27,7 +27,7 @@
 //! | log and state | `log`, `state`, `snapshot`, `network`, `replication` |
 //! | size of the log | `compaction`, `deferral`, `log_sizes` |
 //! | disks | `db`, `damage` (lost writes), `rollback` and `contradiction` (older copies), `space` |
-//! | health | `readiness`, `monitor`, `supervision` |
+//! | health | `usable`, `differing`, `readiness`, `monitor`, `supervision` |
 //!
 //! A module whose state `Node` holds does not import `node`. Tasks that need the whole member are
 //! in modules of their own.
@@ -51,6 +51,7 @@ mod db;
 mod deferral;
 mod departure;
 mod determinism;
+mod differing;
 mod digest;
 mod early_election;
 mod epoch;
@@ -100,7 +101,9 @@ mod tests;
 mod timeouts;
 mod transfer;
 mod types;
+mod usable;
 
+pub use caprock_quorum::{Finding, MemberId};
 pub use departure::{Departure, LastContact};
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
 pub use file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
@@ -118,9 +121,6 @@ pub use store::{Proposed, Store};
 /// The default log filter for openraft, which would otherwise warn about every heartbeat that a
 /// dead member misses. Prepend it to the user's filter.
 pub const LOG_FILTER: &str = "openraft=error";
-
-/// Identifies a member permanently. The ID of a removed member is never reused.
-pub type MemberId = u64;
 
 /// The leader of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use caprock_model::faults::{self, Fault};
+use caprock_quorum::{Survey, Unusable};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
 use crate::node::Node;
 use crate::types::{Metrics, TypeConfig};
-use crate::{MemberError, MemberId, peers};
+use crate::{MemberError, MemberId, ReplicationState};
 
 impl Node {
     /// Adds a learner. Its process may be started before or after this call.
@@ -49,55 +50,33 @@ impl Node {
         self.change_members(ChangeMembers::AddNodes(nodes)).await
     }
 
-    /// Promotes a learner that is at most `lag_entries_max` entries behind. A learner that has
-    /// never responded is not promoted: it needs an entry that binds its ID to its disk, and that
-    /// entry might not be committed without its vote.
+    /// Promotes a usable learner. Not even `force` promotes one that has never responded: it needs
+    /// an entry that binds its ID to its disk, and that entry might not be committed without its
+    /// vote.
     pub(crate) async fn promote(
         &self,
         member_id: MemberId,
-        lag_entries_max: u64,
         force: bool,
     ) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
-        let status = self.current_status();
-        let member = status.members.iter().find(|member| member.id == member_id);
         let refuse = |reason: String| Err(MemberError::Refused { member_id, reason });
-        let purged = self.metrics().purged.map_or(0, |id| id.index());
-        match member {
-            None => return refuse("it is not a member; add it first".to_owned()),
-            Some(member) if member.voter => return Ok(()),
-            Some(_) if !self.cluster.borrow().disks.contains_key(&member_id) => {
-                return refuse("it has not joined yet; start it if it is not running".to_owned());
-            }
-            Some(_) if force => {}
-            Some(member) => match member.lag_entries {
-                None => {
-                    return refuse(
-                        "it has not responded yet; start it if it is not running".to_owned(),
-                    );
-                }
-                Some(lag) if lag > lag_entries_max => {
-                    return refuse(format!(
-                        "it is {lag} entries behind the leader; wait until it has caught up, see \
-                         LAG in `caprock quorum status`"
-                    ));
-                }
-                // A few entries can stand for a large state.
-                Some(_) if member.matched_index.is_some_and(|index| index.0 < purged) => {
-                    return refuse(
-                        "it needs a snapshot from the leader; wait until it has caught up, see \
-                         `caprock quorum status`"
-                            .to_owned(),
-                    );
-                }
-                Some(_) => {}
-            },
+        let mut voters = self.voters();
+        if (self.metrics().membership_config.get_node(&member_id)).is_none() {
+            return refuse("it is not a member; add it first".to_owned());
+        }
+        if !voters.insert(member_id) {
+            return Ok(());
+        }
+        if !self.cluster.borrow().disks.contains_key(&member_id) {
+            return refuse("it has not joined yet; start it if it is not running".to_owned());
         }
         if !force {
-            let voters = self.voters();
-            let with_it: BTreeSet<MemberId> = voters.into_iter().chain([member_id]).collect();
-            self.check_quorum(member_id, &with_it, Some(member_id))
-                .await?;
+            // A caller that waits for the member repeats this, and a probe would write each time.
+            self.check_learner(member_id, self.survey().as_ref())?;
+            let is_enough = |it: &Survey| it.check(member_id).is_ok() && it.can_change_to(&voters);
+            let survey = self.probe(self.probe_timeout(), is_enough).await;
+            self.check_learner(member_id, survey.as_ref())?;
+            self.check_quorum(member_id, survey.as_ref(), &voters)?;
         }
         let voters = BTreeSet::from([member_id]);
         self.change_members(ChangeMembers::AddVoterIds(voters))
@@ -105,7 +84,7 @@ impl Node {
     }
 
     /// Removes a voter or a learner, but not the leader. Without `force`, a majority of the
-    /// remaining voters must be responding.
+    /// remaining voters must be usable.
     pub(crate) async fn remove(&self, member_id: MemberId, force: bool) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
         let refuse = |reason: &str| {
@@ -134,7 +113,9 @@ impl Node {
             let mut left = voters;
             left.remove(&member_id);
             if !force {
-                self.check_quorum(member_id, &left, None).await?;
+                let is_enough = |survey: &Survey| survey.can_change_to(&left);
+                let survey = self.probe(self.probe_timeout(), is_enough).await;
+                self.check_quorum(member_id, survey.as_ref(), &left)?;
             }
             let removed = BTreeSet::from([member_id]);
             self.change_members(ChangeMembers::RemoveVoters(removed))
@@ -157,52 +138,59 @@ impl Node {
         self.metrics().membership_config.voter_ids().collect()
     }
 
-    /// Rejects a change unless `needed` and a majority of the resulting `voters` are responding.
-    async fn check_quorum(
-        &self,
-        member_id: MemberId,
-        voters: &BTreeSet<MemberId>,
-        needed: Option<MemberId>,
-    ) -> Result<(), MemberError> {
-        let membership = self.metrics().membership_config;
-        let nodes: BTreeMap<MemberId, String> = membership
-            .nodes()
-            .filter(|(id, _)| voters.contains(id) && **id != self.id())
-            .map(|(id, node)| (*id, self.addresses.of(*id, &node.addr)))
-            .collect();
-        let silent = self.silent(nodes).await;
-        let refuse = |reason: String| Err(MemberError::Refused { member_id, reason });
-        if needed.is_some_and(|id| silent.contains(&id)) {
-            return refuse(
-                "it is not responding, so its vote would be missing; start it and try again, or \
-                 use --force"
-                    .to_owned(),
-            );
+    fn not_leader(&self) -> MemberError {
+        MemberError::NotLeader {
+            leader: self.other_leader(),
         }
-        let answering = voters.len() - silent.len();
-        if answering > voters.len() / 2 || faults::is(Fault::QuorumNotCounted) {
-            return Ok(());
-        }
-        let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-        refuse(format!(
-            "of the {} resulting voters, only {answering} are responding (not responding: {}), \
-             so the cluster would lose its quorum. Start those members, first remove the ones \
-             that are permanently gone, or use --force",
-            voters.len(),
-            silent.join(", ")
-        ))
     }
 
-    /// Queries each of these members twice, and returns those that do not respond.
-    async fn silent(&self, mut nodes: BTreeMap<MemberId, String>) -> BTreeSet<MemberId> {
-        for _ in 0..2 {
-            for (id, peer) in peers::ask(self, &nodes).await {
-                if peer.admitted && peer.epoch == self.identity.epoch() {
-                    nodes.remove(&id);
-                }
-            }
+    /// Rejects the promotion of a learner that is not usable.
+    fn check_learner(
+        &self,
+        member_id: MemberId,
+        survey: Option<&Survey>,
+    ) -> Result<(), MemberError> {
+        let Err(problem) = survey.ok_or_else(|| self.not_leader())?.check(member_id) else {
+            return Ok(());
+        };
+        let report = self.replicas.reports().remove(&member_id);
+        let report = report.filter(|report| report.state != ReplicationState::Current);
+        let reason = match (problem, report) {
+            (Unusable::Behind, Some(report)) => format!("it {report}; wait until it has caught up"),
+            (Unusable::Behind, None) => format!("it {problem}; wait until it has caught up"),
+            (Unusable::Silent, _) => format!(
+                "it {problem}, so its vote would be missing; start it and try again, or use --force"
+            ),
+            (Unusable::Differs, _) => format!("it {problem}; remove it"),
+        };
+        Err(MemberError::Refused { member_id, reason })
+    }
+
+    /// Rejects a change to these `voters` unless a majority is usable before and after it.
+    fn check_quorum(
+        &self,
+        member_id: MemberId,
+        survey: Option<&Survey>,
+        voters: &BTreeSet<MemberId>,
+    ) -> Result<(), MemberError> {
+        let survey = survey.ok_or_else(|| self.not_leader())?;
+        if survey.can_change_to(voters) || faults::is(Fault::QuorumNotCounted) {
+            return Ok(());
         }
-        nodes.into_keys().collect()
+        let (concerned, consequence) = match survey.can_commit() {
+            true => (voters, "the cluster would lose its quorum"),
+            false => (&self.voters(), "the change cannot be committed"),
+        };
+        let problem = |id: &MemberId| Some(format!("member {id} {}", survey.check(*id).err()?));
+        let problems: Vec<String> = concerned.iter().filter_map(problem).collect();
+        let reason = format!(
+            "{consequence}, because only {} of {} voters would be usable ({}). Repair those \
+             members, first remove the ones that are permanently gone, or use --force",
+            concerned.len() - problems.len(),
+            concerned.len(),
+            problems.join(", ")
+        );
+        Err(MemberError::Refused { member_id, reason })
     }
 
     /// Fails unless this member is a leader that has applied all earlier entries, because only such
@@ -216,9 +204,7 @@ impl Node {
         if status.is_ready_to_lead && status.has_quorum_lease {
             return Ok(());
         }
-        Err(MemberError::NotLeader {
-            leader: self.other_leader(),
-        })
+        Err(self.not_leader())
     }
 
     pub(crate) async fn change_members(
@@ -247,9 +233,7 @@ impl Node {
 
 fn classify(node: &Node, error: ClientWriteError<TypeConfig>) -> MemberError {
     match error {
-        ClientWriteError::ForwardToLeader(_) => MemberError::NotLeader {
-            leader: node.other_leader(),
-        },
+        ClientWriteError::ForwardToLeader(_) => node.not_leader(),
         ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         ) => MemberError::InProgress,

@@ -1,6 +1,6 @@
 //! Watches the engine's metrics, to publish this member's status and to track replication.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
         metrics.borrow_and_update();
         let standing = Standing::of(&node);
         record_acknowledgements(&node);
+        node.replicas.note_log_end(&metrics.borrow_watched());
         let status = node.publish_status();
         log_changes(&before, &status);
         let is_followed = node.is_followed();
@@ -137,12 +138,8 @@ fn record_acknowledgements(node: &Node) {
 
 /// Updates the reports on the other members while this member leads.
 pub(crate) async fn track_replication(node: Arc<Node>) {
-    let lease = Duration::from_millis(node.options.lease_ms());
-    let mut log_ends = VecDeque::new();
     loop {
         tokio::time::sleep(replication::TICK).await;
-        let (metrics, leads, contacts) = (node.metrics(), node.leads(), node.contacts());
-        node.replicas
-            .tick(&metrics, leads, &contacts, lease, &mut log_ends);
+        node.replicas.tick(&node.metrics(), &node.contacts());
     }
 }

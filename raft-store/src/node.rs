@@ -21,6 +21,7 @@ use crate::addresses::Addresses;
 use crate::contact::Contact;
 use crate::contradiction::Landmark;
 use crate::deferral::Deferral;
+use crate::differing::Differing;
 use crate::identity::MemberIdentity;
 use crate::lease::{followed_at, lease_left};
 use crate::log::{LogView, Syncs};
@@ -35,7 +36,7 @@ use crate::state::Raft;
 use crate::status::{self, Role, Status};
 use crate::timeouts::Timeouts;
 use crate::types::{ClusterState, Command, CommittedLeaderId, Metrics};
-use crate::{Leader, Leadership, LogIndex, MemberId, Options, ProposeError};
+use crate::{Leader, Leadership, LogIndex, MemberId, OpenError, Options, ProposeError};
 
 /// How long `shutdown` waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,7 +60,7 @@ pub(crate) struct Node {
     /// How long this member took to catch up after its last election.
     pub(crate) caught_up_in_us: AtomicU64,
     /// The reason why the cluster rejected this member.
-    pub(crate) refusal: OnceLock<String>,
+    pub(crate) refusal: OnceLock<Refusal>,
     /// The last term in which this member asked another one to take over.
     pub(crate) transfer_term: AtomicU64,
     /// Locked during a change of members, so that there is only one at a time.
@@ -71,6 +72,7 @@ pub(crate) struct Node {
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) rollback: Arc<Rollback>,
+    pub(crate) differing: Arc<Differing>,
     pub(crate) landmark: Landmark,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) read_rounds: Rounds,
@@ -86,6 +88,12 @@ pub(crate) struct Node {
     pub(crate) proposals: Semaphore,
     pub(crate) tasks: Mutex<Vec<AbortHandle>>,
     pub(crate) closed: watch::Receiver<()>,
+}
+
+/// Why a member has stopped by itself.
+pub(crate) struct Refusal {
+    reason: String,
+    is_permanent: bool,
 }
 
 /// A proposal that was applied.
@@ -200,12 +208,17 @@ impl Node {
         }
     }
 
-    /// Stops this member permanently because the cluster has rejected it.
-    pub(crate) async fn refuse(&self, reason: String) {
+    /// Stops this member because of this error.
+    pub(crate) async fn refuse(&self, error: anyhow::Error) {
+        let reason = format!("{error:#}");
+        let is_permanent = error.downcast_ref().is_some_and(OpenError::is_permanent);
         tracing::error!(member = self.id(), reason, "stopping this member");
         self.admitted.store(false, Ordering::Release);
         // Only the first reason counts.
-        let _already_refused = self.refusal.set(reason);
+        let _already_refused = self.refusal.set(Refusal {
+            reason,
+            is_permanent,
+        });
         self.stopping.send_replace(true);
         self.resign();
         if let Err(error) = self.raft.shutdown().await {
@@ -340,7 +353,10 @@ impl Node {
             status.role = Role::Stopped;
             status.leader = None;
             status.is_ready_to_lead = false;
-            status.failure = self.refusal.get().cloned().or(status.failure);
+            if let Some(refusal) = self.refusal.get() {
+                status.failure = Some(refusal.reason.clone());
+                status.is_failure_permanent = refusal.is_permanent;
+            }
         }
         status
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_tls::Tls;
 
@@ -98,6 +99,11 @@ impl Options {
     /// Returns the longest lease that this member holds as a leader or guarantees as a follower.
     pub(crate) fn lease_ms(&self) -> u64 {
         self.election_timeout_ms.1
+    }
+
+    /// Returns how long a usable member may be silent, or take to store or apply an entry.
+    pub(crate) fn recently(&self) -> Duration {
+        Duration::from_secs(2).max(Duration::from_millis(self.lease_ms()) * 4)
     }
 
     pub(crate) fn validate(&self) -> Result<(), OpenError> {

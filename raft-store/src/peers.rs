@@ -54,7 +54,10 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
     let question = client.identify(pb::IdentifyRequest {
         member_id: node.id(),
         disk_id: node.identity.disk_id(),
-        header: Some(header(&node.identity, id)),
+        header: Some(pb::Header {
+            differing: node.differing.members(),
+            ..header(&node.identity, id)
+        }),
         address: node.options.address.clone(),
         revision: node.options.revision,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
@@ -88,7 +91,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         tokio::time::sleep(pause).await;
         let peers = query_all(&node).await;
         if let Some(error) = epoch::out_of_date(&node, &peers) {
-            return node.refuse(error.to_string()).await;
+            return node.refuse(error.into()).await;
         }
         if has_leader {
             leader_seen = Instant::now();
@@ -132,6 +135,7 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
             &answer.acknowledged,
             &answer.voted,
         );
+        (node.differing).merge(&answer.cluster_id, answer.epoch, &answer.differing);
         if !cluster_id.is_empty() && answer.cluster_id == cluster_id {
             if let Some(checksum) = answer.entry_checksum
                 && answer.epoch == node.identity.epoch()

@@ -113,9 +113,7 @@ impl Rollback {
 
     /// Merges the records of another member, and compares them with this member's log.
     pub(crate) fn merge(&self, cluster_id: &str, epoch: u64, theirs: &Acknowledged, voted: &Voted) {
-        let same_log = !cluster_id.is_empty()
-            && cluster_id == self.identity.cluster_id()
-            && epoch == self.identity.epoch();
+        let same_log = self.identity.shares_log(cluster_id, epoch);
         // These injected faults disable the check, so that tests can show that it is needed.
         if !same_log || faults::is(Fault::WipedAdmitted) || faults::is(Fault::DamageAccepted) {
             return;

@@ -68,6 +68,15 @@ impl Disk {
         }
     }
 
+    /// Overwrites or deletes the first chunk of the current snapshot. Returns whether there is one.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn damage_snapshot(&self, deletes: bool) -> anyhow::Result<bool> {
+        match self.0.upgrade() {
+            Some(db) => crate::snapshot::damage(&db, deletes),
+            None => Ok(false),
+        }
+    }
+
     /// Returns the index and term of each log entry on disk, or `None` once the disk is closed.
     #[cfg(any(test, feature = "simulation"))]
     pub fn log(&self) -> Option<Vec<(u64, u64)>> {

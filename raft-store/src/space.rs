@@ -83,7 +83,7 @@ pub(crate) async fn run(node: Arc<Node>) {
             tracing::warn!(%error, "cannot transfer leadership");
         }
         node.disk_full.store(true, Ordering::Release);
-        return node.refuse(error.to_string()).await;
+        return node.refuse(error.into()).await;
     }
 }
 

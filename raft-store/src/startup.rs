@@ -16,6 +16,7 @@ use crate::contact::Contact;
 use crate::contradiction::Landmark;
 use crate::db::Db;
 use crate::deferral::Deferral;
+use crate::differing::Differing;
 use crate::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::log_sizes::LogSizes;
@@ -84,12 +85,13 @@ impl Node {
             log.highest_index(),
             log.view(),
         ));
+        let differing = Arc::new(Differing::new(identity.clone(), rollback.clone()));
         let snapshot_end = snapshots.current().and_then(|it| it.meta().last_log_id);
         rollback.note_snapshot(snapshot_end.map_or(0, |id| id.index));
         let sizes = Arc::new(LogSizes::new(options.snapshot_every_bytes));
         let mut state = StateStore::new(machine, snapshots.clone(), identity.clone());
         state.record_sizes(sizes.clone());
-        let replicas = Arc::new(Replicas::default());
+        let replicas = Arc::new(Replicas::new(options.recently()));
         let deferral = Arc::new(Deferral::new(replicas.clone()));
         state.defer_snapshots(deferral.clone());
         let cluster = state.watch_cluster();
@@ -109,6 +111,7 @@ impl Node {
             timeouts: timeouts.clone(),
             replicas: replicas.clone(),
             rollback: rollback.clone(),
+            differing: differing.clone(),
         };
         let (syncs, view) = (log.syncs(), log.view());
         let raft = start(&options, network, log, state).await?;
@@ -133,6 +136,7 @@ impl Node {
             contact: Arc::new(Contact::default()),
             timeouts,
             rollback,
+            differing,
             landmark,
             replicas,
             follower_rounds: Rounds::default(),
@@ -193,6 +197,8 @@ impl Node {
             contact: self.contact.clone(),
             timeouts: self.timeouts.clone(),
             rollback: self.rollback.clone(),
+            differing: self.differing.clone(),
+            syncs: self.syncs.clone(),
             log: self.log.clone(),
             cluster: self.cluster.clone(),
             stopping: self.stopping.subscribe(),

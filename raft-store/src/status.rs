@@ -73,6 +73,8 @@ pub struct Status {
     pub is_ready_to_lead: bool,
     /// The error that stopped the store. It does not restart without intervention.
     pub failure: Option<String>,
+    /// Whether a restart cannot fix `failure`. See [`crate::OpenError::is_permanent`].
+    pub is_failure_permanent: bool,
     /// Whether the store stopped because its disk is full. See [`crate::wait_for_free_space`].
     pub disk_full: bool,
 }
@@ -227,6 +229,7 @@ pub(crate) fn describe(
             && applied_term == Some(metrics.current_term)
             && !cluster.cluster_id.is_empty(),
         failure: metrics.running_state.as_ref().err().and_then(failure),
+        is_failure_permanent: false,
         disk_full: false,
     }
 }

@@ -1,7 +1,7 @@
 //! The public handle of a member. Only this file and `machine` are generic; neither uses the engine
 //! directly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use tonic::service::Routes;
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::{Applied, Node};
 use crate::{
-    Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options, ProposeError,
-    Resignation, StateMachine, Status, TransferError,
+    Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
+    ProposeError, Resignation, StateMachine, Status, TransferError,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -116,14 +116,15 @@ impl<S> Store<S> {
         self.node.member_addresses.subscribe()
     }
 
-    /// Succeeds if this member leads with a quorum, or is in contact with a leader and caught up.
+    /// Succeeds if this member leads a usable majority, or is usable and has a current state.
     pub fn readiness(&self) -> Result<(), NotReady> {
         self.node.readiness()
     }
 
     /// Returns how many more voters can fail before the quorum is lost. Only the leader knows.
     pub fn failure_tolerance(&self) -> Option<u32> {
-        self.node.failure_tolerance()
+        let survey = self.node.survey().filter(|_| self.has_quorum_lease())?;
+        Some(survey.failure_tolerance())
     }
 
     /// Returns the latest time at which this member is known to have applied all committed entries.
@@ -131,9 +132,34 @@ impl<S> Store<S> {
         self.node.current_as_of()
     }
 
-    /// Returns the members that respond to this leader but have stopped storing entries.
-    pub fn stalled_members(&self) -> std::collections::BTreeSet<MemberId> {
-        self.node.stalled_members()
+    /// Returns the members that have recently stored the end of the log, and whose state is not
+    /// known to differ. Empty on followers.
+    pub fn usable_members(&self) -> BTreeSet<MemberId> {
+        let survey = self.node.survey();
+        survey.map(|survey| survey.usable()).unwrap_or_default()
+    }
+
+    /// Compares the digests of the members' states at one index. A member that differs from a
+    /// majority of the voters marks its directory and stops, even if it is this one.
+    pub fn compare_states(
+        &self,
+        index: LogIndex,
+        digests: &BTreeMap<MemberId, Bytes>,
+    ) -> BTreeMap<MemberId, Finding> {
+        let membership = self.node.metrics().membership_config;
+        let voters = membership.membership().get_joint_config();
+        self.node.differing.compare(index.0, digests, voters)
+    }
+
+    /// Returns, by member, the index at which its state differed from that of a majority.
+    pub fn differing_members(&self) -> BTreeMap<MemberId, u64> {
+        self.node.differing.members()
+    }
+
+    /// Returns when and how this member last found its stored snapshot damaged. It then writes a
+    /// new one from memory.
+    pub fn snapshot_damage(&self) -> Option<(tokio::time::Instant, String)> {
+        self.node.snapshots()?.last_damage()
     }
 
     /// Returns whether another member has reported that its disk was rolled back.
@@ -229,8 +255,8 @@ impl<S> Store<S> {
         self.node.retire().await
     }
 
-    /// Transfers leadership to the given member, or to the most up-to-date voter. Returns the new
-    /// leader.
+    /// Transfers leadership to the given member, or to the most up-to-date voter, if it is usable.
+    /// Returns the new leader.
     pub async fn transfer_leadership(
         &self,
         to: Option<MemberId>,
@@ -243,19 +269,14 @@ impl<S> Store<S> {
         Box::pin(self.node.add_learner(id, address)).await
     }
 
-    /// Promotes a learner that is responding and at most `lag_entries_max` behind. `force` skips
+    /// Promotes a usable learner if a majority of the resulting voters is usable. `force` skips
     /// these checks. Only the leader can do this.
-    pub async fn promote(
-        &self,
-        id: MemberId,
-        lag_entries_max: u64,
-        force: bool,
-    ) -> Result<(), MemberError> {
-        Box::pin(self.node.promote(id, lag_entries_max, force)).await
+    pub async fn promote(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
+        Box::pin(self.node.promote(id, force)).await
     }
 
-    /// Removes a member if a majority of the remaining voters is responding. `force` skips this
-    /// check. Only the leader can do this, and it cannot remove itself.
+    /// Removes a member if a majority of the remaining voters is usable. `force` skips this check.
+    /// Only the leader can do this, and it cannot remove itself.
     pub async fn remove(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
         Box::pin(self.node.remove(id, force)).await
     }

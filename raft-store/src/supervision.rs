@@ -1,10 +1,11 @@
 //! Stops the member when one of its tasks or the Raft engine panics. It would otherwise keep
 //! running without that part, for example as a leader that never notices the loss of its quorum.
-//! It also stops a member that has lost data (see `rollback`).
+//! It also stops a member that has lost data (see `rollback`) or whose state differs.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use futures::FutureExt;
 
 use crate::blocking::blocking;
@@ -17,8 +18,8 @@ const ADVICE: &str = "restart this member, and report the panic in its log as a 
 /// Runs a task of the member.
 pub(crate) async fn run(node: Arc<Node>, task: impl Future<Output = ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-        let reason = format!("a task of the replicated log panicked; {ADVICE}");
-        node.refuse(reason).await;
+        let error = anyhow!("a task of the replicated log panicked; {ADVICE}");
+        node.refuse(error).await;
     }
 }
 
@@ -26,8 +27,8 @@ pub(crate) async fn run(node: Arc<Node>, task: impl Future<Output = ()>) {
 pub(crate) async fn engine_ended(node: &Node) {
     let is_stopping = *node.stopping.borrow();
     if !is_stopping && node.metrics().running_state.is_ok() {
-        let reason = format!("the Raft engine panicked; {ADVICE}");
-        node.refuse(reason).await;
+        node.refuse(anyhow!("the Raft engine panicked; {ADVICE}"))
+            .await;
     }
 }
 
@@ -46,7 +47,7 @@ pub(crate) async fn loss_error(node: &Node) -> Option<OpenError> {
     let identity = node.identity.clone();
     let mark = move || identity.set_loss(loss);
     if let Err(error) = blocking(mark).await {
-        tracing::error!(%error, "cannot mark the data directory as rolled back");
+        tracing::error!(%error, "cannot mark the data directory as unusable");
     }
     // The request carries the report, so the responses are ignored.
     peers::query_all(node).await;
@@ -57,7 +58,12 @@ pub(crate) async fn loss_error(node: &Node) -> Option<OpenError> {
 pub(crate) async fn stop_on_loss(node: Arc<Node>) {
     let mut lost = node.rollback.losses();
     let detected = lost.wait_for(Option::is_some).await.is_ok();
-    if detected && let Some(error) = loss_error(&node).await {
-        node.refuse(error.to_string()).await;
+    if !detected {
+        return;
+    }
+    // Marking the directory waits for the disk, and the member must not serve meanwhile.
+    node.resign();
+    if let Some(error) = loss_error(&node).await {
+        node.refuse(error.into()).await;
     }
 }

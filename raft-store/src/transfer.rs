@@ -3,12 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::ServerState;
+use caprock_quorum::Survey;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::Instant;
 
-use crate::node::{FOLLOWED_POLL, Node};
-use crate::types::Metrics;
+use crate::node::Node;
 use crate::{MemberId, TransferError};
 
 impl Node {
@@ -16,70 +14,79 @@ impl Node {
     /// until old leases expire. If the others have no quorum without that new member, this member
     /// remains the leader until the new member can vote.
     pub(crate) async fn retire(&self) -> Result<MemberId, TransferError> {
-        let begun = Instant::now();
-        let others = async {
-            while self.leads() && !self.others_are_a_quorum_since(begun) {
-                tokio::time::sleep(FOLLOWED_POLL).await;
-            }
-        };
+        self.check_target(None)?;
         // A member that takes longer than this is assumed to be down instead of starting.
         let limit = Duration::from_millis(self.options.lease_ms() * 2);
-        let _in_vain = tokio::time::timeout(limit, others).await;
-        self.transfer_leadership(None).await
-    }
-
-    fn others_are_a_quorum_since(&self, begun: Instant) -> bool {
-        let metrics = self.metrics();
-        let voters = metrics.membership_config.membership().get_joint_config();
-        let answered = (self.acks).of_quorum(metrics.current_term, None, voters, Instant::now());
-        answered.is_some_and(|at| at >= begun)
+        let survey = self.probe(limit, Survey::can_commit_without_leader).await;
+        match survey.and_then(|survey| survey.successor(None)) {
+            Some(target) => self.transfer_to(target).await,
+            None => self.transfer_leadership(None).await,
+        }
     }
 
     /// Asks `to`, or the voter that is most caught up, to take over, and waits until another
-    /// member leads.
+    /// member leads. A leader stops serving when a transfer begins, so it first makes sure that the
+    /// target is usable.
     pub(crate) async fn transfer_leadership(
         &self,
         to: Option<MemberId>,
     ) -> Result<MemberId, TransferError> {
-        if to.is_none() {
-            self.wait_for_first_answer().await;
-        }
-        let metrics = self.metrics();
-        if metrics.running_state.is_err() {
-            return Err(TransferError::Stopped);
-        }
-        if metrics.state != ServerState::Leader {
-            return Err(TransferError::NotLeader {
-                leader: self.known_leader(),
-            });
-        }
-        let target = match to {
-            Some(to) => check_target(&metrics, to)?,
-            None => most_caught_up(&metrics).ok_or(TransferError::NoCandidate)?,
+        self.check_target(to)?;
+        // The target also needs the votes of a majority, and a vote is written to the disk.
+        let successor = |survey: &Survey| survey.successor(to).filter(|_| survey.can_commit());
+        let is_enough = |survey: &Survey| successor(survey).is_some();
+        let survey = self.probe(self.probe_timeout(), is_enough).await;
+        let survey = survey.ok_or_else(|| self.cannot_transfer())?;
+        let refuse = |to, reason| Err(TransferError::BadTarget { to, reason });
+        let Some(target) = successor(&survey) else {
+            return match to.map(|to| (to, survey.check(to))) {
+                Some((to, Err(problem))) => refuse(
+                    to,
+                    format!("it {problem}, so the leader stays; see `caprock quorum status`"),
+                ),
+                Some((_, Ok(()))) | None => Err(TransferError::NoCandidate),
+            };
         };
+        match self.transfer_to(target).await? {
+            leader if to.is_some_and(|to| to != leader) => refuse(
+                target,
+                format!("it did not take over in time, and member {leader} was elected"),
+            ),
+            leader => Ok(leader),
+        }
+    }
+
+    /// Fails if this member does not lead, or if `to`, or else every member, is not another voter.
+    fn check_target(&self, to: Option<MemberId>) -> Result<(), TransferError> {
+        if !self.leads() || self.is_stopped() {
+            return Err(self.cannot_transfer());
+        }
+        let membership = self.metrics().membership_config;
+        let mut others = membership.voter_ids().filter(|id| *id != self.id());
+        let (to, reason) = match to {
+            _ if others.any(|id| to.is_none_or(|to| to == id)) => return Ok(()),
+            None => return Err(TransferError::NoCandidate),
+            Some(to) if to == self.id() => (to, "it is already the leader".to_owned()),
+            Some(to) => (to, "it is not a voter".to_owned()),
+        };
+        Err(TransferError::BadTarget { to, reason })
+    }
+
+    fn cannot_transfer(&self) -> TransferError {
+        match self.is_stopped() {
+            true => TransferError::Stopped,
+            false => TransferError::NotLeader {
+                leader: self.known_leader(),
+            },
+        }
+    }
+
+    async fn transfer_to(&self, target: MemberId) -> Result<MemberId, TransferError> {
         tracing::info!(target, "transferring leadership");
-        let term = metrics.current_term;
+        let term = self.metrics().current_term;
         self.transfer_term.store(term, Ordering::Release);
         self.publish_status();
         self.wait_for_other_leader(target, term).await
-    }
-
-    /// Waits for the first response of a follower. A newly elected leader has votes, but no
-    /// acknowledged entries yet.
-    async fn wait_for_first_answer(&self) {
-        let expects_one = |metrics: &Metrics| {
-            let mut voters = metrics.membership_config.voter_ids();
-            metrics.state == ServerState::Leader
-                && voters.any(|id| id != metrics.id)
-                && most_caught_up(metrics).is_none()
-        };
-        let answered = async {
-            while expects_one(&self.metrics()) {
-                tokio::time::sleep(FOLLOWED_POLL).await;
-            }
-        };
-        let lease = Duration::from_millis(self.options.lease_ms());
-        let _in_vain = tokio::time::timeout(lease, answered).await;
     }
 
     async fn wait_for_other_leader(
@@ -147,37 +154,4 @@ impl Node {
             }
         }
     }
-}
-
-fn check_target(metrics: &Metrics, to: MemberId) -> Result<MemberId, TransferError> {
-    let refuse = |reason: &str| {
-        Err(TransferError::BadTarget {
-            to,
-            reason: reason.to_owned(),
-        })
-    };
-    if to == metrics.id {
-        return refuse("it is already the leader");
-    }
-    if !metrics.membership_config.voter_ids().any(|id| id == to) {
-        return refuse("it is not a voter");
-    }
-    Ok(to)
-}
-
-/// Returns the voter with the most entries. Ties go to the one that responded last.
-fn most_caught_up(metrics: &Metrics) -> Option<MemberId> {
-    let matched = metrics.replication.as_ref()?;
-    let answered = metrics.heartbeat.as_ref()?;
-    metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != metrics.id)
-        .filter(|id| answered.get(id).is_some_and(Option::is_some))
-        .max_by_key(|id| {
-            let index = matched
-                .get(id)
-                .and_then(|log_id| log_id.map(|log_id| log_id.index()));
-            (index, answered.get(id).copied().flatten())
-        })
 }

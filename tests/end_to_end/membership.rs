@@ -177,11 +177,10 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
         by_follower.goes_on(3).await;
     }
     for removed in &mut cluster.masters[1..] {
-        ensure!(
-            !removed.ended().await.success(),
-            "{} exited with 0",
-            removed.name
-        );
+        // systemd does not restart a master after this status.
+        assert_eq!(removed.ended().await.code(), Some(2), "{}", removed.name);
+        removed.start_again()?;
+        assert_eq!(removed.ended().await.code(), Some(2), "{}", removed.name);
         ensure!(
             removed.log().contains("was removed"),
             "{} did not log its removal",

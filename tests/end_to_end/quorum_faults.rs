@@ -1,6 +1,7 @@
-//! Members that are partly broken: their disk hangs, their state differs or is old, or the agents
-//! cannot reach them.
+//! Members that are partly broken: their disk hangs, their state differs or is old, their
+//! snapshot is damaged, or the agents cannot reach them.
 
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -60,8 +61,21 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
     ));
     sick.start_again()?;
     ready_says(sick, "ready").await;
+    shows(&cluster, "quorum status", "Failure tolerance: 1").await;
 
     std::fs::write(dir.join("stall"), "")?;
+    // The member still answers heartbeats and has the whole log, but cannot store another entry.
+    let leader = cluster.leader().await;
+    let (healthy, address) = (3 - place - leader + 1, cluster.masters[leader].address());
+    let (healthy, to) = (healthy.to_string(), format!("--to={}", place + 1));
+    let problem = "has not stored the end of the log";
+    let error = failure(&["quorum", "remove", &healthy, "--yes", "--masters", &address]).await?;
+    ensure!(
+        error.contains("would lose its quorum") && error.contains(problem),
+        "{error}"
+    );
+    let error = failure(&["quorum", "transfer-leader", &to, "--masters", &address]).await?;
+    ensure!(error.contains(problem), "{error}");
     // This writes to the log, and makes every master store a certificate and a key.
     succeeds(&cluster, "cert rotate-ca --yes").await;
     ready_says(&cluster.masters[place], "writes to the disk").await;
@@ -85,14 +99,14 @@ async fn transfer_to_a_stopped_member_fails_and_costs_no_election() -> Result<()
     let before = cluster.admin().status(&leader).await?.term;
     let to = format!("--to={}", stopped + 1);
     let error = failure(&["quorum", "transfer-leader", &to, "--masters", &leader]).await?;
-    ensure!(error.contains("down or behind"), "{error}");
+    ensure!(error.contains("so the leader stays"), "{error}");
     succeeds(&cluster, "weight set a 2").await;
     assert_eq!(cluster.admin().status(&leader).await?.term, before);
     Ok(())
 }
 
 #[tokio::test]
-async fn member_whose_state_differs_is_named_by_every_leader() -> Result<()> {
+async fn member_whose_state_differs_stops_and_is_named_until_it_is_removed() -> Result<()> {
     let mut source = Cluster::start(1, 0).await?;
     let files = ["odd", "usual"].map(|name| source.dir.path().join(name).display().to_string());
     for (weight, file) in (2..).zip(&files) {
@@ -123,32 +137,52 @@ async fn member_whose_state_differs_is_named_by_every_leader() -> Result<()> {
     let events = succeeds(&cluster, "events").await;
     ensure!(!events.contains("the state of member 2"), "{events}");
 
-    // The odd member does not stay the leader, and its alarm ends with its removal.
-    run(&[
-        "quorum",
-        "transfer-leader",
-        "--to=1",
-        "--masters",
-        &cluster.addresses(),
-    ])
-    .await?;
-    eventually("another leader", async || {
-        (cluster.leader().await != 0)
-            .then_some(())
-            .ok_or("member 1 leads")
-    })
-    .await;
-    // As a follower, it leaves reads to the leader.
-    for _ in 0..20 {
-        let weights = eventually("the weights", async || {
-            let answer = wire::get(&cluster.masters[0].address(), "/weights").await?;
-            anyhow::Ok(serde_json::from_slice::<serde_json::Value>(&answer.body)?)
-        });
-        assert_eq!(weights.await[0]["weight"], 3.0);
-    }
+    // The odd member has stopped, and its directory is marked.
+    let odd = &mut cluster.masters[0];
+    assert_eq!(odd.ended().await.code(), Some(2));
+    odd.start_again()?;
+    assert_eq!(odd.ended().await.code(), Some(2));
+    ensure!(odd.log().contains("differed from that of the majority"));
+    shows(&cluster, "quorum status", "Failure tolerance: 0").await;
     succeeds(&cluster, "quorum remove 1 --yes").await;
     cluster.masters.remove(0);
     shows(&cluster, "events", "resolved: the state of member 1").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn damaged_snapshot_is_written_again_and_reported() -> Result<()> {
+    // The test damages the files of one leader.
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    cluster.assert_members_agree().await;
+    let (leader, behind) = (cluster.leader().await, cluster.follower().await);
+    let address = cluster.masters[leader].address();
+    cluster.masters[behind].kill();
+    // The log is purged after 16 MB.
+    for _ in 0..270 {
+        let answer = wire::send(&address, "PUT /secrets/ballast", &[], &[7; 65_000]).await?;
+        ensure!(answer.status < 300, "{}", answer.text());
+    }
+    eventually("a snapshot", async || {
+        ensure!(wire::metric(&address, "caprock/log/snapshot_index").await? > 0.0);
+        Ok(())
+    })
+    .await;
+    let files = cluster
+        .dir
+        .path()
+        .join(format!("master-{}/raft", leader + 1));
+    for entry in std::fs::read_dir(files)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|it| it == "blob") {
+            let blob = std::fs::OpenOptions::new().write(true).open(path)?;
+            blob.write_all_at(b"rotten", blob.metadata()?.len() / 2)?;
+        }
+    }
+    cluster.masters[behind].start_again()?;
+    ready_says(&cluster.masters[behind], "ready").await;
+    let alarm = format!("the stored snapshot of member {} was damaged", leader + 1);
+    shows(&cluster, "events", &alarm).await;
     Ok(())
 }
 

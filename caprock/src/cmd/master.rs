@@ -5,11 +5,21 @@ use std::process::ExitCode;
 use crate::cli::MasterFlags;
 use crate::stop::stop_signal;
 
+/// The exit status after which the packaged systemd unit does not restart a master. An invalid flag
+/// has the same status.
+const DO_NOT_RESTART: u8 = 2;
+
 /// Serves until SIGTERM or Ctrl-C. A leader transfers leadership before it exits.
 pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config()?;
     crate::logging::start(&flags.log)?;
     let runtime = caprock_process::threads::runtime()?;
-    runtime.block_on(async { caprock_master::run(config, stop_signal()?).await })?;
-    Ok(ExitCode::SUCCESS)
+    match runtime.block_on(async { caprock_master::run(config, stop_signal()?).await }) {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(error) if caprock_master::is_permanent(&error) => {
+            crate::failure(&error);
+            Ok(ExitCode::from(DO_NOT_RESTART))
+        }
+        Err(error) => Err(error),
+    }
 }

@@ -23,9 +23,6 @@ use crate::large_entries;
 use crate::machine::{Machine, Shared, first_of, rejection_of};
 use crate::world::World;
 
-/// The maximum lag at which a learner may be promoted.
-const LAG_ENTRIES_MAX: u64 = 50;
-
 /// Runs one member's process until its store stops by itself.
 pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     let (data_dir, life) = world.life(id);
@@ -157,7 +154,7 @@ async fn answer(store: &Store<Machine>, registry: &Shared, request: Request) -> 
         }
         Request::Read { role } => read(store, registry, &role).await,
         Request::AddLearner { id } => changed(store.add_learner(id, address(id)).await),
-        Request::Promote { id } => changed(store.promote(id, LAG_ENTRIES_MAX, false).await),
+        Request::Promote { id } => changed(store.promote(id, false).await),
         Request::Remove { id } => changed(store.remove(id, false).await),
         Request::Snapshot => {
             store.take_snapshot().await;

@@ -95,7 +95,7 @@ pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Buil
     let note = Box::pin(events::note_member(&console.store, text));
     let requester = requester.authenticated_as(reader.principal);
     requester.scope(note).await;
-    let transferred = crate::leader_health::hand_over(&console.leader_health, Some(to)).await;
+    let transferred = console.store.transfer_leadership(Some(to)).await;
     let leader = transferred.map_err(|error| {
         let status = match error {
             TransferError::NotLeader { .. } | TransferError::Stopped => {

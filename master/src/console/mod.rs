@@ -45,7 +45,6 @@ use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
 use crate::jobs::{JobContext, JobsHandle};
-use crate::leader_health::LeaderHealth;
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
@@ -71,7 +70,6 @@ pub(crate) struct Console {
     pub backups: Arc<Backups>,
     pub jobs: JobsHandle,
     pub job_context: Arc<JobContext>,
-    pub leader_health: Arc<LeaderHealth>,
 }
 
 /// Answers a request of the console.

@@ -27,9 +27,6 @@ use crate::published::Published;
 use crate::secrets::{self, SecretStore};
 use crate::{consistency, events, peer_identity, snapshot_file};
 
-/// The default for the maximum lag of a member that is promoted to voter.
-const LAG_ENTRIES_MAX: u64 = 1_000;
-
 /// Serves `caprock.admin.Admin`.
 #[derive(Debug)]
 pub(crate) struct AdminService {
@@ -240,16 +237,9 @@ impl Admin for AdminService {
         request: Request<PromoteMemberRequest>,
     ) -> Result<Response<MembersResponse>, Status> {
         let PromoteMemberRequest {
-            member_id,
-            lag_entries_max,
-            force,
+            member_id, force, ..
         } = request.into_inner();
-        let lag_max = if lag_entries_max == 0 {
-            LAG_ENTRIES_MAX
-        } else {
-            lag_entries_max
-        };
-        if let Err(error) = self.store.promote(member_id, lag_max, force).await {
+        if let Err(error) = self.store.promote(member_id, force).await {
             return Err(member_error(&self.with_mismatch(error).await));
         }
         events::note_member(&self.store, format!("promoted {member_id}")).await;

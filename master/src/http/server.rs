@@ -37,7 +37,6 @@ use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 use crate::console::{self, Console};
 use crate::discovery::Discovery;
-use crate::events::alarms::differing_members;
 use crate::events::http::Timeline;
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
@@ -173,12 +172,7 @@ impl Server {
             return Decision::Forward;
         }
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let has_diverged =
-            || differing_members(&self.published.registry()).contains(&self.member.id);
-        match leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await {
-            Decision::HandleAsFollower if has_diverged() => Decision::Forward,
-            decision => decision,
-        }
+        leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
     }
 
     async fn through_gateway(

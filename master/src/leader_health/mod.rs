@@ -29,7 +29,7 @@ mod transfer;
 pub use measure::{Health, probe};
 pub use monitor::{connect, monitor};
 pub use policy::Limits;
-pub use transfer::{hand_over, transfer};
+pub use transfer::transfer;
 
 /// The measurements, with the parts of the master that a transfer of leadership uses.
 #[derive(Debug)]

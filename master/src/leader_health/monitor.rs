@@ -14,7 +14,6 @@ use super::LeaderHealth;
 use super::policy::{Candidate, Cause, Limits, Policy, Reading};
 use super::reach::Reach;
 use super::transfer;
-use crate::events;
 use crate::machine::Leading;
 
 /// The interval between checks.
@@ -102,15 +101,12 @@ async fn check_reach(context: &LeaderHealth, reach: &mut Reach) {
     }
 }
 
-/// Asks the other voters for their readings. A member whose state differs must not lead.
+/// Asks the other usable voters for their readings.
 async fn candidates(context: &LeaderHealth) -> Vec<Candidate> {
-    let mut excluded = events::differing_members(&context.published.registry_to_keep());
-    excluded.extend(context.store.stalled_members());
-    excluded.insert(context.member.id);
+    let mut usable = context.store.usable_members();
+    usable.remove(&context.member.id);
     let members = context.store.status().members;
-    let others = members
-        .iter()
-        .filter(|m| m.voter && !excluded.contains(&m.id));
+    let others = members.iter().filter(|m| m.voter && usable.contains(&m.id));
     let asked = join_all(others.map(|member| ask(context, member))).await;
     asked.into_iter().flatten().collect()
 }
@@ -123,7 +119,6 @@ pub async fn connect(tls: &Tls, address: &str) -> Option<AdminClient<Channel>> {
 }
 
 async fn ask(context: &LeaderHealth, member: &MemberStatus) -> Option<Candidate> {
-    let lag_entries = member.lag_entries?;
     let asking = async {
         let mut client = connect(&context.tls, &member.address).await?;
         let answer = client.quorum_status(QuorumStatusRequest {}).await.ok()?;
@@ -134,7 +129,6 @@ async fn ask(context: &LeaderHealth, member: &MemberStatus) -> Option<Candidate>
                 fsync: Duration::from_millis(answer.fsync_p99_ms?),
                 loop_delay: Duration::from_millis(answer.loop_delay_p99_ms?),
             },
-            lag_entries,
             agent_sessions: answer.agent_sessions,
         })
     };

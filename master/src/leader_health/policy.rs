@@ -12,8 +12,6 @@ use crate::config::MemberId;
 const SUSTAINED: Duration = Duration::from_secs(2);
 /// The minimum interval between polls of the other members.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The maximum number of entries by which a candidate may lag.
-const LAG_ENTRIES_MAX: u64 = 200;
 
 /// Upper limits; zero disables a limit.
 #[derive(Debug, Clone, Copy)]
@@ -48,12 +46,11 @@ impl Cause {
     }
 }
 
-/// Another voter that has responded.
+/// Another usable voter that has responded.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
     pub id: MemberId,
     pub reading: Reading,
-    pub lag_entries: u64,
     /// Unknown for members of older releases.
     pub agent_sessions: Option<u64>,
 }
@@ -123,9 +120,7 @@ impl Policy {
     ) -> Option<MemberId> {
         self.quiet_until = now + PAUSE;
         let better = |other: &&Candidate| {
-            self.cause(other.reading).is_none()
-                && other.lag_entries <= LAG_ENTRIES_MAX
-                && cause.of(other.reading) * 2 <= cause.of(own)
+            self.cause(other.reading).is_none() && cause.of(other.reading) * 2 <= cause.of(own)
         };
         let best = others
             .iter()
@@ -154,7 +149,6 @@ mod tests {
         Candidate {
             id,
             reading: reading(fsync_ms, loop_ms),
-            lag_entries: 0,
             agent_sessions: None,
         }
     }
@@ -228,12 +222,6 @@ mod tests {
         assert_eq!(choose(&[other(2, 901, 2), other(3, 460, 2)]), None);
         // The other member's disk is fast, but its event loop is slow.
         assert_eq!(choose(&[other(2, 5, 1_200)]), None);
-        let behind = Candidate {
-            lag_entries: LAG_ENTRIES_MAX + 1,
-            ..other(2, 5, 2)
-        };
-        assert_eq!(choose(&[behind]), None);
-        assert_eq!(choose(&[behind, other(3, 100, 2)]), Some(3));
     }
 
     #[test]

@@ -171,7 +171,7 @@ pub(super) async fn assemble(
     };
     let console = part! {
         Console: config, member, store, published, tls, authenticator, acls, admission, admin,
-        agent_versions, backups, jobs, job_context, leader_health
+        agent_versions, backups, jobs, job_context
     };
     let scheduler_api = part! {
         SchedulerApi: config, store, published, driver, access, acls, admission, framework_metrics,
@@ -199,7 +199,7 @@ pub(super) async fn assemble(
         verdicts
     };
     let backup_task = part! { BackupTask: config, member, store, published, pki, secrets, backups };
-    let checker = part! { Checker: config, member, store, published, tls, leader_health, verdicts };
+    let checker = part! { Checker: config, member, store, published, tls, verdicts };
     let freshness = part! { Freshness: config, store, published };
 
     let master = part! {

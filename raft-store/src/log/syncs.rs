@@ -1,7 +1,9 @@
 //! Measures how long syncs of the log take.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::latencies::Latencies;
 
@@ -34,6 +36,11 @@ impl Syncs {
 
     pub(crate) fn end(&self) {
         self.latencies().end(self.start.elapsed());
+    }
+
+    /// Returns how long the sync in flight has taken so far.
+    pub(crate) fn in_flight(&self) -> Option<Duration> {
+        self.latencies().in_flight(self.start.elapsed())
     }
 
     pub(crate) fn p99(&self) -> Duration {

@@ -118,7 +118,11 @@ impl Writer {
             }
             // The batch is written but not synced, so a simulated crash may lose all or part of it.
             self.write(std::mem::take(&mut group.batch), false);
+            if !group.waiters.is_empty() {
+                self.syncs.begin();
+            }
             tokio::time::sleep(world.sync_time()).await;
+            self.syncs.end();
             self.finish(group);
         }
     }

@@ -33,8 +33,9 @@ use crate::convert::{
     ConvertError, entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
+use crate::differing::Differing;
 use crate::identity::MemberIdentity;
-use crate::replication::Replicas;
+use crate::replication::{Heartbeat, Replicas};
 use crate::rollback::Rollback;
 use crate::snapshot::Generation;
 use crate::timeouts::Timeouts;
@@ -67,6 +68,7 @@ pub(crate) struct Network {
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) rollback: Arc<Rollback>,
+    pub(crate) differing: Arc<Differing>,
 }
 
 /// The client for one member.
@@ -83,8 +85,7 @@ impl Network {
     /// Fails while this leader's heartbeats are paused.
     fn check_not_paused(&self) -> Result<(), Error> {
         if self.paused.load(Ordering::Relaxed) {
-            let text =
-                "heartbeats are paused because no quorum is responding to this leader".to_owned();
+            let text = "heartbeats are paused so that another leader can be elected".to_owned();
             return Err(Unreachable::from_string(text).into());
         }
         Ok(())
@@ -129,6 +130,7 @@ impl Peer {
         pb::Header {
             acknowledged: self.network.rollback.acknowledged(),
             voted: self.network.rollback.voted(),
+            differing: self.network.differing.members(),
             ..header(&self.network.identity, self.target)
         }
     }
@@ -378,6 +380,9 @@ impl Peer {
     async fn heartbeat(&self, request: &Request) -> Result<Outcome, Failure> {
         let (mut message, stamp) = self.append_message(request);
         message.header = Some(self.header());
+        // A heartbeat names the last entry that the member has stored.
+        let (replicas, stored) = (&self.network.replicas, message.previous.map(|id| id.index));
+        message.is_behind = stored < replicas.overdue(stamp.term);
         let exchange = async {
             let mut client = self.client(Lane::Control)?;
             let mut responses = client.append(stream::iter([message])).await?.into_inner();
@@ -385,14 +390,20 @@ impl Peer {
             let outcome = self.answered(stamp, &response)?;
             // Reading the stream to its end closes it cleanly.
             responses.message().await?;
+            let heartbeat = Heartbeat::Answered {
+                is_syncing: response.is_syncing,
+                confirms_pieces: response.takes_pieces,
+            };
+            replicas.note_heartbeat(self.target, heartbeat);
             Ok(outcome)
         };
         let limit = self.network.lease;
         let result = tokio::time::timeout(limit, exchange).await;
         let result = result.unwrap_or(Err(Failure::Silent(limit)));
-        let failure = result.as_ref().err().map(ToString::to_string);
-        self.network.replicas.note_heartbeat(self.target, failure);
-        result.inspect_err(|failure| self.check_connection(Lane::Control, failure))
+        result.inspect_err(|failure| {
+            replicas.note_heartbeat(self.target, Heartbeat::Failed(failure.to_string()));
+            self.check_connection(Lane::Control, failure);
+        })
     }
 }
 

@@ -24,8 +24,9 @@ use crate::convert::{
     ConvertError, entry_from_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
+use crate::differing::Differing;
 use crate::identity::{Loss, MemberIdentity};
-use crate::log::LogView;
+use crate::log::{LogView, Syncs};
 use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::{Raft, snapshot_meta};
@@ -62,6 +63,8 @@ pub(crate) struct Service {
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) rollback: Arc<Rollback>,
+    pub(crate) differing: Arc<Differing>,
+    pub(crate) syncs: Syncs,
     pub(crate) log: LogView,
     pub(crate) cluster: watch::Receiver<ClusterState>,
     pub(crate) stopping: watch::Receiver<bool>,
@@ -138,6 +141,14 @@ impl Service {
         let (acknowledged, voted) = (&header.acknowledged, &header.voted);
         self.rollback
             .merge(&header.cluster_id, header.epoch, acknowledged, voted);
+        (self.differing).merge(&header.cluster_id, header.epoch, &header.differing);
+        if self.differing.contains(header.from) {
+            // An older release keeps running, and must neither be elected nor send its snapshot.
+            return Err(Status::permission_denied(format!(
+                "the state of member {} differs from that of the majority",
+                header.from
+            )));
+        }
         match self.rollback.loss() {
             Some(Loss::Entry(_) | Loss::Vote(_)) => {
                 return Err(Status::failed_precondition(format!(
@@ -148,6 +159,9 @@ impl Service {
                 return Err(stopped(format!(
                     "a leader contradicts committed entry {index}"
                 )));
+            }
+            Some(Loss::State(_)) => {
+                return Err(stopped("its state differs from that of the majority"));
             }
             None => {}
         }
@@ -417,15 +431,21 @@ impl pb::raft_server::Raft for Service {
             departures.arrived(leader_id.term, leader_id.voted_for);
         }
         let (arrivals, wants_receipts) = (Arrivals::default(), first.wants_receipts);
+        if !wants_receipts {
+            // Only a heartbeat reports this, and only a stream of entries wants receipts.
+            self.contact.set_behind(first.is_behind);
+        }
         let receipts = arrivals.receipts();
         let requests = decode_stream(first, messages, arrivals.clone(), self);
         let guaranteed_ms = self.timeouts.guaranteed_ms();
         let takes_pieces = !self.timeouts.is_old_release();
+        let syncs = self.syncs.clone();
         let results = self.raft.stream_append(requests).map(move |result| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
                 takes_pieces,
                 received_messages: arrivals.count(),
+                is_syncing: !wants_receipts && syncs.in_flight().is_some(),
                 ..append_response(result.map_err(stopped)?)
             })
         });

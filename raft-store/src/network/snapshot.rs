@@ -36,12 +36,17 @@ pub(super) async fn send_snapshot(
     old_timeout: Duration,
 ) -> Result<pb::SnapshotResponse, Failure> {
     let start = request(Part::Start(start));
-    let response = match send_in_pieces(peer, start.clone(), &snapshot).await {
+    let result = match send_in_pieces(peer, start.clone(), &snapshot).await {
         Err(Failure::Status(status)) if status.code() == Code::Unimplemented => {
-            send_whole(peer, start, &snapshot, old_timeout).await?
+            send_whole(peer, start, &snapshot, old_timeout).await
         }
-        result => result?,
+        result => result,
     };
+    if matches!(&result, Err(Failure::Status(status)) if status.code() == Code::Aborted) {
+        // The member may have found a wrong checksum, and would find it again in every attempt.
+        snapshot.verify().await.map_err(Failure::Disk)?;
+    }
+    let response = result?;
     peer.network.replicas.note_snapshot(peer.target, None);
     Ok(response)
 }

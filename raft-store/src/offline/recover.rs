@@ -75,6 +75,7 @@ fn recover_erased(
     identity.lost_index = 0;
     identity.lost_term = 0;
     identity.contradicted_index = 0;
+    identity.differing_index = 0;
     // The log may not have bound this member to its disk yet.
     cluster.disks.insert(me, identity.disk_id.clone());
     let content = Content {

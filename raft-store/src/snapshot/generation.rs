@@ -2,14 +2,17 @@
 //! snapshot is not the current one any more: a transfer can read them until it ends.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use anyhow::anyhow;
 use bytes::Bytes;
+use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use rocksdb::WriteBatch;
 
 use super::key;
+use crate::blocking::blocking;
 use crate::db::{Db, SM};
 use crate::digest::Digest;
 
@@ -18,6 +21,8 @@ pub(crate) struct Generation {
     pub(super) meta: pb::SnapshotMeta,
     /// Whether this is the current snapshot.
     pub(super) current: AtomicBool,
+    /// The first error from reading it.
+    damage: OnceLock<String>,
 }
 
 impl fmt::Debug for Generation {
@@ -29,21 +34,42 @@ impl fmt::Debug for Generation {
 }
 
 impl Generation {
+    pub(super) fn new(db: Arc<Db>, meta: pb::SnapshotMeta, is_current: bool) -> Self {
+        Self {
+            db,
+            meta,
+            current: is_current.into(),
+            damage: OnceLock::new(),
+        }
+    }
+
     pub(crate) fn meta(&self) -> &pb::SnapshotMeta {
         &self.meta
     }
 
+    /// Returns why this snapshot cannot be read, if a reader has found that out.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        let damage = self.damage.get().map(String::as_str);
+        damage.filter(|_| !faults::is(Fault::DamagedSnapshotKept))
+    }
+
+    fn damaged(&self, error: anyhow::Error) -> anyhow::Error {
+        self.damage.get_or_init(|| format!("{error:#}"));
+        error
+    }
+
     /// Reads the chunk at `index` from disk.
     pub(crate) fn chunk(&self, index: u64) -> anyhow::Result<Bytes> {
-        let key = key::chunk(self.meta.generation, index);
-        let stored = self.db.get(SM, &key)?;
-        let bytes = stored.ok_or_else(|| {
-            anyhow::anyhow!(
-                "chunk {index} of {} of the snapshot is missing",
-                self.meta.chunk_count
-            )
-        })?;
-        Ok(Bytes::from(bytes))
+        let (key, count) = (
+            key::chunk(self.meta.generation, index),
+            self.meta.chunk_count,
+        );
+        let missing = || anyhow!("chunk {index} of {count} of the snapshot is missing");
+        let stored = self
+            .db
+            .get(SM, &key)
+            .and_then(|stored| stored.ok_or_else(missing));
+        stored.map(Bytes::from).map_err(|error| self.damaged(error))
     }
 
     /// Yields all chunks in order. The last one is an error if their checksum is wrong.
@@ -52,13 +78,17 @@ impl Generation {
         (0..self.meta.chunk_count).map(move |index| {
             let chunk = self.chunk(index)?;
             digest.add(&chunk);
-            let is_last = index + 1 == self.meta.chunk_count;
-            anyhow::ensure!(
-                !is_last || digest.value() == self.meta.digest,
-                "the snapshot's checksum does not match; check the disk"
-            );
+            if index + 1 == self.meta.chunk_count && digest.value() != self.meta.digest {
+                let error = anyhow!("the snapshot's checksum does not match; check the disk");
+                return Err(self.damaged(error));
+            }
             Ok(chunk)
         })
+    }
+
+    /// Reads all chunks, and fails if the snapshot is damaged.
+    pub(crate) async fn verify(self: Arc<Self>) -> std::io::Result<()> {
+        blocking(move || self.chunks().try_for_each(|chunk| chunk.map(drop))).await
     }
 }
 

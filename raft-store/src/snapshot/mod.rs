@@ -15,6 +15,26 @@ pub(crate) use writer::SnapshotWriter;
 /// The largest chunk that is accepted. Chunks are stored and sent as the state machine made them.
 pub const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Overwrites or deletes the first chunk of the current snapshot. Returns whether there is one.
+#[cfg(any(test, feature = "simulation"))]
+pub(crate) fn damage(db: &crate::db::Db, deletes: bool) -> anyhow::Result<bool> {
+    use caprock_proto::caprock::raft::SnapshotMeta;
+    use prost::Message;
+
+    use crate::db::SM;
+
+    let Some(meta) = db.get(SM, key::CURRENT)? else {
+        return Ok(false);
+    };
+    let key = key::chunk(SnapshotMeta::decode(meta.as_slice())?.generation, 0);
+    let mut batch = rocksdb::WriteBatch::default();
+    match deletes {
+        true => batch.delete_cf(db.family(SM), key),
+        false => batch.put_cf(db.family(SM), key, b"rotten"),
+    }
+    db.write(batch, true).map(|()| true)
+}
+
 /// Keys of the family `sm`.
 mod key {
     pub(super) const CURRENT: &[u8] = b"current";

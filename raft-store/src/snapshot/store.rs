@@ -8,6 +8,7 @@ use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
 use prost::Message;
 use rocksdb::WriteBatch;
+use tokio::time::Instant;
 
 use super::{Generation, SnapshotWriter, key};
 use crate::db::{Db, SM};
@@ -19,6 +20,8 @@ pub(crate) struct SnapshotStore {
     next_generation: AtomicU64,
     /// The snapshot that is arriving from a leader. It outlives a broken connection.
     arriving: Mutex<Option<Arriving>>,
+    /// The generation of the last snapshot that was found damaged, when that was, and the error.
+    last_damage: Mutex<Option<(u64, Instant, String)>>,
 }
 
 /// The sender's description of a snapshot, and the chunks that have arrived.
@@ -50,19 +53,14 @@ impl SnapshotStore {
         let after = key::chunk(kept + 1, 0);
         batch.delete_range_cf(db.family(SM), after, key::chunk(u64::MAX, u64::MAX));
         db.write(batch, false)?;
-        let current = meta.map(|meta| {
-            Arc::new(Generation {
-                db: db.clone(),
-                meta,
-                current: true.into(),
-            })
-        });
+        let current = meta.map(|meta| Arc::new(Generation::new(db.clone(), meta, true)));
         let next_generation = AtomicU64::new(kept + 1);
         Ok(Self {
             db,
             current: Mutex::new(current),
             next_generation,
             arriving: Mutex::default(),
+            last_damage: Mutex::default(),
         })
     }
 
@@ -71,6 +69,43 @@ impl SnapshotStore {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// Returns whether the current snapshot is known to be damaged, and reports that once.
+    pub(crate) fn needs_repair(&self) -> bool {
+        let current = self.current();
+        let damage = current
+            .as_ref()
+            .and_then(|it| Some((it.meta.generation, it.damage()?)));
+        let Some((generation, error)) = damage else {
+            return false;
+        };
+        let mut last = self
+            .last_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if last.as_ref().is_none_or(|(known, ..)| *known != generation) {
+            tracing::error!(
+                error,
+                "the stored snapshot is damaged; writing a new one from memory. Check the disk"
+            );
+            *last = Some((generation, Instant::now(), error.to_owned()));
+        }
+        true
+    }
+
+    /// Returns when `needs_repair` last found a damaged snapshot, and the error.
+    pub(crate) fn last_damage(&self) -> Option<(Instant, String)> {
+        let last = self
+            .last_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        last.clone().map(|(_, at, error)| (at, error))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn damage(&self, deletes: bool) {
+        assert!(super::damage(&self.db, deletes).unwrap());
     }
 
     pub(crate) fn begin(&self) -> SnapshotWriter {

@@ -1,7 +1,6 @@
 //! Writes the chunks of a new snapshot, which is made here or received from the leader.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
@@ -22,13 +21,8 @@ impl SnapshotWriter {
             generation,
             ..pb::SnapshotMeta::default()
         };
-        let generation = Generation {
-            db,
-            meta,
-            current: AtomicBool::new(false),
-        };
         Self {
-            generation,
+            generation: Generation::new(db, meta, false),
             digest: Digest::default(),
         }
     }

@@ -380,7 +380,7 @@ async fn a_member_is_added_promoted_and_removed() {
         .wait("its place", |status| !status.members.is_empty())
         .await;
     assert_eq!(joined.role, Role::Learner);
-    let promote = async |store: &Store<Lines>| store.promote(2, 1_000, false).await;
+    let promote = async |store: &Store<Lines>| store.promote(2, false).await;
     cluster.change_members(promote).await;
     cluster.members[&2]
         .wait("its vote", |status| status.role == Role::Follower)
@@ -421,7 +421,7 @@ async fn only_the_leader_changes_the_membership() {
     let unknown = 77;
     let answers = [
         store.remove(unknown, false).await,
-        store.promote(unknown, 0, false).await,
+        store.promote(unknown, false).await,
         store
             .add_learner(unknown, cluster.addresses[&leader].clone())
             .await,
@@ -457,7 +457,7 @@ async fn member_that_never_responded_is_not_promoted() {
     let leader = cluster.members[&1].store.clone();
     let address = crate::testing::free_address().await;
     leader.add_learner(2, address.clone()).await.unwrap();
-    let error = leader.promote(2, 1_000, false).await.unwrap_err();
+    let error = leader.promote(2, false).await.unwrap_err();
     assert!(
         matches!(error, MemberError::Refused { member_id: 2, .. }),
         "{error}"
@@ -471,7 +471,7 @@ async fn member_that_never_responded_is_not_promoted() {
     cluster.members[&2]
         .wait("its place", |status| !status.members.is_empty())
         .await;
-    let promote = async |store: &Store<Lines>| store.promote(2, 1_000, false).await;
+    let promote = async |store: &Store<Lines>| store.promote(2, false).await;
     cluster.change_members(promote).await;
     cluster.propose("c").await;
     cluster.all_end_with("c").await;

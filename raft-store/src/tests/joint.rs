@@ -66,7 +66,7 @@ async fn next_leader_finishes_an_interrupted_membership_change() {
     drop(turn);
 
     all_finish(&cluster, 4).await;
-    let promote = async |store: &Store<Lines>| store.promote(learner, 1_000, false).await;
+    let promote = async |store: &Store<Lines>| store.promote(learner, false).await;
     cluster.change_members(promote).await;
     cluster.start(leader).await;
     cluster.propose("b").await;

@@ -17,3 +17,4 @@ mod single;
 mod slow_link;
 mod suite;
 mod timeouts;
+mod usable;

@@ -93,7 +93,7 @@ async fn recovered_cluster_accepts_new_members_but_no_old_id() {
         .wait("its place", |s| s.members.len() == 2)
         .await;
     assert_eq!(joined.epoch, EPOCH);
-    let promote = async |store: &Store<Lines>| store.promote(4, 1_000, false).await;
+    let promote = async |store: &Store<Lines>| store.promote(4, false).await;
     cluster.change_members(promote).await;
     cluster.propose("b").await;
     cluster.stop(4).await;

@@ -90,9 +90,9 @@ async fn snapshot_resumes_after_each_reset_while_the_log_grows() {
     for reached in [1_000_000, 2_000_000] {
         let snapshot = || report(&cluster, 1, 2).snapshot;
         until("progress", || snapshot().is_some_and(|it| it.0 >= reached)).await;
-        let refusal = store.promote(2, u64::MAX, false).await.unwrap_err();
+        let refusal = store.promote(2, false).await.unwrap_err();
         assert!(
-            refusal.to_string().contains("needs a snapshot"),
+            refusal.to_string().contains("wait until it has caught up"),
             "{refusal}"
         );
         for _ in 0..21 {
@@ -120,7 +120,7 @@ async fn proposal_waits_while_its_entry_is_reaching_a_voter() {
     let (mut cluster, _net) = before_a_slow_link(change, 250_000).await;
     join(&mut cluster).await;
     cluster
-        .change_members(async |store| store.promote(2, 10, false).await)
+        .change_members(async |store| store.promote(2, false).await)
         .await;
     let store = &cluster.members[&cluster.leader().await].store;
     let begun = std::time::Instant::now();
