@@ -73,6 +73,8 @@ pub enum What {
     Leaves { member: MemberId },
     /// This member lost its disk: it has to be replaced.
     Wiped { member: MemberId },
+    /// A leader has found that this member's state differs from that of a majority.
+    Differs { member: MemberId },
     /// Committed entries are about to be lost, so the members have two histories from now on.
     Forked,
     /// An action of the fault injector or the operator.
@@ -144,6 +146,7 @@ impl fmt::Display for What {
             Self::Answered { key, answer } => write!(f, "{key} <- {answer}"),
             Self::Leaves { member } => write!(f, "m{member} is to be removed"),
             Self::Wiped { member } => write!(f, "m{member} loses its disk"),
+            Self::Differs { member } => write!(f, "m{member} is found to differ"),
             Self::Forked => f.write_str("the power fails everywhere, and a disk is rolled back"),
             Self::Note(text) => write!(f, "** {text}"),
         }

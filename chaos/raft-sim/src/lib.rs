@@ -20,9 +20,10 @@
 //! thread. `batch` starts a process for each seed.
 //!
 //! Reading order: `run`, `plan`, `world`, `member`, `machine`, `disks`, `nemesis` with
-//! `network`, `uplink` and `aim`, `client`, `workload`, `operator`, `event`, then `oracles`, one
-//! file for each promise.
+//! `network`, `uplink`, `narrow` and `aim`, `ailments`, `client`, `workload`, `operator`, `event`,
+//! then `oracles`, one file for each promise.
 
+mod ailments;
 mod aim;
 mod batch;
 mod call;
@@ -32,6 +33,7 @@ mod event;
 mod large_entries;
 mod machine;
 mod member;
+mod narrow;
 mod nemesis;
 mod network;
 mod operator;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_model::Role as ResourceRole;
 use caprock_raft_store::{
-    MemberError, MemberId, Options, ProposeError, Status, Store, TransferError,
+    Finding, MemberError, MemberId, Options, ProposeError, Status, Store, TransferError,
 };
 use futures::stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -22,6 +22,9 @@ use crate::event::{View, What};
 use crate::large_entries;
 use crate::machine::{Machine, Shared, first_of, rejection_of};
 use crate::world::World;
+
+/// The interval between comparisons of the members' digests.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs one member's process until its store stops by itself.
 pub async fn run(id: MemberId, world: World) -> turmoil::Result {
@@ -46,6 +49,7 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     tokio::spawn(serve_clients(clients, store.clone(), registry));
     tokio::spawn(watch_lease(id, store.clone(), world.clone()));
     tokio::spawn(watch_status(id, life, store.clone(), world.clone()));
+    tokio::spawn(compare_digests(store.clone(), world.clone()));
     let reason = store.failed().await;
     world.set_lease(id, false);
     world.note_stopped(id, without_path(&reason));
@@ -90,6 +94,20 @@ fn options(id: MemberId, world: &World) -> Options {
         install_snapshot_timeout_ms: 5_000,
         world: Some(world.surroundings(id)),
         ..Options::default()
+    }
+}
+
+/// Compares the digests of the usable members, as a leading master does.
+async fn compare_digests(store: Store<Machine>, world: World) {
+    loop {
+        tokio::time::sleep(COMPARISON_INTERVAL).await;
+        let digest = |id| (id, Bytes::from(world.digest(id).to_string()));
+        let digests = store.usable_members().into_iter().map(digest).collect();
+        for (id, finding) in store.compare_states(store.status().applied_index, &digests) {
+            if finding == Finding::Differs {
+                world.note_differing(id);
+            }
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Injects the faults that the seed chooses: network partitions, crashes with data loss, and slow
-//! disks. From `heal_at_ms` on, there are no faults.
+//! Injects the faults that the seed chooses: network partitions, lost packets, crashes with data
+//! loss, and slow or hung disks. From `heal_at_ms` on, there are no faults.
 
 mod outage;
 
@@ -144,6 +144,9 @@ impl Nemesis {
             match wish {
                 OperatorRequest::Start(id) => self.start(sim, id)?,
                 OperatorRequest::Retire(id) => self.retire(sim, id)?,
+                OperatorRequest::Restart { id, down_ms } => {
+                    self.doom(sim, id, Loss::Nothing, (down_ms, down_ms));
+                }
             }
         }
         let due = self.doomed.iter().filter(|(_, doom)| doom.due_ms <= now_ms);
@@ -257,6 +260,18 @@ impl Nemesis {
                 self.note(format!("messages take up to {latency_ms} ms"));
                 sim.set_max_message_latency(Duration::from_millis(latency_ms));
                 self.slow_links_until_ms = Some(now_ms + self.rng.between(300, 2_000));
+            }
+            72..76 => {
+                if let Some(victim) = self.victim() {
+                    let until_ms = self
+                        .plan
+                        .heal_at_ms
+                        .min(now_ms + self.rng.between(500, 7_000));
+                    match self.rng.chance(50) {
+                        true => self.world.hang_disk(victim, until_ms),
+                        false => self.world.narrow_link(victim, until_ms),
+                    }
+                }
             }
             _ => {
                 let blow = TargetedFault::draw(&mut self.rng);

@@ -8,7 +8,7 @@ use caprock_raft_store::MemberId;
 
 use crate::call::{Request, Response, ask};
 use crate::event::What;
-use crate::plan::{MEMBERS_MAX, Scenario};
+use crate::plan::MEMBERS_MAX;
 use crate::rng::Rng;
 use crate::world::{OperatorRequest, World};
 
@@ -60,7 +60,7 @@ impl Operator {
 
     async fn act(&mut self, changes_members: bool) {
         match self.rng.between(0, 9) {
-            0..3 if self.world.plan().scenario == Scenario::Calm => {}
+            0..3 if self.world.plan().scenario.keeps_its_leader() => {}
             0..3 => {
                 self.note("operator: transfer leadership".to_owned());
                 self.insist(&Request::Transfer, 5).await;
@@ -69,7 +69,7 @@ impl Operator {
                 self.insist(&Request::Snapshot, 3).await;
             }
             5..8 if changes_members && self.voters.len() < VOTERS_MAX => self.grow().await,
-            _ if self.world.plan().scenario == Scenario::Calm => {}
+            _ if self.world.plan().scenario.keeps_its_leader() => {}
             _ if changes_members && self.voters.len() > VOTERS_MIN => {
                 let voters: Vec<MemberId> = self.voters.iter().copied().collect();
                 if let Some(id) = self.rng.pick(&voters) {

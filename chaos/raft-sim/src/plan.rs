@@ -20,6 +20,23 @@ pub enum Scenario {
     Calm,
     /// Random faults, then a rollback while all members are down
     Outage,
+    /// The leader's link loses large packets, and no other fault occurs
+    LargePacketsLost,
+    /// The disks of a minority hang while the membership is changed
+    HungDisk,
+    /// The disks of all followers hang for a while, which must not cause an election
+    StalledFollowers,
+    /// The state of one member differs, or the digests of all do
+    DifferingMember,
+    /// The leader's snapshot is damaged when the quorum needs it
+    DamagedSnapshot,
+}
+
+impl Scenario {
+    /// Returns whether the first leader must lead to the end.
+    pub(crate) fn keeps_its_leader(self) -> bool {
+        matches!(self, Self::Calm | Self::StalledFollowers)
+    }
 }
 
 /// Settings that replace the seed's choice.
@@ -125,8 +142,13 @@ impl Plan {
         let scenario = match rng.between(0, 99) {
             // Timers that were asked for must not be replaced by those of a scenario.
             _ if choices.timers.is_some() => Scenario::Faults,
-            0..55 => Scenario::Faults,
-            55..80 => Scenario::SlowLinks,
+            0..41 => Scenario::Faults,
+            41..43 => Scenario::StalledFollowers,
+            43..48 => Scenario::LargePacketsLost,
+            48..55 => Scenario::HungDisk,
+            55..72 => Scenario::SlowLinks,
+            72..76 => Scenario::DifferingMember,
+            76..80 => Scenario::DamagedSnapshot,
             80..87 => Scenario::Calm,
             _ => Scenario::Outage,
         };
@@ -139,6 +161,23 @@ impl Plan {
         Self {
             timers: choices.timers.unwrap_or(plan.timers),
             ..plan
+        }
+    }
+
+    /// Returns whether the nemesis injects faults, which may hit a majority.
+    pub fn has_random_faults(&self) -> bool {
+        self.faults_from_ms != u64::MAX
+    }
+
+    /// Returns this plan with default timers and no random faults.
+    fn undisturbed(self) -> Self {
+        Self {
+            loss_ppm: 0,
+            faults_from_ms: u64::MAX,
+            wipe_from_ms: None,
+            rollback_from_ms: None,
+            timers: Timers::Adaptive,
+            ..self
         }
     }
 
@@ -164,13 +203,24 @@ impl Plan {
             Scenario::SlowLinks => slow_links,
             Scenario::Calm => Self {
                 latency_ms: (1, 8),
-                loss_ppm: 0,
                 sync_us: (200, 3_000),
-                faults_from_ms: u64::MAX,
-                wipe_from_ms: None,
-                rollback_from_ms: None,
-                timers: Timers::Adaptive,
-                ..slow_links
+                ..slow_links.undisturbed()
+            },
+            Scenario::StalledFollowers => Self {
+                latency_ms: (1, 8),
+                sync_us: (200, 3_000),
+                changes_members: false,
+                ..self.undisturbed()
+            },
+            Scenario::LargePacketsLost => self.undisturbed(),
+            Scenario::HungDisk | Scenario::DifferingMember => Self {
+                changes_members: false,
+                ..self.undisturbed()
+            },
+            Scenario::DamagedSnapshot => Self {
+                members: 3,
+                changes_members: false,
+                ..self.undisturbed()
             },
             Scenario::Outage => Self {
                 members: 3,

@@ -14,7 +14,7 @@ use crate::nemesis::Nemesis;
 use crate::oracles::{End, Oracles};
 use crate::plan::{CLIENTS, Choices, Plan};
 use crate::world::World;
-use crate::{client, large_entries, member, operator};
+use crate::{ailments, client, large_entries, member, operator};
 
 /// The interval between checks whether the cluster is idle. A check may read all logs.
 const IDLE_CHECK_MS: u64 = 50;
@@ -61,6 +61,9 @@ pub fn run(
     sim.client(OPERATOR_HOST, operator::run(world.clone()));
     if plan.bytes_per_second.is_some() {
         sim.client("large-entries", large_entries::run(world.clone()));
+    }
+    if !plan.has_random_faults() {
+        sim.client("ailments", ailments::run(world.clone()));
     }
     let watched = world.clone();
     sim.host("watchdogs", move || member::watchdogs(watched.clone()));

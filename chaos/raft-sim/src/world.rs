@@ -13,6 +13,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::event::{Event, What};
+use crate::narrow::Narrow;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::timers::MemberTimers;
@@ -25,6 +26,8 @@ pub enum OperatorRequest {
     Start(MemberId),
     /// Stop this removed member permanently.
     Retire(MemberId),
+    /// Kill this member's process, and start it again after this time.
+    Restart { id: MemberId, down_ms: u64 },
 }
 
 /// A handle to the shared state.
@@ -50,6 +53,11 @@ struct Inner {
     frozen: Option<(MemberId, u64)>,
     /// For each member, the time in microseconds at which its outgoing queue will be empty.
     uplinks: BTreeMap<MemberId, u64>,
+    /// For each member, the time until which its link loses large packets.
+    narrow_until_ms: BTreeMap<MemberId, u64>,
+    /// The digests that are not the usual 0.
+    digests: BTreeMap<MemberId, u64>,
+    found_differing: BTreeSet<MemberId>,
     idle_clients: u64,
 }
 
@@ -60,6 +68,7 @@ struct DiskState {
     open: Option<Disk>,
     rng: Rng,
     slow_until_ms: u64,
+    hangs_until_ms: u64,
 }
 
 impl World {
@@ -79,6 +88,9 @@ impl World {
             is_forked: false,
             frozen: None,
             uplinks: BTreeMap::new(),
+            narrow_until_ms: BTreeMap::new(),
+            digests: BTreeMap::new(),
+            found_differing: BTreeSet::new(),
             idle_clients: 0,
         })))
     }
@@ -134,6 +146,7 @@ impl World {
             open: None,
             rng,
             slow_until_ms: 0,
+            hangs_until_ms: 0,
         });
         state.directory = directory;
         state.life += 1;
@@ -166,6 +179,52 @@ impl World {
         if let Some(state) = self.get().disks.get_mut(&id) {
             state.slow_until_ms = until_ms;
         }
+    }
+
+    /// Makes the member's syncs wait until the given time.
+    pub fn hang_disk(&self, id: MemberId, until_ms: u64) {
+        self.record(What::Note(format!(
+            "the disk of m{id} hangs until {until_ms}"
+        )));
+        if let Some(state) = self.get().disks.get_mut(&id) {
+            state.hangs_until_ms = until_ms;
+        }
+    }
+
+    /// Makes the member's link lose large packets until the given time.
+    pub fn narrow_link(&self, id: MemberId, until_ms: u64) {
+        self.record(What::Note(format!(
+            "m{id} loses large packets until {until_ms}"
+        )));
+        self.get().narrow_until_ms.insert(id, until_ms);
+    }
+
+    /// Returns whether the member's link loses large packets.
+    pub fn is_link_narrow(&self, id: MemberId) -> bool {
+        let inner = self.get();
+        inner.narrow_until_ms.get(&id) > Some(&inner.now_ms)
+    }
+
+    /// Gives the member another digest than the others. Its registry stays correct, so that the
+    /// other oracles still apply.
+    pub fn set_digest(&self, id: MemberId, digest: u64) {
+        self.get().digests.insert(id, digest);
+    }
+
+    /// Returns the digest that the member reports in a comparison.
+    pub fn digest(&self, id: MemberId) -> u64 {
+        self.get().digests.get(&id).copied().unwrap_or(0)
+    }
+
+    /// Records the result of a comparison.
+    pub fn note_differing(&self, id: MemberId) {
+        self.record(What::Differs { member: id });
+        self.get().found_differing.insert(id);
+    }
+
+    /// Returns whether a leader has found that the member's state differs.
+    pub fn is_found_differing(&self, id: MemberId) -> bool {
+        self.get().found_differing.contains(&id)
     }
 
     /// Records whether the member holds the leader's lease.
@@ -248,13 +307,17 @@ impl World {
     }
 
     /// Records that a member has stopped by itself. The operator replaces a member that correctly
-    /// reports a rollback; one that neither reports it nor catches up fails the liveness oracle.
+    /// reports a rollback or a state that differs; one that neither reports it nor catches up fails
+    /// the liveness oracle.
     pub fn note_stopped(&self, id: MemberId, reason: String) {
-        let is_rolled_back = {
+        let (is_rolled_back, is_only_odd_one) = {
             let inner = self.get();
-            inner.is_forked || inner.rolled_back == Some(id)
+            let is_rolled_back = inner.is_forked || inner.rolled_back == Some(id);
+            (is_rolled_back, inner.digests.keys().eq([&id]))
         };
-        if is_rolled_back && reason.contains("rolled back") && !self.wiped().contains(&id) {
+        let is_correct = (is_rolled_back && reason.contains("rolled back"))
+            || (is_only_odd_one && reason.contains("differed from that of the majority"));
+        if is_correct && !self.wiped().contains(&id) {
             self.note_wiped(id);
         }
         self.record(What::Stopped { member: id, reason });
@@ -291,7 +354,8 @@ impl World {
             return Duration::ZERO;
         };
         let factor = if state.slow_until_ms > now_ms { 50 } else { 1 };
-        Duration::from_micros(state.rng.between(low, high) * factor)
+        let hang = Duration::from_millis(state.hangs_until_ms.saturating_sub(now_ms));
+        hang + Duration::from_micros(state.rng.between(low, high) * factor)
     }
 }
 
@@ -307,10 +371,11 @@ impl simulation::World for Environment {
         let (id, world) = (self.id, self.world.clone());
         async move {
             let stream = turmoil::net::TcpStream::connect(address).await?;
-            Ok(match world.plan().bytes_per_second {
-                Some(_) => Box::new(Queued::new(stream, id, world)) as Box<dyn Connection>,
+            let connection = match world.plan().bytes_per_second {
+                Some(_) => Box::new(Queued::new(stream, id, world.clone())) as Box<dyn Connection>,
                 None => Box::new(stream),
-            })
+            };
+            Ok(Box::new(Narrow::new(connection, id, world)) as Box<dyn Connection>)
         }
         .boxed()
     }

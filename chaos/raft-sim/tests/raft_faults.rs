@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+const PROGRESS: &str = "a usable majority commits";
+
 /// Runs seeds with the fault until one fails, which must violate the given property.
 fn finds(fault: &str, choice: &str, property: &str) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_caprock-raft-sim"));
@@ -42,4 +44,36 @@ fn read_under_a_frozen_lease_is_found() {
 #[test]
 fn campaign_within_an_earlier_guarantee_is_found() {
     finds("CampaignEarly", "--timers=lowered", "one lease");
+}
+
+#[test]
+fn leader_that_stays_although_its_entries_are_lost_is_found() {
+    finds(
+        "StarvingLeaderStays",
+        "--scenario=large-packets-lost",
+        PROGRESS,
+    );
+}
+
+#[test]
+fn membership_change_that_relies_on_a_hung_disk_is_found() {
+    finds("AnsweringIsUsable", "--scenario=hung-disk", PROGRESS);
+}
+
+#[test]
+fn differing_member_that_keeps_running_is_found() {
+    finds(
+        "DifferenceIgnored",
+        "--scenario=differing-member",
+        "a member that differs stops",
+    );
+}
+
+#[test]
+fn damaged_snapshot_that_is_kept_is_found() {
+    finds(
+        "DamagedSnapshotKept",
+        "--scenario=damaged-snapshot",
+        PROGRESS,
+    );
 }

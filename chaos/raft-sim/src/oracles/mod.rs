@@ -5,12 +5,14 @@ mod agreement;
 mod bounded_log;
 mod contiguous_log;
 mod converged;
+mod differing;
 mod exactly_once;
 mod history;
 mod linearizable;
 mod liveness;
 mod monotone;
 mod one_leader;
+mod progress;
 mod replaced;
 mod sound;
 mod stable_leader;
@@ -22,7 +24,7 @@ use anyhow::{Result, anyhow, bail};
 use caprock_raft_store::MemberId;
 
 use crate::event::{Event, What};
-use crate::plan::{Plan, Scenario};
+use crate::plan::Plan;
 use history::History;
 
 /// The final state, once the cluster is idle.
@@ -82,9 +84,14 @@ impl Oracles {
                 Box::new(sound::Sound),
                 Box::new(contiguous_log::ContiguousLog),
                 Box::new(replaced::Replaced::default()),
+                Box::new(differing::DifferingStops::default()),
             ],
         };
-        if plan.scenario == Scenario::Calm {
+        if !plan.has_random_faults() {
+            let progress = progress::Progress::until(plan.workload_end_ms);
+            oracles.others.push(Box::new(progress));
+        }
+        if plan.scenario.keeps_its_leader() {
             oracles
                 .others
                 .push(Box::new(stable_leader::StableLeader::default()));

@@ -1,4 +1,4 @@
-//! Without faults the first leader stays, however much data is in transit.
+//! The first leader stays, however much data is in transit and however long followers take to sync.
 
 use anyhow::{Result, bail};
 

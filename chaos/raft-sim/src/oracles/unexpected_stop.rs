@@ -1,5 +1,5 @@
-//! A member may stop by itself only if it lost its disk or is being removed. In those cases it is
-//! expected to stop.
+//! A member may stop by itself only if it lost its disk, has a state that differs, or is being
+//! removed. In those cases it is expected to stop.
 
 use std::collections::BTreeSet;
 
