@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::acks::Acks;
@@ -50,4 +50,11 @@ pub(crate) fn lease_left(
     let voters = metrics.membership_config.membership().get_joint_config();
     let end = acks.lease_end(metrics.current_term, metrics.id, voters, now + longest)?;
     (end > now).then(|| end - now)
+}
+
+/// Returns whether the engine refuses writes because its own lease, of this fixed length, has
+/// expired or is about to.
+pub(crate) fn engine_refuses_writes(metrics: &Metrics, lease: Duration) -> bool {
+    let age = metrics.last_quorum_acked.map(|at| at.elapsed());
+    leads(metrics) && !is_only_voter(metrics) && age.is_none_or(|age| age >= lease * 9 / 10)
 }

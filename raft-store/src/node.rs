@@ -23,7 +23,7 @@ use crate::contradiction::Landmark;
 use crate::deferral::Deferral;
 use crate::differing::Differing;
 use crate::identity::MemberIdentity;
-use crate::lease::{followed_at, lease_left};
+use crate::lease::{engine_refuses_writes, followed_at, lease_left};
 use crate::log::{LogView, Syncs};
 use crate::machine::AnyOutcome;
 use crate::network::Channels;
@@ -86,6 +86,8 @@ pub(crate) struct Node {
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) snapshots: Arc<Mutex<Option<Arc<SnapshotStore>>>>,
     pub(crate) proposals: Semaphore,
+    /// Keeps the writes that wait for the engine's lease in order.
+    pub(crate) waiting_writes: tokio::sync::Mutex<()>,
     pub(crate) tasks: Mutex<Vec<AbortHandle>>,
     pub(crate) closed: watch::Receiver<()>,
 }
@@ -164,7 +166,9 @@ impl Node {
         let unknown = |reason: String| ProposeError::Unknown { reason };
         let limit = Duration::from_millis(self.options.propose_timeout_ms);
         let applied = async {
+            let turn = self.wait_for_engine_lease().await;
             request.await.map_err(|error| unknown(error.to_string()))?;
+            drop(turn);
             answer
                 .await
                 .map_err(|_| unknown("Raft has stopped".to_owned()))
@@ -187,6 +191,22 @@ impl Node {
             }),
             Err(error) => Err(unknown(error.to_string())),
         }
+    }
+
+    /// Waits until the engine accepts writes, as long as this leader is followed. The engine has one
+    /// heartbeat in flight, so its lease lapses between slow responses. The caller holds the result
+    /// until it has submitted its write.
+    async fn wait_for_engine_lease(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let lease = Duration::from_millis(self.options.lease_ms());
+        let refuses = || engine_refuses_writes(&self.raft.metrics().borrow_watched(), lease);
+        if self.waiting_writes.try_lock().is_ok() && !refuses() {
+            return None;
+        }
+        let turn = self.waiting_writes.lock().await;
+        while refuses() && self.is_followed() {
+            tokio::time::sleep(FOLLOWED_POLL).await;
+        }
+        Some(turn)
     }
 
     /// Waits until `limit` has passed, both from now and since bulk data last reached a voter.

@@ -148,6 +148,7 @@ impl Node {
             stopping: watch::Sender::new(false),
             snapshots: Arc::new(Mutex::new(Some(snapshots))),
             proposals: Semaphore::new(options.max_in_flight_proposals),
+            waiting_writes: tokio::sync::Mutex::default(),
             tasks: Mutex::new(Vec::new()),
             closed,
             options,

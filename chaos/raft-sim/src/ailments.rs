@@ -34,6 +34,7 @@ pub async fn run(world: World) -> turmoil::Result {
         Scenario::LargePacketsLost => ailments.lose_large_packets().await,
         Scenario::HungDisk => ailments.change_members_while_disks_hang().await,
         Scenario::StalledFollowers => ailments.stall_the_followers().await,
+        Scenario::LongRoundTrips => ailments.lengthen_round_trips().await,
         Scenario::DifferingMember => ailments.make_a_state_differ().await,
         Scenario::DamagedSnapshot => ailments.damage_a_needed_snapshot().await?,
         Scenario::Faults | Scenario::SlowLinks | Scenario::Calm | Scenario::Outage => {}
@@ -89,6 +90,15 @@ impl Ailments {
             self.world.hang_disk(id, until_ms);
         }
         self.write_large_entry(leader).await;
+    }
+
+    /// The engine's lease then lapses between heartbeats. The delay grows in steps, which the
+    /// adaptive election timeout can follow.
+    async fn lengthen_round_trips(&mut self) {
+        for one_way_ms in [20, 40, 60, 80] {
+            self.world.wish(OperatorRequest::Delay { one_way_ms });
+            self.pause(500, 500).await;
+        }
     }
 
     async fn write_large_entry(&mut self, leader: MemberId) {

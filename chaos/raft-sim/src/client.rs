@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 
 use crate::call::{Operation, Request, Response, ask};
 use crate::event::{Answer, What};
-use crate::plan::MEMBERS_MAX;
+use crate::plan::{MEMBERS_MAX, Scenario};
 use crate::rng::Rng;
 use crate::workload::Workload;
 use crate::world::World;
@@ -24,6 +24,9 @@ pub async fn run(client: u64, world: World) -> turmoil::Result {
     let mut rng = Rng::new(plan.seed).fork(100 + client);
     let mut workload = Workload::new(client, rng.fork(1));
     let mut target = 1 + client % plan.members;
+    // Acknowledged entries renew a lease too, so only a light load depends on heartbeats.
+    let is_light = plan.scenario == Scenario::LongRoundTrips;
+    let pause_max_ms = if is_light { 1_500 } else { 40 };
     while world.now_ms() < plan.workload_end_ms {
         let operation = workload.next(world.now_ms());
         world.record(What::Invoked(operation.clone()));
@@ -37,7 +40,7 @@ pub async fn run(client: u64, world: World) -> turmoil::Result {
             key: operation.key,
             answer,
         });
-        tokio::time::sleep(Duration::from_millis(rng.between(0, 40))).await;
+        tokio::time::sleep(Duration::from_millis(rng.between(0, pause_max_ms))).await;
     }
     world.note_client_idle();
     Ok(())

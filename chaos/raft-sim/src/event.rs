@@ -69,6 +69,8 @@ pub enum What {
     Invoked(Operation),
     /// The client learned the outcome.
     Answered { key: String, answer: Answer },
+    /// This member has refused a write although it leads.
+    Refused { member: MemberId },
     /// This member is being removed, so it may stop by itself.
     Leaves { member: MemberId },
     /// This member lost its disk: it has to be replaced.
@@ -144,6 +146,7 @@ impl fmt::Display for What {
             }
             Self::Invoked(operation) => write!(f, "{} -> {}", operation.key, operation.text),
             Self::Answered { key, answer } => write!(f, "{key} <- {answer}"),
+            Self::Refused { member } => write!(f, "m{member} leads, but refuses a write"),
             Self::Leaves { member } => write!(f, "m{member} is to be removed"),
             Self::Wiped { member } => write!(f, "m{member} loses its disk"),
             Self::Differs { member } => write!(f, "m{member} is found to differ"),

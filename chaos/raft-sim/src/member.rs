@@ -46,7 +46,12 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     };
     let server = tonic::transport::Server::builder().add_routes(store.routes());
     tokio::spawn(server.serve_with_incoming(incoming(peers)));
-    tokio::spawn(serve_clients(clients, store.clone(), registry));
+    tokio::spawn(serve_clients(
+        clients,
+        store.clone(),
+        registry,
+        world.clone(),
+    ));
     tokio::spawn(watch_lease(id, store.clone(), world.clone()));
     tokio::spawn(watch_status(id, life, store.clone(), world.clone()));
     tokio::spawn(compare_digests(store.clone(), world.clone()));
@@ -151,13 +156,27 @@ fn view(status: &Status) -> View {
     }
 }
 
-async fn serve_clients(listener: TcpListener, store: Store<Machine>, registry: Shared) {
+async fn serve_clients(
+    listener: TcpListener,
+    store: Store<Machine>,
+    registry: Shared,
+    world: World,
+) {
     while let Ok((mut stream, _)) = listener.accept().await {
-        let (store, registry) = (store.clone(), registry.clone());
+        let (store, registry, world) = (store.clone(), registry.clone(), world.clone());
         tokio::spawn(async move {
             // The client handles a broken connection.
             if let Ok(request) = receive(&mut stream).await {
+                let is_write = matches!(request, Request::Write(_));
                 let response = answer(&store, &registry, request).await;
+                if is_write && matches!(response, Response::NotLeader(_)) {
+                    let status = store.status();
+                    if status.is_leader() {
+                        world.record(What::Refused {
+                            member: status.member_id,
+                        });
+                    }
+                }
                 drop(send(&mut stream, &response).await);
             }
         });

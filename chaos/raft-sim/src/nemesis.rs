@@ -144,6 +144,9 @@ impl Nemesis {
             match wish {
                 OperatorRequest::Start(id) => self.start(sim, id)?,
                 OperatorRequest::Retire(id) => self.retire(sim, id)?,
+                OperatorRequest::Delay { one_way_ms } => {
+                    Network::delay(sim, &self.present, Duration::from_millis(one_way_ms));
+                }
                 OperatorRequest::Restart { id, down_ms } => {
                     self.doom(sim, id, Loss::Nothing, (down_ms, down_ms));
                 }

@@ -1,6 +1,7 @@
 //! The links between members: partitions, and the silence of a machine that loses power.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use caprock_raft_store::MemberId;
 use turmoil::Sim;
@@ -66,6 +67,15 @@ impl Network {
         for a in members {
             for b in members.range(a + 1..) {
                 sim.release(host(*a), host(*b));
+            }
+        }
+    }
+
+    /// Gives all links between the members this latency.
+    pub fn delay(sim: &Sim<'_>, members: &BTreeSet<MemberId>, latency: Duration) {
+        for a in members {
+            for b in members.range(a + 1..) {
+                sim.set_link_latency(host(*a), host(*b), latency);
             }
         }
     }

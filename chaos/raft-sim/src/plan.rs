@@ -26,6 +26,8 @@ pub enum Scenario {
     HungDisk,
     /// The disks of all followers hang for a while, which must not cause an election
     StalledFollowers,
+    /// Round trips grow to 160 ms under a light load, which must cost no write and no election
+    LongRoundTrips,
     /// The state of one member differs, or the digests of all do
     DifferingMember,
     /// The leader's snapshot is damaged when the quorum needs it
@@ -35,7 +37,10 @@ pub enum Scenario {
 impl Scenario {
     /// Returns whether the first leader must lead to the end.
     pub(crate) fn keeps_its_leader(self) -> bool {
-        matches!(self, Self::Calm | Self::StalledFollowers)
+        matches!(
+            self,
+            Self::Calm | Self::StalledFollowers | Self::LongRoundTrips
+        )
     }
 }
 
@@ -142,7 +147,8 @@ impl Plan {
         let scenario = match rng.between(0, 99) {
             // Timers that were asked for must not be replaced by those of a scenario.
             _ if choices.timers.is_some() => Scenario::Faults,
-            0..41 => Scenario::Faults,
+            0..39 => Scenario::Faults,
+            39..41 => Scenario::LongRoundTrips,
             41..43 => Scenario::StalledFollowers,
             43..48 => Scenario::LargePacketsLost,
             48..55 => Scenario::HungDisk,
@@ -206,7 +212,7 @@ impl Plan {
                 sync_us: (200, 3_000),
                 ..slow_links.undisturbed()
             },
-            Scenario::StalledFollowers => Self {
+            Scenario::StalledFollowers | Scenario::LongRoundTrips => Self {
                 latency_ms: (1, 8),
                 sync_us: (200, 3_000),
                 changes_members: false,

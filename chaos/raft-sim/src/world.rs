@@ -28,6 +28,8 @@ pub enum OperatorRequest {
     Retire(MemberId),
     /// Kill this member's process, and start it again after this time.
     Restart { id: MemberId, down_ms: u64 },
+    /// Delay every message between members by this time.
+    Delay { one_way_ms: u64 },
 }
 
 /// A handle to the shared state.

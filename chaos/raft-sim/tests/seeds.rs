@@ -46,6 +46,17 @@ fn a_seed_gives_the_same_trace_in_two_processes() {
     assert!(first != replay("2"), "the seed has no effect");
 }
 
+#[test]
+fn leader_stays_and_accepts_writes_while_its_followers_are_slow() {
+    for scenario in ["stalled-followers", "long-round-trips"] {
+        let mut command = Command::new(PROGRAM);
+        command.args(["run", "--seeds=2", "--scenario", scenario]);
+        let output = command.output().expect("the simulator can be started");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{scenario}: {text}");
+    }
+}
+
 /// Runs seeds with these timers until one fails, and returns the output.
 fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
     let mut command = Command::new(PROGRAM);

@@ -1,4 +1,5 @@
-//! The first leader stays, however much data is in transit and however long followers take to sync.
+//! The first leader stays and accepts every write, however much data is in transit and however long
+//! followers take to sync or to answer.
 
 use anyhow::{Result, bail};
 
@@ -20,6 +21,11 @@ impl Oracle for StableLeader {
     }
 
     fn observe(&mut self, event: &Event, _history: &History) -> Result<()> {
+        if let What::Refused { member } = event.what
+            && event.at_ms > FORMED_BY_MS
+        {
+            bail!("m{member} leads, but refuses a write at {} ms", event.at_ms);
+        }
         if let What::Status { member, view, .. } = &event.what
             && view.term > self.term
         {
