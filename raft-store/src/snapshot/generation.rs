@@ -13,7 +13,7 @@ use rocksdb::WriteBatch;
 
 use super::key;
 use crate::blocking::blocking;
-use crate::db::{Db, SM};
+use crate::db::{Db, SM, describe};
 use crate::digest::Digest;
 
 pub(crate) struct Generation {
@@ -60,16 +60,19 @@ impl Generation {
 
     /// Reads the chunk at `index` from disk.
     pub(crate) fn chunk(&self, index: u64) -> anyhow::Result<Bytes> {
-        let (key, count) = (
-            key::chunk(self.meta.generation, index),
-            self.meta.chunk_count,
-        );
-        let missing = || anyhow!("chunk {index} of {count} of the snapshot is missing");
-        let stored = self
-            .db
-            .get(SM, &key)
-            .and_then(|stored| stored.ok_or_else(missing));
-        stored.map(Bytes::from).map_err(|error| self.damaged(error))
+        let key = key::chunk(self.meta.generation, index);
+        match self.db.rocks().get_cf(self.db.family(SM), key) {
+            Ok(Some(stored)) => Ok(Bytes::from(stored)),
+            Ok(None) => Err(self.damaged(anyhow!(
+                "chunk {index} of {} of the snapshot is missing",
+                self.meta.chunk_count
+            ))),
+            Err(error) => {
+                // The advice to replace the member applies only if it has no state in memory.
+                self.damage.get_or_init(|| error.to_string());
+                Err(anyhow!(describe(&error)))
+            }
+        }
     }
 
     /// Yields all chunks in order. The last one is an error if their checksum is wrong.
