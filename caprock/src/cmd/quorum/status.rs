@@ -111,11 +111,11 @@ impl MemberRow {
         if self.rolled_back {
             return "stopped because its disk was rolled back; replace this member".to_owned();
         }
-        if let Some(error) = &self.error {
-            return error.clone();
-        }
         if self.state_differs {
             return "its state differs from the others'; see `caprock events`".to_owned();
+        }
+        if let Some(error) = &self.error {
+            return error.clone();
         }
         if self.role == DEPOSED {
             return "led an earlier term, and is unaware of the current one".to_owned();
