@@ -35,7 +35,7 @@ impl Report {
         }
     }
 
-    pub fn markdown(&self) -> String {
+    fn summary(&self) -> String {
         let mut text = format!(
             "Medians of processor time, taken in {} s on a machine with {} processors; its load \
              was {} before.\n\n",
@@ -49,6 +49,12 @@ impl Report {
         for one in &self.comparisons {
             let _ = writeln!(text, "{}", comparison(one));
         }
+        text
+    }
+
+    /// Returns the summary, followed by every figure.
+    pub fn markdown(&self) -> String {
+        let mut text = self.summary();
         self.table(&mut text, "Cycle from idle", |point| Some(point.cycle));
         self.table(&mut text, "One-agent event", |point| point.event);
         self.table(&mut text, "Storm of declined offers", |point| {
@@ -86,7 +92,7 @@ impl Report {
         let missing = || std::io::Error::other("no place for figures in performance.md");
         let (before, rest) = text.split_once(BEGIN).ok_or_else(missing)?;
         let (_, after) = rest.split_once(END).ok_or_else(missing)?;
-        let figures = self.markdown();
+        let figures = self.summary();
         std::fs::write(page, format!("{before}{BEGIN}\n{figures}\n{END}{after}"))?;
         let plot = directory.join("images/allocation.svg");
         std::fs::write(plot, chart::svg(&self.points))
