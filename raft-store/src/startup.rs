@@ -91,6 +91,7 @@ impl Node {
         let sizes = Arc::new(LogSizes::new(options.snapshot_every_bytes));
         let mut state = StateStore::new(machine, snapshots.clone(), identity.clone());
         state.record_sizes(sizes.clone());
+        state.simulate_syncs(options.world.clone());
         let replicas = Arc::new(Replicas::new(options.recently()));
         let deferral = Arc::new(Deferral::new(replicas.clone()));
         state.defer_snapshots(deferral.clone());

@@ -24,6 +24,7 @@ use crate::determinism;
 use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
 use crate::log_sizes::LogSizes;
 use crate::machine::{Committed, ErasedMachine, FrozenState};
+use crate::simulation::World;
 use crate::snapshot::{Generation, Pace, SnapshotStore};
 use crate::types::{
     ClusterState, Command, LogId, Membership, Payload, Reply, SnapshotMeta, StoredMembership,
@@ -52,6 +53,7 @@ pub(crate) struct StateStore {
     identity: Arc<MemberIdentity>,
     sizes: Option<Arc<LogSizes>>,
     deferral: Option<Arc<Deferral>>,
+    world: Option<Arc<dyn World>>,
     /// The state before the last command. It is used only in a build with injected faults.
     stale: Mutex<Option<Box<dyn FrozenState>>>,
 }
@@ -71,6 +73,7 @@ impl StateStore {
             identity,
             sizes: None,
             deferral: None,
+            world: None,
             stale: Mutex::new(None),
         }
     }
@@ -83,6 +86,11 @@ impl StateStore {
     /// Lets `deferral` postpone the snapshots that the engine's policy asks for.
     pub(crate) fn defer_snapshots(&mut self, deferral: Arc<Deferral>) {
         self.deferral = Some(deferral);
+    }
+
+    /// Lets the simulator, if there is one, decide how long the sync of a received snapshot takes.
+    pub(crate) fn simulate_syncs(&mut self, world: Option<Arc<dyn World>>) {
+        self.world = world;
     }
 
     /// Watches the cluster metadata as of the applied log.
@@ -342,6 +350,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         if !cluster.cluster_id.is_empty() {
             self.note_cluster(&cluster.cluster_id, cluster.epoch)
                 .await?;
+        }
+        if let Some(world) = &self.world {
+            tokio::time::sleep(world.sync_time()).await;
         }
         let machine = self
             .machine
