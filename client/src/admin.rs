@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{
-    AddMemberRequest, DigestRequest, DigestResponse, Member, PromoteMemberRequest,
+    AddMemberRequest, DigestRequest, DigestResponse, Member, MemberRole, PromoteMemberRequest,
     QuorumStatusRequest, QuorumStatusResponse, RemoveMemberRequest, SaveSnapshotRequest,
     SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse,
 };
@@ -170,24 +170,28 @@ impl Admin {
         })
     }
 
-    /// Returns the leader's `host:port`, from the first responding member that knows it.
+    /// Returns the leader's `host:port`, from the first responding member that knows it. A leader
+    /// that does not serve may have been replaced unawares, so it is the last choice.
     ///
     /// # Errors
     /// Fails if no member knows a leader.
     pub async fn leader_address(&self) -> Result<String, ClientError> {
-        let mut last = "no member knows a leader".to_owned();
+        let (mut last, mut doubtful) = ("no member knows a leader".to_owned(), None);
         for address in self.masters.addresses() {
             match self.status(address).await {
                 Ok(status) => {
-                    if let Some(leader) = status.leader {
-                        return Ok(leader.address);
+                    let is_doubtful = status.role() == MemberRole::Leader && !status.serving;
+                    match status.leader {
+                        Some(leader) if is_doubtful => doubtful = Some(leader.address),
+                        Some(leader) => return Ok(leader.address),
+                        None => {}
                     }
                 }
                 Err(e) if is_denial(&e) => return Err(e),
                 Err(e) => last = e.to_string(),
             }
         }
-        Err(ClientError::Unreachable {
+        doubtful.ok_or_else(|| ClientError::Unreachable {
             tried: self.masters.addresses().join(", "),
             last,
         })

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_model::faults::{self, Fault};
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -63,6 +63,9 @@ pub(crate) struct Node {
     pub(crate) refusal: OnceLock<Refusal>,
     /// The last term in which this member asked another one to take over.
     pub(crate) transfer_term: AtomicU64,
+    /// The newest term and leader that were seen while a sync hung. They are kept after that sync,
+    /// because the reported term must not decrease.
+    pub(crate) unstored_leader: Mutex<Option<(u64, MemberId)>>,
     /// Locked during a change of members, so that there is only one at a time.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     /// While set, this leader sends neither heartbeats nor entries; see `heartbeat_pause`.
@@ -305,8 +308,28 @@ impl Node {
         self.raft.metrics().borrow_watched().clone()
     }
 
+    /// Returns the metrics, with the newest leader that has contacted this member if its disk hangs.
+    /// The engine reports a term only after storing it, so it would name the old leader forever.
+    pub(crate) fn metrics_with_newest_leader(&self) -> Metrics {
+        let mut metrics = self.metrics();
+        let lease = Duration::from_millis(self.options.lease_ms());
+        let unstored = self.unstored_leader.lock();
+        let mut unstored = unstored.unwrap_or_else(PoisonError::into_inner);
+        if self.syncs.in_flight().is_some_and(|took| took >= lease) {
+            let newest = self.contact.departures.last(Duration::ZERO);
+            *unstored = newest.map(|it| (it.term, it.leader));
+        }
+        if let Some((term, leader)) = unstored.filter(|(term, _)| *term > metrics.current_term) {
+            (metrics.current_term, metrics.current_leader) = (term, Some(leader));
+            if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
+                (metrics.state, metrics.replication) = (ServerState::Follower, None);
+            }
+        }
+        metrics
+    }
+
     pub(crate) fn known_leader(&self) -> Option<Leader> {
-        status::leader(&self.metrics(), &self.addresses)
+        status::leader(&self.metrics_with_newest_leader(), &self.addresses)
     }
 
     /// Returns the leader, unless it is this member.
@@ -360,7 +383,7 @@ impl Node {
 
     /// Recomputes the status.
     pub(crate) fn current_status(&self) -> Status {
-        let metrics = self.metrics();
+        let metrics = self.metrics_with_newest_leader();
         let mut status = status::describe(
             &metrics,
             &self.addresses,

@@ -131,6 +131,7 @@ impl Node {
             caught_up_in_us: AtomicU64::new(0),
             refusal: OnceLock::new(),
             transfer_term: AtomicU64::new(0),
+            unstored_leader: Mutex::default(),
             changing_members: tokio::sync::Mutex::default(),
             paused,
             acks,

@@ -109,8 +109,9 @@ impl Node {
                 ask.map_err(|_| TransferError::Stopped)?;
                 let other = tokio::time::timeout(ask_again, async {
                     loop {
+                        metrics.borrow_and_update();
                         let (leader, now) = {
-                            let metrics = metrics.borrow_and_update();
+                            let metrics = self.metrics_with_newest_leader();
                             (metrics.current_leader, metrics.current_term)
                         };
                         match leader {

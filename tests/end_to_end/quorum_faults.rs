@@ -2,6 +2,7 @@
 //! snapshot is damaged, or the agents cannot reach them.
 
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -44,16 +45,13 @@ async fn ready_says(master: &Process, text: &str) {
     .await;
 }
 
-#[tokio::test]
-async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> {
-    // The member whose disk hangs must stay a follower.
-    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+/// Restarts a master, whose disk then hangs while the returned file exists.
+async fn make_stallable(cluster: &mut Cluster, place: usize) -> Result<PathBuf> {
     let dir = cluster.dir.path().to_owned();
     std::fs::write(dir.join("stall.c"), STALL)?;
     let mut cc = std::process::Command::new("cc");
     let cc = cc.args(["-shared", "-fPIC", "-o", "stall.so", "stall.c"]);
     ensure!(cc.current_dir(&dir).status()?.success());
-    let place = cluster.follower().await;
     let (sick, shown) = (&mut cluster.masters[place], dir.display());
     sick.kill();
     sick.prepare_with(&format!(
@@ -61,9 +59,18 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
     ));
     sick.start_again()?;
     ready_says(sick, "ready").await;
-    shows(&cluster, "quorum status", "Failure tolerance: 1").await;
+    shows(cluster, "quorum status", "Failure tolerance: 1").await;
+    Ok(dir.join("stall"))
+}
 
-    std::fs::write(dir.join("stall"), "")?;
+#[tokio::test]
+async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> {
+    // The member whose disk hangs must stay a follower.
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    let place = cluster.follower().await;
+    let stall = make_stallable(&mut cluster, place).await?;
+
+    std::fs::write(&stall, "")?;
     // The member still answers heartbeats and has the whole log, but cannot store another entry.
     let leader = cluster.leader().await;
     let (healthy, address) = (3 - place - leader + 1, cluster.masters[leader].address());
@@ -82,9 +89,29 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
     shows(&cluster, "quorum status", "Failure tolerance: 0").await;
     shows(&cluster, "status", "failure tolerance 0").await;
 
-    std::fs::remove_file(dir.join("stall"))?;
+    std::fs::remove_file(stall)?;
     ready_says(&cluster.masters[place], "ready").await;
     shows(&cluster, "quorum status", "Failure tolerance: 1").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn former_leader_whose_disk_hangs_names_its_successor() -> Result<()> {
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    let place = cluster.follower().await;
+    let stall = make_stallable(&mut cluster, place).await?;
+    let (id, address) = ((place + 1).to_string(), cluster.masters[place].address());
+    succeeds(&cluster, &format!("quorum transfer-leader --to={id}")).await;
+    cluster.leader().await;
+
+    std::fs::write(&stall, "")?;
+    // It cannot store the new term, so its engine still considers it the leader.
+    output(&["quorum", "transfer-leader", "--masters", &address]).await?;
+    eventually("the removal", async || {
+        output(&["quorum", "remove", &id, "--yes", "--masters", &address]).await
+    })
+    .await;
+    std::fs::remove_file(stall)?;
     Ok(())
 }
 
