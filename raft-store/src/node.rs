@@ -68,7 +68,8 @@ pub(crate) struct Node {
     pub(crate) unstored_leader: Mutex<Option<(u64, MemberId)>>,
     /// Locked during a change of members, so that there is only one at a time.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
-    /// While set, this leader sends neither heartbeats nor entries; see `heartbeat_pause`.
+    /// While set, this leader sends neither heartbeats nor entries: during a `heartbeat_pause`, and
+    /// once it stops.
     pub(crate) paused: Arc<AtomicBool>,
     /// When each follower last acknowledged this leader.
     pub(crate) acks: Arc<Acks>,
@@ -277,6 +278,7 @@ impl Node {
         {
             task.abort();
         }
+        self.paused.store(true, Ordering::Relaxed);
     }
 
     async fn close(&self) {
@@ -294,8 +296,8 @@ impl Node {
         {
             tracing::warn!(
                 waited_s = CLOSE_TIMEOUT.as_secs(),
-                "a snapshot transfer still holds the data directory; it will be released when \
-                 the process exits"
+                "the database is still in use, for example by a sync that hangs; it will be \
+                 released when the process exits"
             );
         }
     }

@@ -96,6 +96,20 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
 }
 
 #[tokio::test]
+async fn leader_closes_its_database_beside_a_follower_whose_disk_hangs() -> Result<()> {
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    let place = cluster.follower().await;
+    let stall = make_stallable(&mut cluster, place).await?;
+    std::fs::write(&stall, "")?;
+    let leader = cluster.leader().await;
+    let leader = &mut cluster.masters[leader];
+    ensure!(leader.stop().await.success());
+    ensure!(!leader.log().contains("the database is still in use"));
+    std::fs::remove_file(stall)?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn former_leader_whose_disk_hangs_names_its_successor() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let place = cluster.follower().await;

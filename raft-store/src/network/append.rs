@@ -154,6 +154,10 @@ impl Session {
     async fn next(&mut self) -> Result<Option<Outcome>, Failure> {
         let mut heard_at = Instant::now();
         loop {
+            // A member whose disk hangs sends receipts forever, and the stream holds the log open.
+            if self.sender.peer.network.paused.load(Ordering::Relaxed) {
+                return Err(Failure::Paused);
+            }
             let deadline = self.sender.deadline(heard_at);
             let (stalled_at, limit) = deadline.unwrap_or((heard_at, Duration::ZERO));
             tokio::select! {

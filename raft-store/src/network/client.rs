@@ -85,8 +85,7 @@ impl Network {
     /// Fails while this leader's heartbeats are paused.
     fn check_not_paused(&self) -> Result<(), Error> {
         if self.paused.load(Ordering::Relaxed) {
-            let text = "heartbeats are paused so that another leader can be elected".to_owned();
-            return Err(Unreachable::from_string(text).into());
+            return Err(Failure::Paused.into());
         }
         Ok(())
     }
@@ -167,6 +166,8 @@ pub(super) enum Failure {
     Response(#[from] ConvertError),
     #[error("no response for {} ms", .0.as_millis())]
     Silent(Duration),
+    #[error("the leader has paused its messages so that another one can be elected")]
+    Paused,
     #[error("the member closed the stream")]
     Closed,
     #[error("the member receives the log more slowly than it grows")]
