@@ -115,7 +115,8 @@ impl Node {
             differing: differing.clone(),
         };
         let (syncs, view) = (log.syncs(), log.view());
-        let raft = start(&options, network, log, state).await?;
+        let started = start(&options, network, log, state).await;
+        let raft = started.map_err(|error| damaged(&options, &snapshots).unwrap_or(error))?;
         let node = Arc::new(Self {
             raft,
             identity,
@@ -219,6 +220,14 @@ fn unusable(options: &Options, error: &impl std::fmt::Display) -> OpenError {
         path: options.data_dir.clone(),
         reason: format!("{error:#}"),
     }
+}
+
+/// Returns the error for a snapshot that could not be restored because it is damaged.
+fn damaged(options: &Options, snapshots: &SnapshotStore) -> Option<OpenError> {
+    Some(OpenError::Damaged {
+        path: options.data_dir.clone(),
+        reason: format!("in its snapshot: {}", snapshots.current()?.damage()?),
+    })
 }
 
 fn open_disk(options: &Options) -> Result<Opened, OpenError> {

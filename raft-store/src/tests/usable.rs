@@ -90,5 +90,11 @@ async fn damaged_snapshot_is_replaced_before_it_is_saved() {
     cluster.stop(1).await;
     cluster.start(1).await;
     cluster.all_have(&["a".to_owned()]).await;
+
+    // Damage that is found at startup cannot be repaired, because there is no state in memory.
+    let snapshots = cluster.members[&1].store.node().snapshots();
+    snapshots.unwrap().damage(false);
     cluster.stop_all().await;
+    let error = Member::start(cluster.options(1)).await.err().unwrap();
+    assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
 }
