@@ -193,6 +193,9 @@ impl Node {
             Err(ClientWriteError::ForwardToLeader(_)) => Err(ProposeError::NotLeader {
                 leader: self.other_leader(),
             }),
+            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(
+                "another leader was elected before it was committed".to_owned(),
+            )),
             Err(error) => Err(unknown(error.to_string())),
         }
     }
