@@ -89,7 +89,8 @@ def running_cluster(
 def free_port(masters: int) -> int:
     """Picks the first master's port. Masters are 100 apart; the agent is next to the first."""
     for _ in range(100):
-        first = random.randrange(40000, 44500)
+        # The kernel gives ports from 32768 to outgoing connections, even after this check.
+        first = random.randrange(20000, 24500)
         with ExitStack() as sockets:
             try:
                 for port in [first + 1, *range(first, first + 100 * masters, 100)]:
