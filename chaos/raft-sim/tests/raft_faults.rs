@@ -19,7 +19,7 @@ fn finds(fault: &str, choice: &str, property: &str) {
 
 #[test]
 fn deadline_on_a_whole_transfer_is_found() {
-    finds("TransferDeadline", "--scenario=calm", "liveness");
+    finds("TransferDeadline", "--scenario=calm", PROGRESS);
 }
 
 #[test]
