@@ -10,7 +10,7 @@
 //! While a member is catching up, the leader defers its snapshots. A new one would purge the
 //! entries that the member needs next, and an interrupted transfer could not resume.
 //!
-//! A snapshot that turns out to be damaged is replaced immediately, while memory still has the state.
+//! A damaged snapshot is replaced immediately, while memory still has the state.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

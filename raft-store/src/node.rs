@@ -200,9 +200,9 @@ impl Node {
         }
     }
 
-    /// Waits until the engine accepts writes, as long as this leader is followed. The engine has one
-    /// heartbeat in flight, so its lease lapses between slow responses. The caller holds the result
-    /// until it has submitted its write.
+    /// Waits until the engine accepts writes, as long as this leader is followed. The engine has
+    /// one heartbeat in flight, so its lease lapses between slow responses. The caller holds the
+    /// result until it has submitted its write.
     async fn wait_for_engine_lease(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         let lease = Duration::from_millis(self.options.lease_ms());
         let refuses = || engine_refuses_writes(&self.raft.metrics().borrow_watched(), lease);
@@ -313,7 +313,7 @@ impl Node {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Returns the metrics, with the newest leader that has contacted this member if its disk hangs.
+    /// Returns the metrics. If the disk hangs, they name the newest leader that has made contact.
     /// The engine reports a term only after storing it, so it would name the old leader forever.
     pub(crate) fn metrics_with_newest_leader(&self) -> Metrics {
         let mut metrics = self.metrics();
