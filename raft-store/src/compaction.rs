@@ -68,7 +68,9 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
             true => (budget.saturating_mul(BUDGETS_FOR_CATCH_UP), false),
             false => (budget, has_many_entries || node.deferral.is_overdue()),
         };
-        let is_damaged = node.snapshots().is_some_and(|store| store.needs_repair());
+        let is_damaged = node
+            .snapshots()
+            .is_some_and(|store| store.current().is_some_and(|it| store.report_damage(&it)));
         if is_damaged || is_overdue || sizes.bytes_after(snapshot) > staggered(budget, node.id()) {
             node.take_snapshot().await;
         }

@@ -49,19 +49,20 @@ impl Node {
 
     /// Returns a snapshot that contains this entry, and takes a new one if the current one is too
     /// old or damaged.
-    async fn snapshot_of(&self, wanted: LogIndex) -> Result<Arc<Generation>, ProposeError> {
+    pub(crate) async fn snapshot_of(
+        &self,
+        wanted: LogIndex,
+    ) -> Result<Arc<Generation>, ProposeError> {
         let mut status = self.status.subscribe();
         loop {
             let snapshots = self.snapshots().ok_or(ProposeError::Stopped)?;
             if let Some(current) = snapshots.current() {
                 let index = current.meta().last_log_id.map_or(0, |id| id.index);
-                let is_suitable = index >= wanted.0 && !snapshots.needs_repair();
-                if is_suitable && current.clone().verify().await.is_ok() {
-                    return Ok(current);
-                }
-                if is_suitable {
-                    // Let the damage be reported before the snapshot is replaced.
-                    continue;
+                if index >= wanted.0 {
+                    if current.damage().is_none() && current.clone().verify().await.is_ok() {
+                        return Ok(current);
+                    }
+                    snapshots.report_damage(&current);
                 }
             }
             drop(snapshots);

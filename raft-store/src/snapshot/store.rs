@@ -71,15 +71,12 @@ impl SnapshotStore {
             .clone()
     }
 
-    /// Returns whether the current snapshot is known to be damaged, and reports that once.
-    pub(crate) fn needs_repair(&self) -> bool {
-        let current = self.current();
-        let damage = current
-            .as_ref()
-            .and_then(|it| Some((it.meta.generation, it.damage()?)));
-        let Some((generation, error)) = damage else {
+    /// Returns whether a snapshot is known to be damaged, and reports that once.
+    pub(crate) fn report_damage(&self, snapshot: &Generation) -> bool {
+        let Some(error) = snapshot.damage() else {
             return false;
         };
+        let generation = snapshot.meta.generation;
         let mut last = self
             .last_damage
             .lock()
@@ -94,7 +91,7 @@ impl SnapshotStore {
         true
     }
 
-    /// Returns when `needs_repair` last found a damaged snapshot, and the error.
+    /// Returns when `report_damage` last found a damaged snapshot, and the error.
     pub(crate) fn last_damage(&self) -> Option<(Instant, String)> {
         let last = self
             .last_damage

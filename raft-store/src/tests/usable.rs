@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use tokio::time::Instant;
 
-use crate::testing::{Cluster, Member, has_stopped, steady, until};
+use crate::testing::{Cluster, DEADLINE, Member, has_stopped, steady, until};
 use crate::{Finding, MemberId, OpenError};
 
 /// Starts three members, and lets the leader compare digests in which `odd` differs.
@@ -82,10 +83,14 @@ async fn damaged_snapshot_is_replaced_before_it_is_saved() {
     let intact = save().await;
     assert_eq!(store.snapshot_damage(), None);
     for (deletes, cause) in [(true, "is missing"), (false, "checksum")] {
-        store.node().snapshots().unwrap().damage(deletes);
-        assert_eq!(save().await, intact);
-        let (_, error) = store.snapshot_damage().unwrap();
-        assert!(error.contains(cause), "{error}");
+        let snapshots = store.node().snapshots().unwrap();
+        let deadline = Instant::now() + DEADLINE;
+        // A save may leave a request for a snapshot behind, which replaces the damaged one unread.
+        while !(store.snapshot_damage()).is_some_and(|(_, error)| error.contains(cause)) {
+            assert!(Instant::now() < deadline, "{:?}", store.snapshot_damage());
+            snapshots.damage(deletes);
+            assert_eq!(save().await, intact);
+        }
     }
     cluster.stop(1).await;
     cluster.start(1).await;
