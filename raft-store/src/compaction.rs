@@ -10,6 +10,9 @@
 //! While a member is catching up, the leader defers its snapshots. A new one would purge the
 //! entries that the member needs next, and an interrupted transfer could not resume.
 //!
+//! A new member receives the snapshot and all entries after it, which can be twice the size of the
+//! state. The leader therefore takes a new snapshot before it adds one.
+//!
 //! A damaged snapshot is replaced immediately, while memory still has the state.
 
 use std::sync::{Arc, Weak};
@@ -17,21 +20,51 @@ use std::time::Duration;
 
 use crate::blocking::blocking;
 use crate::db::Db;
-use crate::log_sizes::LogSizes;
 use crate::node::Node;
 use crate::{MemberId, determinism};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of budgets by which the log may grow for a member that is catching up.
 const BUDGETS_FOR_CATCH_UP: u64 = 4;
+/// A new member gets a new snapshot if the entries after the current one exceed both this size and
+/// this fraction of the state.
+const RENEWAL_BYTES_MIN: u64 = 1 << 20;
+const RENEWAL_DIVISOR: u64 = 8;
+/// How long adding a member waits for the new snapshot. Clients wait 15 s for the whole call.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Returns a member's share of a limit between snapshots: from 100 % down to 72 %.
 pub(crate) fn staggered(limit: u64, member: MemberId) -> u64 {
     limit - limit / 100 * 7 * (member.saturating_sub(1) % 5)
 }
 
+/// Takes a snapshot if that makes the transfer to a new member much shorter.
+pub(crate) async fn renew_for_new_member(node: &Node) {
+    let metrics = node.metrics();
+    // If no entry was purged, the member receives the log instead of a snapshot.
+    if metrics.purged.is_none() || node.replicas.is_any_catching_up() {
+        return;
+    }
+    let log_bytes = (node.log_sizes).bytes_after(metrics.snapshot.map_or(0, |id| id.index()));
+    if log_bytes <= RENEWAL_BYTES_MIN.max(state_bytes(node) / RENEWAL_DIVISOR) {
+        return;
+    }
+    let renewed = node.snapshot_of(node.current_status().applied_index);
+    let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, renewed).await;
+    if !matches!(renewed, Ok(Ok(_))) {
+        tracing::info!("no new snapshot is ready, so the new member receives the previous one");
+    }
+}
+
+/// Returns the size of the current snapshot.
+fn state_bytes(node: &Node) -> u64 {
+    let current = node.snapshots().and_then(|store| store.current());
+    current.map_or(0, |current| current.meta().byte_count)
+}
+
 /// Triggers snapshots and purges until this member stops.
-pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
+pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
+    let sizes = &node.log_sizes;
     // The engine purges in the background, and later if a follower still needs the entries.
     let mut purging: Option<u64> = None;
     // The last purged entry, and the bytes that had been applied when no purge was waiting.
@@ -44,9 +77,7 @@ pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
         if purging.take_if(|point| *point <= purged).is_some() {
             reclaim_space(db.clone(), purged).await;
         }
-        let current = node.snapshots().and_then(|store| store.current());
-        let state_bytes = current.map_or(0, |current| current.meta().byte_count);
-        let budget = node.options.snapshot_every_bytes.max(state_bytes);
+        let budget = node.options.snapshot_every_bytes.max(state_bytes(&node));
         let growth = budget / node.options.snapshot_every_bytes.max(1);
         node.deferral.note_state_size(growth > 1);
         let entries = metrics

@@ -11,7 +11,7 @@ use openraft::{BasicNode, ChangeMembers};
 
 use crate::node::Node;
 use crate::types::{Metrics, TypeConfig};
-use crate::{MemberError, MemberId, ReplicationState};
+use crate::{MemberError, MemberId, ReplicationState, compaction};
 
 impl Node {
     /// Adds a learner. Its process may be started before or after this call.
@@ -46,6 +46,7 @@ impl Node {
                 "this id was used before, and ids are never reused; the next free id is {next}"
             ));
         }
+        compaction::renew_for_new_member(self).await;
         let nodes = BTreeMap::from([(member_id, BasicNode::new(address))]);
         self.change_members(ChangeMembers::AddNodes(nodes)).await
     }

@@ -25,6 +25,7 @@ use crate::differing::Differing;
 use crate::identity::MemberIdentity;
 use crate::lease::{engine_refuses_writes, followed_at, lease_left};
 use crate::log::{LogView, Syncs};
+use crate::log_sizes::LogSizes;
 use crate::machine::AnyOutcome;
 use crate::network::Channels;
 use crate::read_rounds::Rounds;
@@ -83,6 +84,7 @@ pub(crate) struct Node {
     pub(crate) follower_rounds: Rounds,
     pub(crate) deferral: Arc<Deferral>,
     pub(crate) log: LogView,
+    pub(crate) log_sizes: Arc<LogSizes>,
     /// The latencies of log syncs.
     pub(crate) syncs: Syncs,
     /// This member stopped because its disk is full.

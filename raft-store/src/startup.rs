@@ -146,6 +146,7 @@ impl Node {
             read_rounds: Rounds::default(),
             deferral,
             log: view,
+            log_sizes: sizes,
             syncs,
             disk_full,
             stopping: watch::Sender::new(false),
@@ -176,7 +177,7 @@ impl Node {
         node.spawn(space::run(node.clone()));
         node.spawn(supervision::stop_on_loss(node.clone()));
         node.spawn(monitor::track_replication(node.clone()));
-        node.spawn(compaction::run(node.clone(), sizes, db));
+        node.spawn(compaction::run(node.clone(), db));
         Ok(node)
     }
 

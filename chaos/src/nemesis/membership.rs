@@ -50,6 +50,7 @@ pub async fn replace(world: &World, random: &mut StdRng) -> Result<()> {
     security::invite(world, new.member).await?;
     world.start_master(&new)?;
     let address = new.front.to_string();
+    let added = Instant::now();
     eventually("add", async || {
         if matches!(member(world, new.member).await, Some(Some(_))) {
             return Ok(());
@@ -61,7 +62,6 @@ pub async fn replace(world: &World, random: &mut StdRng) -> Result<()> {
         Ok(())
     })
     .await?;
-    let added = Instant::now();
     let timeout = TIMEOUT + link_time.unwrap_or_default() * 4;
     within(timeout, "promote", async || {
         if member(world, new.member).await == Some(Some(true)) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::db::path_in;
-use crate::testing::{DEADLINE, free_address, options, single};
+use crate::testing::{DEADLINE, free_address, options, single, until};
 use crate::{ApplyError, Committed, FrozenState, Options, StateMachine, Store};
 
 /// A state machine whose state keeps this size, however large its commands are.
@@ -110,5 +110,35 @@ async fn large_state_is_written_after_proportionally_more_entries() {
         indexes.push(store.status().snapshot_index.0);
         indexes.dedup();
     }
+    store.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_member_does_not_receive_an_old_snapshot_and_a_long_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options {
+        snapshot_every_entries: 1_000_000,
+        snapshot_every_bytes: 4_000_000,
+        propose_timeout_ms: 30_000,
+        ..options(1, &free_address().await, dir.path())
+    };
+    let store = Store::open(options, Forgetful(5)).await.unwrap();
+    let mut status = store.watch();
+    status.wait_for(|it| it.is_ready_to_lead).await.unwrap();
+    let write = async |megabytes| {
+        for _ in 0..megabytes {
+            store.propose(vec![0; 1_000_000].into()).await.unwrap();
+        }
+    };
+    // These entries fill less than the budget, so only the request causes a snapshot.
+    write(3).await;
+    store.take_snapshot().await;
+    until("a purge", || store.node().metrics().purged.is_some()).await;
+    let old = store.node().metrics().snapshot.unwrap().index();
+    write(3).await;
+    store.add_learner(2, free_address().await).await.unwrap();
+    let snapshot = store.node().snapshots().unwrap().current().unwrap();
+    assert!(snapshot.meta().last_log_id.unwrap().index > old);
+    drop(snapshot);
     store.shutdown().await;
 }
