@@ -32,6 +32,11 @@ fn fixed_seeds_violate_no_property() {
 }
 
 #[test]
+fn stream_whose_end_is_lost_does_not_stop_replication() {
+    run(9_200_781, 1);
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_in_two_processes() {
     let replay = |seed: &str| {
         let mut command = Command::new(PROGRAM);

@@ -163,7 +163,10 @@ impl Session {
             tokio::select! {
                 biased;
                 response = self.responses.message() => {
-                    heard_at = Instant::now();
+                    // Receipts also continue if the end of the requests has not reached the member.
+                    if !self.sender.unanswered.is_empty() {
+                        heard_at = Instant::now();
+                    }
                     let Some(response) = response? else {
                         return match self.sender.unanswered.is_empty() {
                             true => Ok(None),
