@@ -12,7 +12,7 @@ use crate::files::{self, errno, is_gone, named};
 use crate::hierarchies::Hierarchies;
 
 /// The child cgroup that holds a cgroup's processes.
-pub(crate) const LEAF: &str = "leaf";
+pub const LEAF: &str = "leaf";
 /// The child cgroup that the agent moves to, so that its own cgroup can delegate controllers.
 const AGENT: &str = "agent";
 /// The v2 controllers to enable, if available. `io` is needed for writeback accounting: see "The
@@ -83,6 +83,37 @@ impl Cgroup {
         Ok(())
     }
 
+    /// Creates a cgroup that only sets some processes of a container apart, in the hierarchies in
+    /// which its ancestor `within` exists. It gets no leaf, and in v2 no controllers. Idempotent.
+    pub fn create_enclosure(&self, within: &Self) -> io::Result<()> {
+        let below = self.checked_path()?.strip_prefix(within.checked_path()?);
+        let below = below.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        for (hierarchy, mut dir) in within.existing_dirs()? {
+            for name in below {
+                dir.push(name);
+                make_one(hierarchy, &dir)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the calling thread into a cgroup from [`Self::create_enclosure`].
+    pub fn enter_enclosure(&self) -> io::Result<()> {
+        let dirs = self.existing_dirs()?;
+        dirs.iter()
+            .try_for_each(|(hierarchy, dir)| enter(hierarchy, dir))
+    }
+
+    /// Fails if the cgroup exists in no hierarchy.
+    fn existing_dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
+        let mut dirs = self.dirs()?;
+        dirs.retain(|(_, dir)| dir.is_dir());
+        match dirs.is_empty() {
+            true => Err(named("find the cgroup", &self.path, Errno::NOENT.into())),
+            false => Ok(dirs),
+        }
+    }
+
     /// Moves a process with all its threads into this cgroup. Its future children inherit it.
     pub fn add(&self, pid: u32) -> io::Result<()> {
         for (_, dir) in self.process_dirs()? {
@@ -95,14 +126,7 @@ impl Cgroup {
     /// children inherit it.
     pub fn enter(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.process_dirs()? {
-            let file = match hierarchy.version {
-                // Moving a process takes a global lock and about 10 ms. A thread that moves itself
-                // avoids that.
-                Version::V1 => "tasks",
-                // In v2, a thread cannot leave the cgroup of its process.
-                Version::V2 => "cgroup.procs",
-            };
-            files::write(&dir.join(file), 0)?;
+            enter(hierarchy, &dir)?;
         }
         self.set_oom_score(std::process::id())
     }
@@ -159,6 +183,17 @@ impl Cgroup {
         }
         Ok(&self.path)
     }
+}
+
+fn enter(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
+    let file = match hierarchy.version {
+        // Moving a process takes a global lock and about 10 ms. A thread that moves itself avoids
+        // that.
+        Version::V1 => "tasks",
+        // In v2, a thread cannot leave the cgroup of its process.
+        Version::V2 => "cgroup.procs",
+    };
+    files::write(&dir.join(file), 0)
 }
 
 /// Adds advice to an error from creating a cgroup.

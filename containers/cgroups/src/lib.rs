@@ -6,7 +6,9 @@
 //!                  ├── launchers      the small processes that watch containers
 //!                  ├── CONTAINER      limits, statistics, out of memory
 //!                  │   ├── leaf       the processes of a plain container
+//!                  │   │   └── exec-N a check or a session
 //!                  │   └── run        the processes of an OCI container
+//!                  │       └── exec-N
 //!                  └── POD
 //!                      ├── leaf
 //!                      └── CONTAINER  a task of the pod, with limits of its own
@@ -35,6 +37,7 @@
 //! - **Writeback.** If v2 controls both memory and I/O, each cgroup is throttled only by its
 //!   own dirty pages, so both controllers are enabled.
 
+mod allowance;
 mod cgroup;
 mod controller;
 mod detect;
@@ -52,7 +55,8 @@ mod share;
 mod soft_limit;
 mod usage;
 
-pub use cgroup::Cgroup;
+pub use allowance::Allowance;
+pub use cgroup::{Cgroup, LEAF};
 pub use controller::Controller;
 pub use hierarchies::Hierarchies;
 pub use limits::{Limits, UNLIMITED, UNPROTECTED, shown_memory};

@@ -138,6 +138,8 @@ pub fn change_owner(dir: &Path, uid: u32, gid: u32) -> Result<(), Incomplete> {
 pub struct Usage {
     /// The allocated bytes. A file with several names counts once.
     pub bytes: u64,
+    /// The number of files and directories.
+    pub inodes: u64,
     counted: BTreeSet<(u64, u64)>,
 }
 
@@ -149,15 +151,15 @@ impl Usage {
             return Ok(());
         };
         without_mounts(walk(dir, &root, |step| {
-            self.bytes += match step {
+            match step {
                 Step::File { node, .. }
-                    if node.has_other_names() && !self.counted.insert(node.file_id()) =>
-                {
-                    0
+                    if node.has_other_names() && !self.counted.insert(node.file_id()) => {}
+                Step::Enter(node) | Step::File { node, .. } => {
+                    self.bytes += node.allocated_bytes();
+                    self.inodes += 1;
                 }
-                Step::Enter(node) | Step::File { node, .. } => node.allocated_bytes(),
-                Step::Leave { .. } => 0,
-            };
+                Step::Leave { .. } => {}
+            }
             Ok(())
         }))
     }
