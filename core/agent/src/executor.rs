@@ -41,6 +41,8 @@ pub(crate) struct Executor {
     /// Why the main task of an ordered pod is being killed. It is not checkpointed, so after an
     /// agent restart the task is reported as killed.
     pub sidecar_failure: Option<String>,
+    /// When a drain no longer waits for the tasks of an ordered pod.
+    pub stop_by: Option<Millis>,
     pub connection: Option<ConnectionId>,
     /// Whether the executor survived an agent restart and has not resubscribed yet.
     pub awaited: bool,
@@ -133,6 +135,7 @@ impl Executor {
             ever_delivered: false,
             termination: None,
             sidecar_failure: None,
+            stop_by: None,
             connection: None,
             awaited: false,
             destroy_at: None,

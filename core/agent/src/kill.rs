@@ -39,6 +39,11 @@ impl Agent {
         let delivered = task.delivered;
         let grace = self.kill_grace(task, order.kill_policy.as_ref());
         match found.kind {
+            ExecutorKind::Pods if !found.start_order().is_empty() => {
+                let is_main = found.start_order().last() == Some(&id);
+                let policy = order.kill_policy.as_ref().filter(|_| is_main);
+                self.stop_in_order(&framework, &executor, policy);
+            }
             ExecutorKind::Pods if !delivered => {
                 self.killed_during_launch(&framework, &executor, &id);
                 self.pod_task_terminated(&framework, &executor, &id);

@@ -52,11 +52,10 @@ impl Agent {
             self.executor_gone(framework, executor, Some(0));
             return;
         }
-        let Some(over) = found.tasks.get(id) else {
-            return;
-        };
+        // A terminal task of a removed framework has already left its executor.
+        let over = found.tasks.get(id);
         // A reboot has ended the other started tasks too, and each of them reports that.
-        let reason = over.statuses.last().map(|last| last.reason());
+        let reason = over.and_then(|it| Some(it.statuses.last()?.reason()));
         let has_rebooted = reason == Some(crate::executor::Termination::rebooted().reason);
         if has_rebooted && found.queue.is_empty() {
             return;
@@ -64,7 +63,9 @@ impl Agent {
         if !found.start_order().is_empty() {
             return self.ordered_task_terminated(framework, executor, id);
         }
-        let (state, group) = (over.state, over.group_index);
+        let Some((state, group)) = over.map(|it| (it.state, it.group_index)) else {
+            return;
+        };
         if state == TaskState::TaskFinished || group == 0 {
             return;
         }
@@ -88,6 +89,9 @@ impl Agent {
         let Some(found) = self.executor(framework, executor) else {
             return;
         };
+        if !found.start_order().is_empty() {
+            return self.stop_in_order(framework, executor, None);
+        }
         let live = found.live_tasks();
         if live.is_empty() {
             self.executor_gone(framework, executor, Some(0));

@@ -3,10 +3,13 @@
 //! Each task starts when the one before it runs and has passed its health check, or has finished if
 //! it is an init task. The last task is the main one. The others are killed when it terminates, and
 //! it fails when one of them does. The tasks that wait stay in the executor's queue.
+//!
+//! Whatever stops the pod, its tasks stop in the reverse order, each when the later ones have
+//! exited.
 
 use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, label_of};
-use caprock_model::{ExecutorId, FrameworkId, TaskId};
-use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+use caprock_model::{DurationMs, ExecutorId, FrameworkId, TaskId};
+use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
 use crate::agent::Agent;
 use crate::executor::Executor;
@@ -30,6 +33,11 @@ impl Executor {
             .collect()
     }
 
+    /// Returns whether a task of an ordered pod is being killed, which ends all of them.
+    pub(crate) fn is_stopping_in_order(&self) -> bool {
+        !self.start_order().is_empty() && self.tasks.values().any(is_stopping)
+    }
+
     /// Removes the tasks that may start now from the queue.
     pub(crate) fn take_startable(&mut self) -> Vec<TaskId> {
         let order = self.start_order();
@@ -51,6 +59,10 @@ impl Executor {
 
 fn is_init(task: &Task) -> bool {
     label_of(&task.info, INIT_LABEL).is_some()
+}
+
+fn is_stopping(task: &Task) -> bool {
+    !task.is_terminal() && task.process.as_ref().is_some_and(|it| it.kill.is_some())
 }
 
 fn is_ready(task: &Task) -> bool {
@@ -89,7 +101,6 @@ impl Agent {
             let task = found.tasks.get(main).filter(|task| !task.is_terminal());
             task.is_some()
         });
-        let is_stopping = |task: &Task| task.process.as_ref().is_some_and(|it| it.kill.is_some());
         if main
             .as_ref()
             .and_then(|it| found.tasks.get(it))
@@ -97,22 +108,44 @@ impl Agent {
         {
             found.sidecar_failure = over.and_then(|task| failure_of(id, task));
         }
-        // The sidecars of a running main task are killed after it.
-        let running_main = main.filter(|main| !found.queue.contains(main));
-        for waiting in found.queue.clone() {
+        self.stop_in_order(framework, executor, None);
+    }
+
+    /// Drops the tasks of an ordered pod that have not started, and kills the last one that has.
+    /// `policy` applies only to the main task. This is idempotent.
+    pub(crate) fn stop_in_order(
+        &mut self,
+        framework: &FrameworkId,
+        executor: &ExecutorId,
+        policy: Option<&KillPolicy>,
+    ) {
+        let queue = self
+            .executor(framework, executor)
+            .map(|it| it.queue.clone());
+        for waiting in queue.unwrap_or_default() {
             self.killed_during_launch(framework, executor, &waiting);
         }
         let Some(found) = self.executor(framework, executor) else {
             return;
         };
-        let doomed = running_main.map_or_else(|| found.live_tasks(), |main| vec![main]);
-        if doomed.is_empty() {
+        let order = found.start_order();
+        let rank = |id: &TaskId| order.iter().position(|it| it == id);
+        let Some(id) = found.live_tasks().into_iter().max_by_key(rank) else {
             return self.executor_gone(framework, executor, Some(0));
+        };
+        let policy = policy.filter(|_| order.last() == Some(&id));
+        let grace = found.tasks.get(&id).map(|it| self.kill_grace(it, policy));
+        let mut grace = grace.unwrap_or_default();
+        // The longest grace period of a drain is for all tasks together.
+        let longest = self.drain.and_then(|drain| drain.config.max_grace_period);
+        let now = self.now;
+        if let (Some(longest), Some(found)) = (longest, self.executor_mut(framework, executor)) {
+            let deadline = *found
+                .stop_by
+                .get_or_insert(now + DurationMs::from(&longest));
+            grace = grace.min(deadline - now).max(DurationMs::ZERO);
         }
-        let grace = |id: TaskId| Some((self.kill_grace(found.tasks.get(&id)?, None), id));
-        for (grace, id) in doomed.into_iter().filter_map(grace).collect::<Vec<_>>() {
-            self.kill_process(framework, &id, grace, KillCause::Requested);
-        }
+        self.kill_process(framework, &id, grace, KillCause::Requested);
     }
 
     /// Reports the kill of a main task as a failure if a sidecar has caused it.

@@ -8,7 +8,7 @@ use caprock_proto::mesos::v1::{DrainConfig, DurationInfo, TaskState};
 use caprock_agent_core::{Input, Signal};
 use caprock_core_testing::agent::*;
 
-fn drain(grace_ms: Option<i64>, mark_gone: bool) -> Drain {
+pub fn drain(grace_ms: Option<i64>, mark_gone: bool) -> Drain {
     Drain {
         config: Some(DrainConfig {
             max_grace_period: grace_ms.map(|ms| DurationInfo {

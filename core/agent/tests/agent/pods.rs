@@ -1,10 +1,10 @@
 //! Tests for task groups under the default executor.
 
 use caprock_model::ContainerId;
-use caprock_proto::caprock::session::from_agent;
+use caprock_proto::caprock::session::{ShutdownExecutor, from_agent, order::Order};
 use caprock_proto::mesos::v1::{TaskState, executor_info};
 
-use caprock_agent_core::{Effects, Signal};
+use caprock_agent_core::{Effects, Input, Signal};
 use caprock_core_testing::agent::*;
 
 fn default_executor() -> caprock_proto::mesos::v1::ExecutorInfo {
@@ -102,7 +102,7 @@ fn kill_before_the_start_waits_for_the_process_to_exit() {
     assert_eq!(signals(&effects), [(container.clone(), Signal::Kill)]);
     assert!(statuses(&effects).is_empty());
     let message = "cancelled".to_string();
-    let effects = rig.step(caprock_agent_core::Input::ContainerFailed { container, message });
+    let effects = rig.step(Input::ContainerFailed { container, message });
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskKilled]);
 }
 
@@ -119,7 +119,7 @@ fn pods_survive_a_restart() {
     assert_eq!(rig.stored().len(), 2);
     rig.restart(alive);
     let (_, attach) = {
-        rig.step(caprock_agent_core::Input::LinkUp(LINK));
+        rig.step(Input::LinkUp(LINK));
         attaches(&rig.master(LINK, 1, standing(true))).remove(0)
     };
     assert_eq!((attach.tasks.len(), attach.executors.len()), (2, 1));
@@ -130,6 +130,10 @@ fn pods_survive_a_restart() {
 
 /// Launches the init task `setup`, the sidecar `proxy` and the task `main`, which start in order.
 fn launch_in_order(rig: &mut AgentRig) -> Effects {
+    launch_with_init(rig, true)
+}
+
+fn launch_with_init(rig: &mut AgentRig, is_init: bool) -> Effects {
     use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL};
     use caprock_proto::mesos::v1::{Label, Labels};
 
@@ -140,7 +144,7 @@ fn launch_in_order(rig: &mut AgentRig) -> Effects {
     };
     let (mut executor, mut setup) = (default_executor(), task("setup"));
     executor.labels = labels(START_ORDER_LABEL, "setup,proxy,main");
-    setup.labels = labels(INIT_LABEL, "true");
+    setup.labels = labels(INIT_LABEL, "true").filter(|_| is_init);
     rig.launch_group(executor, vec![setup, task("proxy"), task("main")])
 }
 
@@ -162,6 +166,41 @@ fn ordered_tasks_start_one_by_one_across_a_restart_and_end_with_the_main_task() 
     let main = launched(&rig.started(&proxy), "main");
     rig.started(&main);
     assert_eq!(signals(&rig.exited(&main, 0)), [(proxy, Signal::Terminate)]);
+}
+
+#[test]
+fn every_way_of_stopping_goes_from_the_main_task_to_the_first_sidecar() {
+    let ways: [fn(&mut AgentRig) -> Effects; 5] = [
+        |rig| rig.kill("main", None),
+        |rig| rig.kill("setup", None),
+        |rig| rig.order(Order::Drain(crate::drain::drain(None, false))),
+        |rig| rig.step(Input::Retire),
+        |rig| {
+            let (framework_id, executor_id) = (FRAMEWORK.into(), "pod".into());
+            rig.order(Order::ShutdownExecutor(ShutdownExecutor {
+                framework_id,
+                executor_id,
+            }))
+        },
+    ];
+    for (way, stop) in ways.into_iter().enumerate() {
+        let mut rig = AgentRig::attached();
+        let mut effects = launch_with_init(&mut rig, false);
+        let started = ["setup", "proxy", "main"].map(|task| {
+            let container = launched(&effects, task);
+            effects = rig.started(&container);
+            container
+        });
+        effects = stop(&mut rig);
+        for container in started.into_iter().rev() {
+            assert_eq!(
+                signals(&effects),
+                [(container.clone(), Signal::Terminate)],
+                "{way}"
+            );
+            effects = rig.exited(&container, 0);
+        }
+    }
 }
 
 #[test]
