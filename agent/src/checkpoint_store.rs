@@ -11,7 +11,11 @@ use bytes::Bytes;
 use caprock_agent_core::checkpoint::Write;
 use rocksdb::{BlockBasedOptions, Cache, DB, IteratorMode, Options, WriteBatch, WriteOptions};
 
+use crate::container::removal;
 use crate::disk_reserve;
+
+/// The name of the store in a work directory of Mesos, which leaves `meta` free for the way back.
+pub const BESIDE_MESOS: &str = "meta.caprock";
 
 /// The version of the store's layout. Each record also has its own version.
 const FORMAT: &str = "1";
@@ -49,6 +53,8 @@ pub enum StoreError {
         .0.display()
     )]
     Full(PathBuf),
+    #[error("the checkpoint store is closed")]
+    Closed,
     /// The database failed.
     #[error("the checkpoint store failed: {0}")]
     Database(#[from] rocksdb::Error),
@@ -58,46 +64,70 @@ pub enum StoreError {
 #[derive(Debug)]
 pub struct CheckpointStore {
     work_dir: PathBuf,
-    /// The database, which is `None` only while it is being reopened.
+    path: PathBuf,
+    /// The database, which is `None` after an attempt to reopen it has failed.
     db: Option<DB>,
 }
 
 impl CheckpointStore {
     /// Opens or creates the store in a work directory. If the disk is full, frees space first.
     pub fn open(work_dir: &Path) -> Result<Self, StoreError> {
-        match Self::open_once(work_dir) {
-            Err(StoreError::Full(_)) => {
-                disk_reserve::make_room(work_dir);
-                Self::open_once(work_dir)
-            }
-            other => other,
+        let (usual, beside) = (work_dir.join("meta"), work_dir.join(BESIDE_MESOS));
+        let path = match beside.exists() && !usual.exists() {
+            true => beside,
+            false => usual,
+        };
+        let mut opened = Self::open_once(work_dir, path.clone());
+        if let Err(StoreError::Full(_)) = opened {
+            disk_reserve::release(work_dir);
+            opened = Self::open_once(work_dir, path.clone());
         }
+        // The collector cannot start without the store.
+        if let Err(StoreError::Full(_)) = opened {
+            let removed = removal::remove_all(work_dir);
+            tracing::warn!(removed, "disk is full; removed completed sandboxes");
+            opened = Self::open_once(work_dir, path);
+        }
+        opened
     }
 
-    fn open_once(work_dir: &Path) -> Result<Self, StoreError> {
-        let path = work_dir.join("meta");
+    fn open_once(work_dir: &Path, path: PathBuf) -> Result<Self, StoreError> {
         refuse_foreign_dir(&path)?;
         let store = Self {
             work_dir: work_dir.to_path_buf(),
             db: Some(open_database(work_dir, &path)?),
+            path,
         };
-        store.check_format(&path)?;
+        let path = &store.path;
+        store.check_format(path)?;
         // Checkpoints contain the environments of tasks. Earlier versions left them world-readable.
-        if let Err(error) = fs::set_permissions(&path, fs::Permissions::from_mode(0o700)) {
+        if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
             let path = path.display();
             tracing::warn!(%path, %error, "cannot restrict the directory to its owner");
         }
         Ok(store)
     }
 
-    fn db(&self) -> &DB {
-        self.db
-            .as_ref()
-            .expect("a store that cannot be opened again is not used any more")
+    fn db(&self) -> Result<&DB, StoreError> {
+        self.db.as_ref().ok_or(StoreError::Closed)
+    }
+
+    /// Closes the database and opens it again. After a failed write, it rejects all others.
+    pub fn reopen(&mut self) -> Result<(), StoreError> {
+        // The lock is kept while the disk fails, and an empty store never replaces a missing one.
+        let found = fs::metadata(self.path.join("CURRENT"));
+        let writable = found.and_then(|_| crate::monitor::try_writing(&self.path));
+        writable.map_err(|error| StoreError::Io {
+            path: self.path.clone(),
+            error,
+        })?;
+        self.db = None;
+        self.db = Some(open_database(&self.work_dir, &self.path)?);
+        Ok(())
     }
 
     fn check_format(&self, path: &Path) -> Result<(), StoreError> {
-        match self.db().get(FORMAT_KEY)? {
+        match self.db()?.get(FORMAT_KEY)? {
             Some(found) if found == FORMAT.as_bytes() => Ok(()),
             Some(found) => {
                 let found = String::from_utf8_lossy(&found).into_owned();
@@ -106,7 +136,7 @@ impl CheckpointStore {
                     found,
                 })
             }
-            None if self.db().iterator(IteratorMode::Start).next().is_some() => {
+            None if self.db()?.iterator(IteratorMode::Start).next().is_some() => {
                 Err(StoreError::Foreign(path.to_path_buf()))
             }
             None => self.put(FORMAT_KEY, FORMAT),
@@ -117,7 +147,7 @@ impl CheckpointStore {
     pub fn records(&self) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         let start = IteratorMode::From(&[OWN + 1], rocksdb::Direction::Forward);
         let mut records = Vec::new();
-        for entry in self.db().iterator(start) {
+        for entry in self.db()?.iterator(start) {
             let (key, value) = entry?;
             records.push((Bytes::from(key), Bytes::from(value)));
         }
@@ -125,7 +155,7 @@ impl CheckpointStore {
     }
 
     /// Writes the changes atomically and in order, syncing if any of them must survive a power
-    /// loss. `written` is called before the sync. If the disk is full, frees space and retries.
+    /// loss. `written` is called before the sync. A full disk gets the reserve.
     pub fn write(
         &mut self,
         changes: &[Write],
@@ -133,10 +163,8 @@ impl CheckpointStore {
     ) -> Result<(), StoreError> {
         match self.write_once(changes, &mut written) {
             Err(StoreError::Full(_)) => {
-                disk_reserve::make_room(&self.work_dir);
-                // After a failed write, RocksDB rejects all further writes until it is reopened.
-                self.db = None;
-                self.db = Self::open_once(&self.work_dir)?.db;
+                disk_reserve::release(&self.work_dir);
+                self.reopen()?;
                 self.write_once(changes, written)
             }
             other => other,
@@ -153,24 +181,24 @@ impl CheckpointStore {
             }
         }
         let failed = |error| failure(&self.work_dir, error);
-        self.db().write(batch).map_err(failed)?;
+        self.db()?.write(batch).map_err(failed)?;
         written();
         if changes.iter().any(|change| change.outlasts_power) {
-            self.db().flush_wal(true).map_err(failed)?;
+            self.db()?.flush_wal(true).map_err(failed)?;
         }
         Ok(())
     }
 
     /// Returns whether the boot ID differs from the recorded one.
     pub fn has_rebooted(&self, boot_id: &str) -> Result<bool, StoreError> {
-        let known = self.db().get(BOOT_KEY)?;
+        let known = self.db()?.get(BOOT_KEY)?;
         Ok(known.is_some_and(|known| known != boot_id.as_bytes()))
     }
 
     /// Records the boot ID. If this preceded the first checkpoint after a reboot, a crash in
     /// between would hide the reboot from the next start.
     pub fn note_boot(&self, boot_id: &str) -> Result<(), StoreError> {
-        match self.db().get(BOOT_KEY)?.as_deref() == Some(boot_id.as_bytes()) {
+        match self.db()?.get(BOOT_KEY)?.as_deref() == Some(boot_id.as_bytes()) {
             true => Ok(()),
             false => self.put(BOOT_KEY, boot_id),
         }
@@ -178,7 +206,7 @@ impl CheckpointStore {
 
     /// Returns the IP address that the agent last detected as its own.
     pub fn last_ip(&self) -> Result<Option<IpAddr>, StoreError> {
-        let stored = self.db().get(IP_KEY)?;
+        let stored = self.db()?.get(IP_KEY)?;
         Ok(stored.and_then(|text| String::from_utf8_lossy(&text).parse().ok()))
     }
 
@@ -191,7 +219,7 @@ impl CheckpointStore {
     }
 
     fn put(&self, key: &[u8], value: &str) -> Result<(), StoreError> {
-        let written = self.db().put_opt(key, value, &durably());
+        let written = self.db()?.put_opt(key, value, &durably());
         written.map_err(|error| failure(&self.work_dir, error))
     }
 }

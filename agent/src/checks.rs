@@ -2,6 +2,7 @@
 //! of its result. A health check reports failures and recoveries, and the state machine acts on
 //! them (Mesos: src/checks/checker.cpp, src/checks/health_checker.cpp).
 
+mod command;
 mod judge;
 mod probe;
 
@@ -119,15 +120,27 @@ async fn repeat(
     pauses::sleep(pace.delay).await;
     // Dropping this scope cleans up after the probe if the check is aborted.
     let mut scope = JoinSet::new();
+    let mut is_suspended = false;
     loop {
         match probe.resolve_secrets(&containerizer, &container).await {
-            Ok(()) => scope.spawn(probe.clone().run(containerizer.clone(), container.clone())),
+            Ok(()) => match probe.clone().prepare(&containerizer, &container).await {
+                Ok(run) => scope.spawn(run),
+                // A healthy task must not be killed because the agent's disk has failed.
+                Err(error) => {
+                    if !std::mem::replace(&mut is_suspended, true) {
+                        tracing::warn!(%container, %error, "cannot run a check; skipping it");
+                    }
+                    tokio::time::sleep(pace.interval).await;
+                    continue;
+                }
+            },
             // An outage of the masters does not count as a failed check.
             Err(secrets::Error::Unavailable(_)) => continue,
             Err(error) => scope.spawn(std::future::ready(probe::Outcome::Failed(
                 error.to_string(),
             ))),
         };
+        is_suspended = false;
         let outcome = match pace.timeout {
             None => scope.join_next().await,
             Some(limit) => pauses::timeout(limit, scope.join_next())

@@ -5,21 +5,26 @@
 //! The modules form layers, and each uses only those below it:
 //!
 //! ```text
-//!  entry points   recover, statistics, lifecycle, nested, session, image_collector
+//!  entry points   recover, statistics, lifecycle, nested, session, canary, image_collector
 //!  launching      launch ─► fetch, prepare ─► rootfs, engine ─► container_config ─► pod
 //!  per container  cleanup, disk, exec, namespaces
-//!  shared state   state ─► collector, launchers, exits, counts, settings ─► tools ─► cgroups, gpus
-//!  pure rules     environment, limits, supported, error
+//!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
+//!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus
+//!  pure rules     environment, limits, subject, supported, error
 //! ```
 //!
 //! The files and processes that the launcher also uses are in [`crate::container`].
 
+mod canary;
 pub mod cgroups;
 mod cleanup;
 mod collector;
 mod container_config;
 mod counts;
+mod deletions;
 mod disk;
+pub mod enclosures;
+mod ended;
 mod engine;
 pub mod environment;
 mod error;
@@ -47,9 +52,12 @@ mod settings;
 mod state;
 mod statistics;
 pub mod streams;
+mod subject;
 mod supported;
 pub mod tools;
+mod unused_images;
 
+pub use error::Error;
 pub use exits::ContainerPath;
 pub use recover::Survivors;
 pub use settings::{CollectionPolicy, Settings};

@@ -1,13 +1,11 @@
 //! Disk space that the agent reserves in its work directory. If tasks fill the disk, the agent
-//! releases the reserve, removes the sandboxes of terminated containers, and continues.
+//! releases the reserve and continues.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FallocateFlags;
-
-use crate::container::removal;
 
 /// Enough space for checkpoints until tasks terminate and their sandboxes are removed.
 const BYTES: u64 = 16 << 20;
@@ -44,25 +42,29 @@ pub fn was_needed(work_dir: &Path) -> bool {
     fs::metadata(path_of(work_dir)).is_ok_and(|found| found.len() == 0)
 }
 
-/// Returns whether there is less space than an agent may need.
-pub fn is_nearly_full(work_dir: &Path) -> bool {
-    free_bytes(work_dir).is_ok_and(|free| free < BYTES)
+/// Returns how many bytes the disk lacks of what an agent may need, not counting a released reserve
+/// as free.
+pub fn lack(work_dir: &Path) -> u64 {
+    let needed = BYTES * (1 + u64::from(was_needed(work_dir)));
+    free_bytes(work_dir).map_or(0, |free| needed.saturating_sub(free))
 }
 
 /// Frees space on a full disk.
-pub fn make_room(work_dir: &Path) {
+pub fn release(work_dir: &Path) {
     // Truncate the file instead of removing it, so that the next agent can tell what happened.
-    if let Err(error) = File::create(path_of(work_dir)) {
-        tracing::warn!(%error, "cannot release the disk space reserved for checkpoints");
+    match File::create(path_of(work_dir)) {
+        Ok(_) => tracing::warn!("disk is full; released the space reserved for checkpoints"),
+        Err(error) => tracing::warn!(%error, "cannot release the space reserved for checkpoints"),
     }
-    let removed = removal::remove_all(work_dir);
-    let work_dir = work_dir.display();
-    tracing::warn!(%work_dir, removed, "disk is full; removed completed sandboxes");
 }
 
+/// Returns the free bytes. A file system without a size, such as some tmpfs, is never full.
 fn free_bytes(work_dir: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(work_dir)?;
-    Ok(disk.f_bavail * disk.f_frsize)
+    Ok(match disk.f_blocks {
+        0 => u64::MAX,
+        _ => disk.f_bavail.saturating_mul(disk.f_frsize),
+    })
 }
 
 #[cfg(test)]
@@ -76,7 +78,7 @@ mod tests {
         take(work.path()).unwrap();
         take(work.path()).unwrap();
         assert_eq!((size(), was_needed(work.path())), (BYTES, false));
-        make_room(work.path());
+        release(work.path());
         assert_eq!((size(), was_needed(work.path())), (0, true));
         take(work.path()).unwrap();
         assert_eq!((size(), was_needed(work.path())), (BYTES, false));

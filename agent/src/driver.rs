@@ -4,18 +4,25 @@
 //! thread. The rest runs on the runtime with the connections, so the inputs from one read form one
 //! turn, and a turn's messages leave in one write.
 
+mod journal;
+mod watchdog;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_agent_core::effect::take_early;
+use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::effect::{refuse_unrecorded, take_early};
 use caprock_agent_core::recovery::Recovered;
 use caprock_agent_core::{Agent, Effect, Effects, Input, LogLevel, LogLine, Moment, Signal};
 use caprock_model::Millis;
-use caprock_process::pauses;
+use caprock_process::{pauses, supervise};
+use caprock_proto::caprock::session::from_agent;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
+use self::journal::Journal;
+use self::watchdog::Watchdog;
 use crate::checkpoint_store::CheckpointStore;
 use crate::checks::Checks;
 use crate::connections::Connections;
@@ -53,7 +60,8 @@ pub enum Ended {
 
 struct Loop {
     agent: Agent,
-    store: CheckpointStore,
+    journal: Journal,
+    watchdog: Watchdog,
     containerizer: Containerizer,
     messages: mpsc::Receiver<Message>,
     masters: mpsc::UnboundedSender<Vec<String>>,
@@ -64,6 +72,8 @@ struct Loop {
     now: Millis,
     /// The effects to perform at the end of the turn, once the preceding steps are durable.
     effects: Effects,
+    /// The inputs that the last commit has left for the next turn.
+    answers: Vec<Input>,
 }
 
 impl Driver {
@@ -72,9 +82,12 @@ impl Driver {
         let handle = Handle::current();
         let checks = Checks::new(self.containerizer.clone(), self.inbox.clone());
         let connections = Connections::new(self.inbox);
+        let watchdog = Watchdog::default();
+        handle.spawn(supervise::essential("watchdog", watchdog.clone().run()));
         let turns = Loop {
             agent: self.agent,
-            store: self.store,
+            journal: Journal::new(self.store),
+            watchdog,
             containerizer: self.containerizer,
             messages: self.messages,
             masters: self.masters,
@@ -84,6 +97,7 @@ impl Driver {
             timers: Timers::default(),
             now: pauses::running(),
             effects: Effects::new(),
+            answers: Vec::new(),
         };
         std::thread::Builder::new()
             .name("agent-driver".into())
@@ -96,12 +110,14 @@ impl Loop {
         self.read_clock();
         self.step(Input::Start(restored));
         self.agent.flush(&mut self.effects);
-        let mut boot_id = Some(crate::machine::boot_id());
         loop {
-            let ended = self.commit().or_else(|| {
-                let error = self.store.note_boot(&boot_id.take()?).err()?;
-                Some(Ended::Exit(Some(error.to_string())))
-            });
+            self.watchdog.begin();
+            let ended = self.commit();
+            if self.watchdog.end() {
+                let work_dir = self.containerizer.settings().work_dir.to_string_lossy();
+                let stall = bad(Kind::DiskUnresponsive, &work_dir, watchdog::STALLED);
+                self.answers.push(Input::Measured(vec![stall]));
+            }
             if let Some(ended) = ended {
                 self.send();
                 self.flush_and_close_links().await;
@@ -119,7 +135,13 @@ impl Loop {
     async fn turn(mut self: Box<Self>) -> Option<Box<Self>> {
         self.send();
         let mut batch = Vec::new();
-        self.receive(&mut batch).await;
+        if self.answers.is_empty() {
+            self.receive(&mut batch).await;
+        }
+        self.read_clock();
+        for answer in std::mem::take(&mut self.answers) {
+            self.step(answer);
+        }
         let mut readers = Vec::new();
         for message in batch {
             match message {
@@ -159,7 +181,6 @@ impl Loop {
             // Timing out is the normal case, and waking late is harmless.
             Some(ms) => drop(tokio::time::timeout(Duration::from_millis(ms), received).await),
         }
-        self.read_clock();
     }
 
     /// Reads the running time for the next steps.
@@ -171,13 +192,22 @@ impl Loop {
 
     fn take(&mut self, message: Message) {
         match message {
-            Message::Input(input) => {
-                if let Input::ConnectionClosed(connection) = input.as_ref() {
-                    self.connections.forget(*connection);
+            Message::Input(mut input) => {
+                match (input.as_mut(), self.journal.failure()) {
+                    (Input::ConnectionClosed(connection), _) => {
+                        self.connections.forget(*connection);
+                    }
+                    // The directory may accept a small file, and the store still fail.
+                    (Input::Measured(readings), Some(cause)) => {
+                        readings.retain(|it| it.kind != Kind::WorkDirReadOnly);
+                        readings.push(bad(Kind::WorkDirReadOnly, "", cause));
+                    }
+                    _ => {}
                 }
                 self.step(*input);
             }
             Message::LinkUp { link, outbox } => {
+                self.watchdog.link_up(link, &outbox);
                 self.links.up(link, outbox);
                 self.step(Input::LinkUp(link));
             }
@@ -218,12 +248,7 @@ impl Loop {
         };
         let mut writes = Vec::new();
         let mut rest = Vec::with_capacity(effects.len());
-        // Only the last resource update for each container is applied.
-        let mut latest = BTreeMap::new();
         for effect in effects {
-            if let Effect::UpdateContainer { container, .. } = &effect {
-                latest.insert(container.clone(), rest.len());
-            }
             match effect {
                 Effect::Checkpoint(changes) => writes.extend(changes),
                 other => rest.push(other),
@@ -236,12 +261,26 @@ impl Loop {
                 }
             }
         };
-        if !writes.is_empty()
-            && let Err(error) = self.store.write(&writes, send_early)
-        {
-            // The agent must not act on state that it cannot persist. It exits, and a restart
-            // resumes from the last checkpoint.
+        let has_failed = self.journal.failure().is_some();
+        if let Err(error) = self.journal.write(writes, send_early) {
             return Some(Ended::Exit(Some(error.to_string())));
+        }
+        if let Some(cause) = self.journal.failure() {
+            rest.splice(..0, early);
+            if !has_failed {
+                let reading = bad(Kind::WorkDirReadOnly, "", cause);
+                self.answers.push(Input::Measured(vec![reading]));
+            }
+            self.answers.extend(refuse_unrecorded(&mut rest, cause));
+        } else {
+            self.effects.extend(early);
+        }
+        // Only the last resource update for each container is applied.
+        let mut latest = BTreeMap::new();
+        for (place, effect) in rest.iter().enumerate() {
+            if let Effect::UpdateContainer { container, .. } = effect {
+                latest.insert(container.clone(), place);
+            }
         }
         let mut ended = None;
         for (place, effect) in rest.into_iter().enumerate() {
@@ -252,17 +291,6 @@ impl Loop {
                 | Effect::Event { .. }
                 | Effect::Close(_) => self.effects.push(effect),
                 Effect::Exit { error } => ended = Some(Ended::Exit(error)),
-                // A volume that could not be created must not be reported as created.
-                Effect::MakeVolumes(volumes) => {
-                    if let Err(error) = self.containerizer.make_volumes(&volumes) {
-                        return Some(Ended::Exit(Some(error.to_string())));
-                    }
-                }
-                Effect::DeleteVolumes(volumes) => {
-                    if let Err(error) = self.containerizer.delete_volumes(&volumes) {
-                        return Some(Ended::Exit(Some(error.to_string())));
-                    }
-                }
                 effect => self.carry_out(effect),
             }
         }
@@ -271,7 +299,12 @@ impl Loop {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::ToMaster { link, message } => self.links.send(link, message),
+            Effect::ToMaster { link, message } => {
+                if let from_agent::Message::Health(health) = &*message {
+                    self.watchdog.note_health(health);
+                }
+                self.links.send(link, message);
+            }
             // This fails only when the process is exiting.
             Effect::FollowMasters(masters) => drop(self.masters.send(masters)),
             Effect::Reply { request, reply } => self.connections.reply(request, reply),
@@ -305,10 +338,10 @@ impl Loop {
                 container,
                 resources,
             } => self.containerizer.update(&container, resources),
-            Effect::Checkpoint(_)
-            | Effect::MakeVolumes(_)
-            | Effect::DeleteVolumes(_)
-            | Effect::Exit { .. } => {}
+            Effect::TendVolume(work) => self.containerizer.tend_volume(work),
+            Effect::ProbeLaunch(subject) => self.containerizer.probe_launch(subject),
+            Effect::FreeDiskSpace => self.containerizer.free_disk_space(),
+            Effect::Checkpoint(_) | Effect::Exit { .. } => {}
         }
     }
 
@@ -326,6 +359,14 @@ impl Loop {
         };
         // A master that does not respond in time misses the final message.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, drained).await;
+    }
+}
+
+fn bad(kind: Kind, subject: &str, cause: &str) -> Reading {
+    Reading {
+        kind,
+        subject: subject.to_owned(),
+        finding: Finding::Bad(cause.to_owned()),
     }
 }
 

@@ -33,6 +33,7 @@ use crate::container::order::{IDLE, Order};
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::logs::Rotation;
 use crate::mounts;
+use crate::processes::Identity;
 use children::{end_descendants, end_leftovers, signal_descendants, wait_for};
 use command::BECOME;
 use error::Error;
@@ -49,6 +50,10 @@ pub(crate) const FETCH: &str = "--fetch";
 /// The first argument of a process that runs a session's command, with stdin as its controlling
 /// terminal if that is a terminal.
 pub(crate) const SESSION: &str = "--session";
+
+/// The argument of a process that becomes the check of a plain container. It reads the check from
+/// stdin, so that checks also work while the disk is full.
+pub(crate) const CHECK: &str = "--check";
 
 /// The first argument of a process that creates a network namespace and mounts it on a file.
 pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
@@ -74,6 +79,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),
+        [word] if word == CHECK => return command::begin_check().report_to_session(),
         [word] if word == REUSABLE => serve(),
         [spec] => supervise(Path::new(spec), rustix::process::getppid()),
         [word, file] if word == NETWORK_NAMESPACE => {
@@ -161,7 +167,10 @@ fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
             return Err(error);
         }
     };
-    let recorded = run.record_processes(std::process::id(), child);
+    let mut recorded = run.record_processes(std::process::id(), child);
+    if group.is_none() || info.inside.is_some() {
+        recorded = recorded.and_then(|()| run.record_command(&Identity::of(child)?));
+    }
     notify_agent(&match &recorded {
         Ok(()) => format!("started {child}\n"),
         Err(error) => format!("error cannot record the process: {error}\n"),

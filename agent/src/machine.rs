@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use caprock_cgroups::{Allowance, Controller};
 use caprock_model::{ResourceError, Resources};
 use procfs::{Current, Meminfo};
 
@@ -9,11 +10,13 @@ const GIB: u64 = 1 << 30;
 
 /// Returns the configured resources. Any of cpus, mem, disk and ports that are not configured are
 /// detected (Mesos: src/slave/containerizer/containerizer.cpp `Containerizer::resources`).
+/// `before` is the memory in MB that the agent had at its last start since the machine booted.
 pub fn resources(
     given: Option<&str>,
     default_role: &str,
     work_dir: &Path,
     gpus: usize,
+    before: Option<f64>,
 ) -> Result<Resources, ResourceError> {
     let mut total = Resources::parse(given.unwrap_or_default(), default_role)?;
     let names: Vec<String> = total
@@ -21,15 +24,17 @@ pub fn resources(
         .iter()
         .map(|name| name.as_str().to_string())
         .collect();
+    let is_given = |name: &str| names.iter().any(|known| known == name);
     let detected = [
         ("cpus", format!("cpus:{}", cpus())),
-        ("mem", format!("mem:{}", mem_mib())),
         ("disk", format!("disk:{}", disk_mib(work_dir))),
         ("ports", "ports:[31000-32000]".to_string()),
     ];
     let gpus = (gpus > 0).then(|| ("gpus", format!("gpus:{gpus}")));
-    for (name, text) in detected.into_iter().chain(gpus) {
-        if !names.iter().any(|known| known == name) {
+    let mem = (!is_given("mem")).then(|| ("mem", format!("mem:{}", mem_mib(before))));
+    let [cpus, disk, ports] = detected.map(Some);
+    for (name, text) in [cpus, mem, disk, ports, gpus].into_iter().flatten() {
+        if !is_given(name) {
             total += &Resources::parse(&text, default_role)?;
         }
     }
@@ -40,9 +45,32 @@ fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Returns the memory minus the host's share: 1 GiB, or half on a small machine.
-fn mem_mib() -> u64 {
-    Meminfo::current().map_or(1024, |memory| left_for_tasks(memory.mem_total, GIB) >> 20)
+/// Returns the memory of the machine or of the agent's cgroup, minus the host's share: 1 GiB, or
+/// half on a small machine.
+fn mem_mib(before: Option<f64>) -> u64 {
+    let host = Meminfo::current().map_or(2 * GIB, |memory| memory.mem_total);
+    let limits = own_allowances(Controller::Memory).into_iter();
+    let least = limits.fold(host, |least, it| least.min(it.limit));
+    let [whole, limited] = [host, least].map(|total| left_for_tasks(total, GIB) >> 20);
+    // An agent may not shrink under its tasks, and would refuse to start.
+    if limited < whole && before == Some(whole as f64) {
+        tracing::warn!(
+            offered = whole,
+            limited,
+            "until the next reboot, the agent offers more memory than its cgroup allows"
+        );
+        return whole;
+    }
+    limited
+}
+
+/// Returns the limits of the agent's own cgroup and its ancestors, as far as they can be read.
+pub fn own_allowances(controller: Controller) -> Vec<Allowance> {
+    let found = crate::container::hierarchies().and_then(|all| all.own_allowances(controller));
+    found.unwrap_or_else(|error| {
+        tracing::debug!(%error, "cannot read the limits of the agent's cgroup");
+        Vec::new()
+    })
 }
 
 /// Returns the disk space minus the host's share: 5 GiB, or half on a small disk.
@@ -84,7 +112,7 @@ mod tests {
 
     #[test]
     fn configured_resources_are_not_detected() {
-        let total = resources(Some("cpus:4;ports:[1-2]"), "*", Path::new("/"), 0).unwrap();
+        let total = resources(Some("cpus:4;ports:[1-2]"), "*", Path::new("/"), 0, None).unwrap();
         assert_eq!(total.cpus().to_f64(), 4.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(1, 2)]);
         assert!(total.mem().to_f64() > 0.0 && total.disk().to_f64() > 0.0);
@@ -92,10 +120,10 @@ mod tests {
 
     #[test]
     fn unconfigured_resources_are_detected() {
-        let total = resources(None, "*", Path::new("/"), 0).unwrap();
+        let total = resources(None, "*", Path::new("/"), 0, None).unwrap();
         assert!(total.cpus().to_f64() >= 1.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(31000, 32000)]);
-        assert!(resources(Some("cpus"), "*", Path::new("/"), 0).is_err());
+        assert!(resources(Some("cpus"), "*", Path::new("/"), 0, None).is_err());
     }
 
     #[test]

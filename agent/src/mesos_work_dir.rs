@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Buf;
 use caprock_agent_core::checkpoint::{Key, Write, encode};
-use caprock_model::{ResourceError, Resources};
+use caprock_model::{ContainerId, ResourceError, Resources};
+use caprock_process::clock;
 use caprock_proto::caprock::checkpoint::{Converted, record::Record};
 use caprock_proto::mesos::v1::Resource;
 use prost::Message;
 
-use crate::checkpoint_store::{CheckpointStore, StoreError};
+use crate::checkpoint_store::{BESIDE_MESOS, CheckpointStore, StoreError};
+use crate::container::run_dir::RunDir;
 use crate::processes;
 
 /// Where Mesos' `meta` directory is kept, so that the replacement can be undone.
@@ -49,6 +51,11 @@ pub fn take_over(work_dir: &Path) -> Result<CheckpointStore, TakeOverError> {
         }
         // Nothing is moved unless the record can be read.
         read_resources(&meta)?;
+        // A store from before a return to Mesos is outdated.
+        let path = work_dir.join(BESIDE_MESOS);
+        let emptied = caprock_tree::remove(&path).map_err(io::Error::from);
+        let made = emptied.and_then(|()| fs::create_dir(&path));
+        made.map_err(|source| TakeOverError::Io { path, source })?;
         fs::rename(&meta, &kept).map_err(|source| TakeOverError::Io { path: meta, source })?;
     }
     let mut store = CheckpointStore::open(work_dir)?;
@@ -61,7 +68,10 @@ pub fn take_over(work_dir: &Path) -> Result<CheckpointStore, TakeOverError> {
         let resources = resources.to_protos();
         let write = Write {
             key: Key::Converted,
-            value: Some(encode(Record::Converted(Converted { resources }))),
+            value: Some(encode(Record::Converted(Converted {
+                resources,
+                ..Converted::default()
+            }))),
             outlasts_power: true,
         };
         store.write(&[write], || {})?;
@@ -69,20 +79,62 @@ pub fn take_over(work_dir: &Path) -> Result<CheckpointStore, TakeOverError> {
     Ok(store)
 }
 
-/// Finds a process of the Mesos agent, or one that has a sandbox of it.
+/// Returns whether a work directory was taken over from Mesos.
+pub fn is_taken_over(work_dir: &Path) -> bool {
+    work_dir.join(KEPT).exists()
+}
+
+/// Hands the sandboxes of the agent IDs in Mesos' checkpoints to the collector.
+pub fn adopt_sandboxes(work_dir: &Path) {
+    let agents = directories_in(&work_dir.join(KEPT).join("slaves")).into_iter();
+    let agents = agents.filter_map(|agent| Some(work_dir.join("slaves").join(agent.file_name()?)));
+    let below = |name| move |dir: PathBuf| directories_in(&dir.join(name));
+    let executors = agents
+        .flat_map(below("frameworks"))
+        .flat_map(below("executors"));
+    for sandbox in executors.flat_map(below("runs")) {
+        let name = sandbox.file_name().unwrap_or_default().to_string_lossy();
+        let run = RunDir::new(&work_dir.join("containers"), &ContainerId::from(&*name));
+        if run.sandbox().is_none()
+            && let Err(error) =
+                (run.record_sandbox(&sandbox)).and_then(|()| run.record_end(clock::now()))
+        {
+            tracing::warn!(sandbox = %sandbox.display(), %error, "cannot adopt a sandbox of Mesos");
+        }
+    }
+}
+
+/// Returns the directories in one that need not exist, without links such as `latest`.
+fn directories_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    dirs.map(|entry| entry.path()).collect()
+}
+
+/// Finds a process that looks like the Mesos agent or one of its tasks. Mesos holds no lock, so
+/// this is only evidence, and serves only to refuse the replacement.
 fn user_of(work_dir: &Path) -> Option<u32> {
-    let sandboxes = format!("MESOS_SANDBOX={}/slaves", work_dir.display());
-    let variable = format!("MESOS_WORK_DIR={}", work_dir.display());
     let is_this_dir = |dir: &str| fs::canonicalize(dir).is_ok_and(|dir| dir == work_dir);
-    let mut pids = processes::all().into_keys();
-    pids.find(|pid| {
-        let arguments = processes::command_line(*pid);
-        let mut dirs = arguments
-            .iter()
-            .filter_map(|it| it.strip_prefix("--work_dir="));
-        let has = |text: &String| processes::environment_names(*pid, Path::new(text));
+    let mut others = processes::all();
+    // This process has the flags of the Mesos agent, and so may `sudo` or a script above it.
+    let mut own = std::process::id();
+    while let Some(process) = others.remove(&own) {
+        own = process.parent;
+    }
+    others.into_keys().find(|pid| {
+        let (arguments, environment) =
+            (processes::command_line(*pid), processes::environment(*pid));
+        let has = |words: &[String], prefix, test: &dyn Fn(&str) -> bool| {
+            words
+                .iter()
+                .filter_map(|it| it.strip_prefix(prefix))
+                .any(test)
+        };
+        let is_sandbox = |dir: &str| Path::new(dir).starts_with(work_dir.join("slaves"));
         let is_mesos = arguments.first().is_some_and(|name| name.contains("mesos"));
-        dirs.any(is_this_dir) || has(&sandboxes) || (is_mesos && has(&variable))
+        has(&arguments, "--work_dir=", &is_this_dir)
+            || has(&environment, "MESOS_SANDBOX=", &is_sandbox)
+            || is_mesos && has(&environment, "MESOS_WORK_DIR=", &is_this_dir)
     })
 }
 
@@ -143,12 +195,44 @@ mod tests {
         let (work, volume) = mesos_work_dir(0);
         let resources = Resources::from_protos(&[volume]).unwrap().to_protos();
         assert!(resources[0].reservations[0].labels.is_some());
-        let record = encode(Record::Converted(Converted { resources }));
+        let record = encode(Record::Converted(Converted {
+            resources,
+            ..Converted::default()
+        }));
         for _ in 0..2 {
             let records = take_over(work.path()).unwrap().records().unwrap();
             assert_eq!(records, [(Key::Converted.encode(), record.clone())]);
         }
         assert!(work.path().join("meta.mesos/slaves").exists());
+        assert!(
+            !work.path().join("meta").exists(),
+            "it is free for the way back"
+        );
+        let records = CheckpointStore::open(work.path())
+            .unwrap()
+            .records()
+            .unwrap();
+        assert_eq!(records.len(), 1, "a start without the flag finds the store");
+    }
+
+    #[test]
+    fn only_the_sandboxes_of_the_mesos_agent_are_adopted() {
+        let (work, _) = mesos_work_dir(0);
+        fs::create_dir(work.path().join("meta/slaves/old")).unwrap();
+        let [adopted, _] = [("old", "c1"), ("new", "c2")].map(|(agent, container)| {
+            let path = format!("slaves/{agent}/frameworks/F/executors/E/runs/{container}");
+            fs::create_dir_all(work.path().join(&path)).unwrap();
+            work.path().join(path)
+        });
+        take_over(work.path()).unwrap();
+        adopt_sandboxes(work.path());
+        let containers = work.path().join("containers");
+        assert_eq!(
+            RunDir::list(&containers).unwrap(),
+            [ContainerId::from("c1")]
+        );
+        let run = RunDir::new(&containers, &"c1".into());
+        assert!(run.sandbox() == Some(adopted) && run.collect_after().is_some());
     }
 
     #[test]

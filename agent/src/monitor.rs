@@ -1,6 +1,9 @@
 //! Measures the machine for the agent's conditions and the containers for their slack, and lists
 //! the directories of volumes.
 
+mod gauges;
+mod probe;
+
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::Stdio;
@@ -8,12 +11,16 @@ use std::time::Duration;
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
 use caprock_agent_core::view::ExecutorView;
-use caprock_agent_core::{ContainerUsage, Input};
+use caprock_agent_core::{ContainerUsage, Input, Volume};
+use caprock_proto::mesos::v1::Resource;
 use caprock_runtime::Runtime;
-use procfs::{Current, LoadAverage, Meminfo};
+use futures::future::join_all;
 
+use self::gauges::{Gauge, Unreachable};
+use self::probe::Probe;
 use crate::config::Health;
 use crate::containerizer::Containerizer;
+use crate::containerizer::tools::Tools;
 use crate::inbox::Inbox;
 use crate::volumes;
 
@@ -33,14 +40,59 @@ pub struct Monitor {
     pub inbox: Inbox,
 }
 
+/// A directory on a disk that may hang.
+struct Watched {
+    /// The condition that holds while it does.
+    kind: Kind,
+    subject: String,
+    probe: Probe<Vec<Reading>>,
+}
+
+impl Watched {
+    async fn measure(&mut self) -> Input {
+        Input::Measured(self.probe.measure().await.unwrap_or_else(|| {
+            let (dir, seconds) = (&self.subject, probe::TIMEOUT.as_secs());
+            let text = format!("the disk of {dir} has not responded for {seconds} s");
+            vec![reading(self.kind, dir, Finding::Bad(text))]
+        }))
+    }
+}
+
+/// Refuses thresholds that this machine can never meet.
+pub fn check_thresholds(
+    thresholds: &Health,
+    work_dir: &Path,
+    tools: &Tools,
+) -> Result<(), Unreachable> {
+    let dirs = images_dir(work_dir, tools).into_iter().chain([work_dir]);
+    let disks = dirs.flat_map(|dir| Gauge::of_disk(thresholds, dir));
+    let mut all = disks.chain(of_kernel(thresholds, tools));
+    all.try_for_each(|gauge| gauge.check_threshold())
+}
+
 impl Monitor {
-    /// Measures periodically. Never returns.
-    pub async fn run(self) {
-        tokio::join!(
-            self.watch_machine(),
-            self.watch_runtime(),
-            self.watch_engine()
-        );
+    /// Passes one set of measurements to the state machine, and returns the task that repeats them.
+    /// `resources` are the agent's, which name its MOUNT disks.
+    pub async fn start(
+        self,
+        resources: &[Resource],
+    ) -> io::Result<impl Future<Output = ()> + use<>> {
+        let mut disks = self.disks(resources)?;
+        let work_dir = self.containerizer.settings().work_dir.clone();
+        let listing = Probe::start(move || volumes::list(&work_dir))?;
+        for input in join_all(disks.iter_mut().map(Watched::measure)).await {
+            self.inbox.input(input).await;
+        }
+        self.measure_kernel().await;
+        Ok(async move {
+            tokio::join!(
+                join_all(disks.into_iter().map(|disk| self.watch_disk(disk))),
+                self.watch_volumes(listing),
+                self.watch_kernel(),
+                self.watch_runtime(),
+                self.watch_engine()
+            );
+        })
     }
 
     /// Measures the usage of containers periodically. Never returns.
@@ -80,95 +132,79 @@ impl Monitor {
         })
     }
 
-    async fn watch_machine(&self) {
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            if self.measure().await {
-                let this = self.clone();
-                let is_low = move |dir: &Path| this.disk(dir).is_some_and(|it| is_disk_low(&it));
-                self.containerizer.reclaim_disk(is_low).await;
-            }
-        }
-    }
-
-    /// Passes one set of measurements to the state machine. Returns whether a disk is low.
-    pub async fn measure(&self) -> bool {
-        let this = self.clone();
-        let measure = move || {
-            let found = volumes::list(&this.containerizer.settings().work_dir);
-            (this.readings(), found)
-        };
-        // Awaiting the task fails only during shutdown.
-        let Ok((readings, found)) = tokio::task::spawn_blocking(measure).await else {
-            return false;
-        };
-        let is_low = is_disk_low(&readings);
-        self.inbox.input(Input::Measured(readings)).await;
-        match found {
-            Ok(found) => self.inbox.input(Input::VolumesFound(found)).await,
-            Err(error) => tracing::debug!(%error, "cannot list the directories of volumes"),
-        }
-        is_low
-    }
-
-    fn readings(&self) -> Vec<Reading> {
+    fn disks(&self, resources: &[Resource]) -> io::Result<Vec<Watched>> {
         let settings = self.containerizer.settings();
         let work_dir = settings.work_dir.as_path();
-        let images = settings.tools.images.as_ref().map(|images| images.dir());
-        let images = images.ok().filter(|dir| !dir.starts_with(work_dir));
-        let mut readings = Vec::new();
-        for dir in images.into_iter().chain([work_dir]) {
-            readings.extend(self.disk(dir).into_iter().flatten());
+        let mut all = Vec::new();
+        for dir in images_dir(work_dir, &settings.tools)
+            .into_iter()
+            .chain([work_dir])
+        {
+            let (thresholds, is_work_dir) = (self.thresholds.clone(), dir == work_dir);
+            let (subject, dir) = (dir.to_string_lossy().into_owned(), dir.to_owned());
+            let (kind, own) = (Kind::DiskUnresponsive, subject.clone());
+            let probe = Probe::start(move || {
+                let gauges = Gauge::of_disk(&thresholds, &dir).into_iter();
+                let mut readings: Vec<Reading> = gauges.map(Gauge::reading).collect();
+                let writable = judge_writing(&dir);
+                readings.extend(is_work_dir.then(|| reading(Kind::WorkDirReadOnly, "", writable)));
+                readings.push(reading(kind, &own, Finding::Good));
+                readings
+            })?;
+            all.push(Watched {
+                kind,
+                subject,
+                probe,
+            });
         }
-        readings.extend(self.memory());
-        readings.extend(self.pids());
-        let shown = work_dir.display();
-        let finding = match try_writing(work_dir) {
-            Ok(()) => Finding::Good,
-            // The pressure conditions report a full disk, but not an exhausted quota.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => Finding::Marginal,
-            Err(error) => Finding::Bad(format!("cannot write to {shown}: {error}")),
-        };
-        readings.push(reading(Kind::WorkDirReadOnly, "", finding));
-        readings
+        let sources = resources
+            .iter()
+            .filter_map(|it| it.disk.as_ref()?.source.as_ref());
+        for subject in sources.filter_map(|source| source.mount.as_ref()?.root.clone()) {
+            let (kind, own) = (Kind::DiskNotMounted, subject.clone());
+            let dir = work_dir.join(&subject);
+            let probe = Probe::start(move || vec![reading(kind, &own, judge_mount(&dir))])?;
+            all.push(Watched {
+                kind,
+                subject,
+                probe,
+            });
+        }
+        Ok(all)
     }
 
-    fn disk(&self, dir: &Path) -> Option<[Reading; 2]> {
-        let disk = rustix::fs::statvfs(dir).ok()?;
-        let dir = dir.to_string_lossy();
-        let [free, total] =
-            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
-        let blocks = self.thresholds.disk().judge(free, total, |needed| {
-            format!("less than {} MB are free in {dir}", megabytes(needed))
-        });
-        let describe = |needed| format!("fewer than {needed} inodes are free in {dir}");
-        let inodes = self
-            .thresholds
-            .inodes()
-            .judge(disk.f_favail, disk.f_files, describe);
-        Some([
-            reading(Kind::DiskPressure, &dir, blocks),
-            reading(Kind::InodePressure, &dir, inodes),
-        ])
+    async fn watch_disk(&self, mut disk: Watched) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.inbox.input(disk.measure().await).await;
+        }
     }
 
-    fn memory(&self) -> Option<Reading> {
-        let memory = Meminfo::current().ok()?;
-        let describe =
-            |needed| format!("less than {} MB of memory are available", megabytes(needed));
-        let (free, total) = (memory.mem_available?, memory.mem_total);
-        let finding = self.thresholds.memory().judge(free, total, describe);
-        Some(reading(Kind::MemoryPressure, "", finding))
+    async fn watch_volumes(&self, mut listing: Probe<io::Result<Vec<Volume>>>) {
+        loop {
+            match listing.measure().await {
+                Some(Ok(found)) => self.inbox.input(Input::VolumesFound(found)).await,
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "cannot list the directories of volumes");
+                }
+                // A volume on that disk is reported when a task asks for it.
+                None => {}
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
     }
 
-    fn pids(&self) -> Option<Reading> {
-        let ids = u64::try_from(procfs::sys::kernel::pid_max().ok()?).ok()?;
-        let total = ids.min(procfs::sys::kernel::threads_max().ok()?.into());
-        // This field of /proc/loadavg counts all threads, each of which has an ID.
-        let free = total.saturating_sub(LoadAverage::current().ok()?.max.into());
-        let describe = |needed| format!("fewer than {needed} process IDs are free");
-        let finding = self.thresholds.pids().judge(free, total, describe);
-        Some(reading(Kind::PidPressure, "", finding))
+    async fn watch_kernel(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.measure_kernel().await;
+        }
+    }
+
+    async fn measure_kernel(&self) {
+        let gauges = of_kernel(&self.thresholds, &self.containerizer.settings().tools);
+        let readings = gauges.map(Gauge::reading).into();
+        self.inbox.input(Input::Measured(readings)).await;
     }
 
     /// Watches the runtime that was found at startup. An agent without one is not unhealthy.
@@ -204,12 +240,39 @@ impl Monitor {
     }
 }
 
-/// Returns whether a reading would raise the pressure on a disk, or keep it from clearing.
-fn is_disk_low(readings: &[Reading]) -> bool {
-    readings.iter().any(|reading| {
-        matches!(reading.kind, Kind::DiskPressure | Kind::InodePressure)
-            && reading.finding != Finding::Good
-    })
+/// Returns the directory of the images, unless it is in the work directory.
+fn images_dir<'a>(work_dir: &Path, tools: &'a Tools) -> Option<&'a Path> {
+    let images = tools.images.as_ref().ok()?;
+    Some(images.dir()).filter(|dir| !dir.starts_with(work_dir))
+}
+
+fn of_kernel(thresholds: &Health, tools: &Tools) -> [Gauge; 2] {
+    let containers = tools.groups.as_ref().ok().map(|groups| groups.root());
+    Gauge::of_kernel(thresholds, containers.as_ref())
+}
+
+fn judge_writing(dir: &Path) -> Finding {
+    let Err(error) = try_writing(dir) else {
+        return Finding::Good;
+    };
+    let text = format!("cannot write to {}: {error}", dir.display());
+    match error.kind() {
+        // The pressure conditions report a full disk, but not an exhausted quota.
+        io::ErrorKind::StorageFull => Finding::Marginal(text),
+        _ => Finding::Bad(text),
+    }
+}
+
+fn judge_mount(dir: &Path) -> Finding {
+    let cause = match volumes::is_mount_point(dir) {
+        Ok(true) => return Finding::Good,
+        Ok(false) => "nothing is mounted there".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Finding::Bad(format!(
+        "--resources has the MOUNT disk {}: {cause}",
+        dir.display()
+    ))
 }
 
 fn reading(kind: Kind, subject: &str, finding: Finding) -> Reading {
@@ -220,12 +283,8 @@ fn reading(kind: Kind, subject: &str, finding: Finding) -> Reading {
     }
 }
 
-fn megabytes(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 20)
-}
-
 /// Writes a file, because a file system that has failed need not report itself as read-only.
-fn try_writing(dir: &Path) -> io::Result<()> {
+pub fn try_writing(dir: &Path) -> io::Result<()> {
     tempfile::tempfile_in(dir)?.write_all(b"\n")
 }
 

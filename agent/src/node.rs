@@ -11,7 +11,7 @@ use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
 use caprock_auth::acl;
 use caprock_http::server;
-use caprock_model::attribute;
+use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
 use caprock_pki::{Applicant, CertificateDir, Keeper, MasterList};
 use caprock_process::{open_files, supervise, version};
@@ -27,12 +27,13 @@ use crate::config::{AgentConfig, Launcher};
 use crate::containerizer::tools::Tools;
 use crate::containerizer::{CollectionPolicy, Containerizer, Settings, environment};
 use crate::driver::{Driver, Ended};
+use crate::helpers::Helpers;
 use crate::http::Context as HttpContext;
 use crate::inbox::Inbox;
-use crate::monitor::Monitor;
+use crate::monitor::{self, Monitor};
 use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
-use crate::{address, disk_reserve, helpers, libmesos, machine, master_link, mesos_work_dir};
+use crate::{address, disk_reserve, libmesos, machine, master_link, mesos_work_dir};
 
 /// Runs an agent until it is told to stop or has retired.
 // Boxing compiles the future in this crate, which is optimised for speed. The binary's crate is
@@ -70,14 +71,19 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         () = signals.stop_requested() => return Ok(()),
     };
     resolve_isolation(&mut config)?;
+    let work_dir = config.work_dir.clone();
+    let helpers = tokio::task::spawn_blocking(move || Helpers::start(&work_dir)).await??;
     // The message includes its causes, which anyhow would print a second time.
-    let tools = Tools::find(&config).map_err(|error| anyhow!("{error}"))?;
+    let tools = Tools::find(&config, helpers).map_err(|error| anyhow!("{error}"))?;
+    monitor::check_thresholds(&config.health, &config.work_dir, &tools)?;
+    mesos_work_dir::adopt_sandboxes(&config.work_dir);
     tools.log_missing();
     config.containers.launcher = Some(match tools.groups {
         Ok(_) => Launcher::Linux,
         Err(_) => Launcher::Posix,
     });
-    let mut core = core_config(&config, &advertised, tools.gpus.count())?;
+    let mut core = core_config(&config, &advertised, tools.gpus.count(), &store)?;
+    let resources = core.info.resources.clone();
     core.limits_are_enforced = tools.groups.is_ok();
 
     let authenticator = Authenticator::new(&config)?;
@@ -136,7 +142,8 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         inbox: inbox.clone(),
     };
     // The first registration must already report any pressure.
-    monitor.measure().await;
+    let measuring = monitor.clone().start(&resources).await;
+    let measuring = measuring.context("cannot start measuring the machine")?;
     if !config.revocable.lend_slack.is_empty() {
         let interval = config.revocable.oversubscribed_resources_interval;
         let usage = monitor
@@ -144,7 +151,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
             .watch_usage(Duration::from_secs_f64(interval.seconds_f64()));
         tasks.spawn(supervise::essential("usage", usage));
     }
-    tasks.spawn(supervise::essential("monitor", monitor.run()));
+    tasks.spawn(supervise::essential("monitor", measuring));
     recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)
         .context("cannot read the drivers directory in the work directory")?;
@@ -233,14 +240,25 @@ fn prepare_work_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
         .with_context(|| format!("cannot read the work directory {shown}"))
 }
 
-fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::Result<CoreConfig> {
+fn core_config(
+    config: &AgentConfig,
+    advertised: &str,
+    gpus: usize,
+    store: &CheckpointStore,
+) -> anyhow::Result<CoreConfig> {
     let given = config.resources.as_deref();
     let gpus = if config.containers.isolation.gpu {
         gpus
     } else {
         0
     };
-    let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus)
+    let before = match store.has_rebooted(&machine::boot_id())? {
+        true => None,
+        false => recovery::info_in(&store.records()?),
+    };
+    let before = before.and_then(|info| Resources::from_protos(&info.resources).ok());
+    let before = before.map(|resources| resources.mem().to_f64());
+    let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus, before)
         .context("bad --resources")?;
     let attributes = attribute::parse(config.attributes.as_deref().unwrap_or_default())
         .context("bad --attributes")?;
@@ -299,6 +317,8 @@ fn settings(config: &AgentConfig, advertised: &str, tools: Tools, secrets: Resol
             delay: config.gc_delay,
             disk_watch_interval: config.disk_watch_interval,
             disk_headroom: config.gc_disk_headroom,
+            min_free_disk: config.health.disk(),
+            min_free_inodes: config.health.inodes(),
         },
         image_gc_delay: config.containers.image_gc_delay,
         image_gc: config.containers.image_gc_config.clone(),
@@ -313,8 +333,6 @@ async fn restore(
 ) -> anyhow::Result<(Recovered, crate::containerizer::Survivors)> {
     let records = store.records()?;
     let stored = recovery::containers_in(&records).context("cannot read the checkpoints")?;
-    let work_dir = containerizer.settings().work_dir.clone();
-    tokio::task::spawn_blocking(move || helpers::kill_leftovers(&work_dir)).await?;
     let (containers, survivors) = containerizer.probe(&stored).await;
     let rebooted = store.has_rebooted(&machine::boot_id())?;
     Ok((

@@ -2,9 +2,57 @@
 //! tree is walked, as in Mesos (stout/os/killtree.hpp).
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io;
+use std::sync::LazyLock;
 
 use procfs::process::{Stat, Status};
+use serde::{Deserialize, Serialize};
+
+static BOOT_ID: LazyLock<String> = LazyLock::new(crate::machine::boot_id);
+
+/// Names one process permanently. A PID alone is reused, within a boot and after it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub pid: u32,
+    started: u64,
+    boot_id: String,
+}
+
+impl Identity {
+    /// Identifies a process. The caller must know that the PID has not been reused.
+    pub fn of(pid: u32) -> io::Result<Self> {
+        let gone = || io::Error::other(format!("process {pid} has already exited"));
+        find(pid).as_ref().map(Self::from).ok_or_else(gone)
+    }
+
+    /// Identifies a child that has not been awaited.
+    pub fn of_child(child: &tokio::process::Child) -> io::Result<Self> {
+        Self::of(pid_of(child)?)
+    }
+
+    pub fn is(&self, process: &Process) -> bool {
+        (self.pid, self.started) == (process.pid, process.started) && self.boot_id == *BOOT_ID
+    }
+
+    /// Returns whether the PID still belongs to this process, which may be a zombie.
+    pub fn exists(&self) -> bool {
+        find(self.pid).is_some_and(|process| self.is(&process))
+    }
+
+    pub fn is_running(&self) -> bool {
+        find(self.pid).is_some_and(|process| self.is(&process) && !process.zombie)
+    }
+}
+
+impl From<&Process> for Identity {
+    fn from(process: &Process) -> Self {
+        Self {
+            pid: process.pid,
+            started: process.started,
+            boot_id: BOOT_ID.clone(),
+        }
+    }
+}
 
 /// The fields of `/proc/<pid>/stat` that the agent uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +62,8 @@ pub struct Process {
     pub group: u32,
     pub session: u32,
     pub threads: u32,
+    /// Clock ticks from the boot to the start of the process.
+    pub started: u64,
     /// Clock ticks in user and system mode, including those of reaped children.
     pub user_ticks: u64,
     pub system_ticks: u64,
@@ -34,9 +84,28 @@ pub fn all() -> BTreeMap<u32, Process> {
 }
 
 /// Returns the PID of a child that has not been awaited.
-pub fn pid_of(child: &tokio::process::Child) -> std::io::Result<u32> {
-    let reaped = || std::io::Error::other("the process has already exited");
+pub fn pid_of(child: &tokio::process::Child) -> io::Result<u32> {
+    let reaped = || io::Error::other("the process has already exited");
     child.id().ok_or_else(reaped)
+}
+
+/// Returns the process that has a PID now.
+pub fn find(pid: u32) -> Option<Process> {
+    of_stat(&open(pid)?.stat().ok()?)
+}
+
+/// Returns the process that has a PID inside the container of another process: in the same PID
+/// namespace and the same cgroups.
+pub fn beside(member: u32, inner_pid: u32) -> Option<Process> {
+    let place = |pid: u32| {
+        let namespace = std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok()?;
+        Some((namespace, read(pid, "cgroup")))
+    };
+    let container = place(member)?;
+    let inner = |pid: u32| open(pid)?.status().ok()?.nspid?.pop();
+    all().into_values().find(|it| {
+        place(it.pid).as_ref() == Some(&container) && inner(it.pid) == inner_pid.try_into().ok()
+    })
 }
 
 fn open(pid: u32) -> Option<procfs::process::Process> {
@@ -107,24 +176,15 @@ fn discards(status: &Status, signal: i32) -> bool {
         && !is_in_mask(status.sigblk, signal)
 }
 
-/// Returns whether a process's initial environment refers to this directory or to a path in it.
-pub fn environment_names(pid: u32, dir: &Path) -> bool {
-    let environment = read(pid, "environ");
-    names(&environment, dir.as_os_str().as_encoded_bytes())
-}
-
-/// Returns whether a process's initial environment has this `NAME=value`.
-pub fn has_variable(pid: u32, variable: &std::ffi::OsStr) -> bool {
-    let environment = read(pid, "environ");
-    let mut variables = environment.split(|byte| *byte == 0);
-    variables.any(|one| one == variable.as_encoded_bytes())
-}
-
-fn names(text: &[u8], dir: &[u8]) -> bool {
-    // A longer name with the same prefix must not match.
-    let ends = |next: Option<&u8>| matches!(next, None | Some(b'\0' | b'/' | b':'));
-    let mut windows = text.windows(dir.len().max(1)).enumerate();
-    windows.any(|(at, window)| window == dir && ends(text.get(at + dir.len())))
+/// Returns the variables of a process's initial environment. They prove nothing about its owner,
+/// so they must never select a process for a signal.
+pub fn environment(pid: u32) -> Vec<String> {
+    let bytes = read(pid, "environ");
+    let variables = String::from_utf8_lossy(&bytes);
+    variables
+        .split_terminator('\0')
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns the descendants of `root`, parents before children.
@@ -156,6 +216,7 @@ fn of_stat(stat: &Stat) -> Option<Process> {
         group: stat.pgrp.try_into().ok()?,
         session: stat.session.try_into().ok()?,
         threads: stat.num_threads.try_into().ok()?,
+        started: stat.starttime,
         user_ticks: stat.utime.saturating_add_signed(stat.cutime),
         system_ticks: stat.stime.saturating_add_signed(stat.cstime),
         resident_pages: stat.rss,
@@ -175,6 +236,7 @@ pub(crate) mod tests {
             group: session,
             session,
             threads: 1,
+            started: 0,
             user_ticks: 0,
             system_ticks: 0,
             resident_pages: 0,
@@ -204,19 +266,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn environment_matches_a_directory_but_not_a_longer_name() {
-        for (text, is_named) in [
-            (&b"A=1\0B=/w/c1\0C=2"[..], true),
-            (b"B=/w/c1", true),
-            (b"PATH=/w/c1:/bin", true),
-            (b"B=/w/c1/containers/n1\0", true),
-            (b"B=/w/c10\0", false),
-            (b"B=/w/c10\0C=/w/c1", true),
-            (b"", false),
-        ] {
-            assert_eq!(names(text, b"/w/c1"), is_named, "{text:?}");
-        }
-        assert!(!names(b"A=1", b""));
+    fn identity_needs_the_same_start_time_and_boot() {
+        let me = Identity::of(std::process::id()).unwrap();
+        assert!(me.is_running());
+        let (mut earlier, mut rebooted) = (me.clone(), me);
+        earlier.started -= 1;
+        rebooted.boot_id.push('0');
+        assert!(!earlier.exists() && !rebooted.exists());
     }
 
     #[test]

@@ -4,18 +4,20 @@
 
 pub mod described;
 pub mod host_paths;
+pub mod marker;
 pub mod mounted;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
 use crate::container::account::Account;
-use crate::container::sandbox::{create_directories, own, unique_sibling};
+use crate::container::sandbox::own;
 
 /// A volume cannot be attached to a container.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +41,6 @@ impl MountError {
         }
     }
 }
-
-/// Holds destroyed volumes until their contents are deleted.
-const TRASH: &str = ".destroyed";
 
 /// Returns the directory of a volume.
 pub fn path_of(work_dir: &Path, volume: &Volume) -> io::Result<PathBuf> {
@@ -96,76 +95,26 @@ fn directories_in(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Creates the missing volume directories and syncs them.
-pub fn make(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
-    for volume in volumes {
-        let path = path_of(work_dir, volume)?;
-        if path.is_dir() {
-            continue;
+/// Returns whether a file system, or a part of one, is mounted on a directory.
+pub fn is_mount_point(dir: &Path) -> io::Result<bool> {
+    let root = StatxAttributes::MOUNT_ROOT;
+    match rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::empty()) {
+        Ok(found) if found.stx_attributes_mask.contains(root) => {
+            Ok(found.stx_attributes.contains(root))
         }
-        create_directories(&path)?;
-        sync_parent(&path)?;
+        // Before Linux 5.8, only the device tells.
+        _ => Ok(fs::metadata(dir)?.dev() != fs::metadata(dir.join(".."))?.dev()),
     }
-    Ok(())
 }
 
-/// Deletes volumes. Their contents may be large, so they are deleted in the background, except on a
-/// MOUNT disk.
-pub fn delete(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
-    for volume in volumes {
-        let path = path_of(work_dir, volume)?;
-        if let VolumeDisk::Mount(_) = volume.disk {
-            match caprock_tree::empty(&path) {
-                // The data behind a mount does not belong to the volume.
-                Err(error) if error.has_only_mounts() => {
-                    tracing::warn!(%error, "a destroyed volume still contains mounts");
-                }
-                other => other?,
-            }
-            continue;
-        }
-        let Some(volumes_dir) = path.ancestors().nth(3) else {
-            continue;
-        };
-        let doomed = volumes_dir.join(TRASH);
-        fs::create_dir_all(&doomed)?;
-        let aside = unique_sibling(&doomed.join(component(&volume.id)?));
-        match fs::rename(&path, &aside) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            other => other?,
-        }
-        sync_parent(&path)?;
-        delete_in_background(doomed);
-    }
-    Ok(())
-}
-
-/// Finishes the deletions that a restart interrupted.
+/// Deletes the destroyed volumes that an earlier release had moved aside.
 pub fn clear_leftovers(work_dir: &Path) {
-    delete_in_background(work_dir.join("volumes").join(TRASH));
-}
-
-fn delete_in_background(doomed: PathBuf) {
-    if !doomed.exists() {
-        return;
-    }
-    let cleared = std::thread::Builder::new()
-        .name("volume-deleter".into())
-        .spawn(move || {
-            if let Err(error) = caprock_tree::empty(&doomed) {
-                tracing::warn!(path = %doomed.display(), %error, "cannot delete destroyed volumes");
-            }
-        });
-    if let Err(error) = cleared {
-        tracing::warn!(%error, "cannot start deleting destroyed volumes");
-    }
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) => fs::File::open(parent)?.sync_all(),
-        None => Ok(()),
-    }
+    let trash = work_dir.join("volumes/.destroyed");
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = caprock_tree::remove(&trash) {
+            tracing::warn!(%error, "cannot delete destroyed volumes");
+        }
+    });
 }
 
 /// Returns the directories that are read-only for a container: its read-only volumes, and those of
@@ -250,6 +199,11 @@ fn link_one(
 }
 
 #[cfg(test)]
+fn make(work_dir: &Path, volume: &Volume) {
+    fs::create_dir_all(path_of(work_dir, volume).unwrap()).unwrap();
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -271,12 +225,10 @@ mod tests {
     }
 
     #[test]
-    fn volume_outlives_its_links_until_it_is_deleted() {
+    fn volume_outlives_its_links() {
         let work = tempfile::tempdir().unwrap();
-        let of = [volume("eng/web", "v1")];
-        make(work.path(), &of).unwrap();
+        make(work.path(), &volume("eng/web", "v1"));
         let path = work.path().join("volumes/roles/eng web/v1");
-        assert_eq!(path_of(work.path(), &of[0]).unwrap(), path);
         let sandbox = work.path().join("sandbox");
         fs::create_dir(&sandbox).unwrap();
         let mounts = [mount("v1", "data/db")];
@@ -284,13 +236,7 @@ mod tests {
         link(work.path(), &sandbox, &mounts, None).unwrap();
         fs::write(sandbox.join("data/db/file"), "kept").unwrap();
         fs::remove_dir_all(&sandbox).unwrap();
-        make(work.path(), &of).unwrap();
         assert_eq!(fs::read_to_string(path.join("file")).unwrap(), "kept");
-        delete(work.path(), &of).unwrap();
-        assert!(!path.exists());
-        delete(work.path(), &of).unwrap();
-        make(work.path(), &of).unwrap();
-        assert!(!path.join("file").exists());
     }
 
     #[test]
@@ -311,7 +257,7 @@ mod tests {
     #[test]
     fn links_cannot_escape_the_sandbox() {
         let work = tempfile::tempdir().unwrap();
-        make(work.path(), &[volume("eng/web", "v1")]).unwrap();
+        make(work.path(), &volume("eng/web", "v1"));
         let sandbox = work.path().join("sandbox");
         fs::create_dir(&sandbox).unwrap();
         symlink("/tmp", sandbox.join("out")).unwrap();
@@ -324,19 +270,6 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(error.contains("does not exist on this agent"), "{error}");
-    }
-
-    #[test]
-    fn deleting_a_mount_disk_volume_empties_it() {
-        let work = tempfile::tempdir().unwrap();
-        let disk = work.path().join("disk");
-        fs::create_dir_all(disk.join("some/folder")).unwrap();
-        let of = [Volume {
-            disk: VolumeDisk::Mount(disk.to_str().unwrap().into()),
-            ..volume("eng", "v1")
-        }];
-        delete(work.path(), &of).unwrap();
-        assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
     }
 
     #[test]

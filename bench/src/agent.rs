@@ -256,6 +256,10 @@ impl Simulated {
                 };
                 self.end(container, word);
             }
+            Effect::TendVolume(work) => {
+                let done = Input::VolumeTended(work, caprock_agent_core::VolumeOutcome::Done);
+                self.pending.push_back(done);
+            }
             Effect::Exit { .. } => self.over = true,
             // There are no disks, executors or checks here, and logs from a thousand agents would
             // be too much.

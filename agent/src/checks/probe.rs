@@ -4,30 +4,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 
 use caprock_model::ContainerId;
 use caprock_model::secrets::HasSecrets;
-use caprock_process::open_files;
 use caprock_proto::mesos::v1::network_info::Protocol;
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use reqwest::StatusCode;
-use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
-use tokio::process::Child;
 use tokio::sync::oneshot;
 
-use crate::container::command_tree::{CommandTree, Mark};
+use super::command;
 use crate::container::sandbox::Owner;
-use crate::container::signal::signal_group;
-use crate::containerizer::exec::CheckInside;
-use crate::containerizer::{Containerizer, environment};
-use crate::processes::pid_of;
+use crate::containerizer::{Containerizer, Error};
 use crate::secrets;
-
-/// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.
-const LIMITED: &str = r#"ulimit -S -n "$0"; exec "$@""#;
 
 /// The kind of probe and its target.
 #[derive(Debug, Clone, PartialEq)]
@@ -119,26 +112,41 @@ impl Probe {
         Ok(())
     }
 
-    /// Runs the probe once.
-    pub async fn run(self, containerizer: Containerizer, container: ContainerId) -> Outcome {
-        match self {
-            Probe::Command(command) => run_command(&containerizer, &container, &command)
-                .await
-                .unwrap_or_else(|error| Outcome::Failed(error.to_string())),
+    /// Returns a future that runs the probe once. An error is the agent's, and says nothing about
+    /// the task.
+    pub async fn prepare(
+        self,
+        containerizer: &Containerizer,
+        container: &ContainerId,
+    ) -> Result<BoxFuture<'static, Outcome>, Error> {
+        let failed = |error: &dyn std::error::Error| Outcome::Failed(error.to_string());
+        Ok(match self {
+            Probe::Command(info) => {
+                let (this, container) = (containerizer.clone(), container.clone());
+                let prepare = move || this.prepare_check(&container, &info);
+                let check = match tokio::task::spawn_blocking(prepare).await? {
+                    Ok(check) => check,
+                    Err(error @ Error::Io { .. }) => return Err(error),
+                    Err(error) => return Ok(std::future::ready(failed(&error)).boxed()),
+                };
+                let run = command::run(check, containerizer.settings().tools.helpers.clone());
+                run.map(move |status| status.map_or_else(|it| failed(&it), Outcome::of))
+                    .boxed()
+            }
             Probe::Http { url } => {
                 let ask = async move || match ask(&url).await {
                     Ok(status) => Outcome::Answered(status.as_u16()),
                     Err(error) => Outcome::Failed(format!("{:#}", anyhow::Error::from(error))),
                 };
-                in_network(containerizer.network_of(&container), ask).await
+                in_network(containerizer.network_of(container), ask).boxed()
             }
             Probe::Tcp { address, port } => {
                 let connect = async move || {
                     Outcome::Connected(TcpStream::connect((address, port)).await.is_ok())
                 };
-                in_network(containerizer.network_of(&container), connect).await
+                in_network(containerizer.network_of(container), connect).boxed()
             }
-        }
+        })
     }
 }
 
@@ -225,98 +233,6 @@ fn tcp_probe(protocol: Protocol, port: u32) -> Option<Probe> {
         address,
         port: u16::try_from(port).ok()?,
     })
-}
-
-/// Runs a command with the task's sandbox, environment and user, discarding its output. Its process
-/// group is killed when it exits, because no cgroup would end it with the task.
-async fn run_command(
-    containerizer: &Containerizer,
-    container: &ContainerId,
-    command: &CommandInfo,
-) -> std::io::Result<Outcome> {
-    let mark = Mark::random();
-    let inside = containerizer.check_inside(container, command, &mark);
-    if let Some(inside) = inside.map_err(std::io::Error::other)? {
-        return run_inside(inside, &mark).await;
-    }
-    let spec = containerizer.spec(container)?;
-    let value = command.value();
-    let mut process = tokio::process::Command::new("/bin/sh");
-    let limit = open_files::inherited().to_string();
-    process.args(["-c", LIMITED, &limit]);
-    if command.shell() {
-        process.args(["/bin/sh", "-c", value]);
-    } else {
-        process.arg(value).args(command.arguments.iter().skip(1));
-    }
-    process
-        .env_clear()
-        .envs(spec.environment)
-        .envs(environment::values_of(command))
-        .envs([crate::helpers::mark(&containerizer.settings().work_dir)])
-        .envs([mark.variable()])
-        .current_dir(spec.directory)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .process_group(0);
-    if let Some(account) = spec.account {
-        process.uid(account.uid).gid(account.gid);
-    }
-    let child = process.spawn()?;
-    let pid = pid_of(&child)?;
-    let (tree, group) = (CommandTree::of_check(pid, &mark), Group(pid));
-    wait_or_kill(child, move || {
-        tree.kill();
-        drop(group);
-    })
-    .await
-}
-
-/// Runs a command inside an OCI container or through a Docker engine.
-async fn run_inside(mut inside: CheckInside, mark: &Mark) -> std::io::Result<Outcome> {
-    inside
-        .command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    let command = std::mem::replace(&mut inside.command, std::process::Command::new(""));
-    let child = tokio::process::Command::from(command).spawn()?;
-    let tree = CommandTree::of_check(pid_of(&child)?, mark);
-    wait_or_kill(child, move || tree.kill_inside()).await
-}
-
-/// Waits for a command. If the check is stopped first, `kill` runs on a blocking thread.
-async fn wait_or_kill(
-    mut child: Child,
-    kill: impl FnOnce() + Send + 'static,
-) -> std::io::Result<Outcome> {
-    let mut guard = KillOnDrop(Some(Box::new(kill)));
-    let status = child.wait().await?;
-    guard.0 = None;
-    Ok(Outcome::of(status))
-}
-
-struct KillOnDrop(Option<Box<dyn FnOnce() + Send>>);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        // This walks /proc. If the runtime is gone, the agent is exiting and the next one cleans
-        // up.
-        if let (Some(kill), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn_blocking(kill);
-        }
-    }
-}
-
-/// A guard that kills a process group, even while the agent is exiting. A group's ID is not reused
-/// while it has members.
-struct Group(u32);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        signal_group(self.0, Signal::KILL);
-    }
 }
 
 /// Sends the HTTP request without verifying certificates, because a task's certificate does not

@@ -75,6 +75,10 @@ fn usual(at_most: u64) -> Threshold {
 }
 
 fn size(text: &str) -> Result<Threshold, ConfigError> {
+    // Other sizes without a unit are in MB, and so few bytes would turn the check off.
+    if let Ok(amount @ 1..0x10_0000) = text.parse::<u64>() {
+        return Err(ConfigError::NoUnit(amount));
+    }
     threshold(text, caprock_runtime::docker::bytes(text).ok(), "5GB")
 }
 
@@ -105,6 +109,7 @@ mod tests {
         assert_eq!(size("2GB").unwrap().at_most, 2 << 30);
         assert_eq!(size("2.5%").unwrap().percent, 2.5);
         assert_eq!(count("0").unwrap().at_most, 0);
+        assert!(size("500").is_err() && size("0").is_ok() && size("1073741824").is_ok());
         for bad in ["", "%", "-1", "100%", "NaN%", "-5%", "lots"] {
             assert!(size(bad).is_err() && count(bad).is_err(), "{bad}");
         }

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, fs, io};
 
+use crate::mesos_work_dir;
+
 /// The name that leaves CPU and memory limits to [`Isolation::resolve`].
 const AUTO: &str = "auto";
 /// Exists in work directories that were created by a version that limits tasks by default.
@@ -122,14 +124,15 @@ impl FromStr for Isolation {
 
 impl Isolation {
     /// Replaces `auto` with CPU and memory limits, if the host can enforce them. A work directory
-    /// of an earlier version gets none, because its tasks may rely on exceeding their requests.
+    /// of an earlier version or of Mesos gets none, because its tasks may rely on exceeding their
+    /// requests.
     pub(crate) fn resolve(
         &mut self,
         work_dir: &Path,
         can_limit: impl FnOnce() -> bool,
     ) -> io::Result<()> {
         let marker = work_dir.join(MARKER);
-        if !work_dir.join("containers").exists() {
+        if !work_dir.join("containers").exists() && !mesos_work_dir::is_taken_over(work_dir) {
             fs::write(&marker, "")?;
         }
         if !self.names.split(',').any(|name| name == AUTO) {
@@ -203,6 +206,10 @@ mod tests {
         fs::create_dir(upgraded.path().join("containers")).unwrap();
         assert_eq!(start("auto", upgraded.path(), true), unlimited);
         assert!(start("cgroups/mem", upgraded.path(), true).0);
+
+        let replaced = tempfile::tempdir().unwrap();
+        fs::create_dir(replaced.path().join("meta.mesos")).unwrap();
+        assert_eq!(start("auto", replaced.path(), true), unlimited);
     }
 
     #[test]

@@ -1,97 +1,116 @@
-//! Kills the processes of a session or a check, and spares those of the task that they run beside.
+//! Kills the processes of a command that has no launcher, such as a session or a check, and spares
+//! those of the task that it runs beside. A process belongs to the command if it is in the
+//! command's cgroup, or if it descends from the process that the agent has started.
+//!
 //! Inside a container, each process should be reaped by its parent, because an orphan goes to the
 //! container's PID 1, which usually reaps nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use caprock_cgroups::Cgroup;
 use rustix::process::{Signal, kill_process};
+use serde::{Deserialize, Serialize};
 
-use super::signal::{wait_until, with_pid};
-use crate::launcher::SESSION;
-use crate::processes::{self, Process};
+use super::hierarchies;
+use super::signal::{END_TIMEOUT, signal_group, wait_until, with_pid};
+use crate::processes::{self, Identity, Process};
 
 /// How long a process in a container gets to reap a child that was signalled.
 const REAP_TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of generations of a process tree that are killed one by one.
 const GENERATIONS_MAX: usize = 4;
 
-/// An environment variable that is unique to one run of a check. It identifies the processes that
-/// have no other link to the check: daemons, and those that a Docker engine has started.
-#[derive(Debug, Clone)]
-pub struct Mark(String);
-
-impl Mark {
-    const NAME: &str = "CAPROCK_CHECK_ID";
-
-    pub fn random() -> Self {
-        Self(format!("{:032x}", rand::random::<u128>()))
-    }
-
-    /// Returns the name and the value.
-    pub fn variable(&self) -> (String, String) {
-        (Self::NAME.into(), self.0.clone())
-    }
-
-    /// Returns `NAME=value`.
-    pub fn assignment(&self) -> String {
-        format!("{}={}", Self::NAME, self.0)
-    }
+/// Which processes are killed with a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reach {
+    /// Its process group. A network plugin may start a daemon for running containers.
+    Group,
+    /// All but the daemons that have detached, such as a user's terminal multiplexer.
+    Attached,
+    /// All of them. Daemons are found only if the command has a cgroup.
+    All,
 }
 
 /// The process that the agent has started for a command, and all processes that stem from it.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CommandTree {
-    leader: u32,
-    /// Whether a scan has missed the leader, after which its PID may be reused.
-    is_reaped: bool,
-    mark: Option<OsString>,
+    pub leader: Identity,
+    reach: Reach,
+    /// Whether the leader waits for a command that runs in an OCI container.
+    pub is_inside: bool,
+    /// The cgroup that holds only this command's processes.
+    pub cgroup: Option<PathBuf>,
     /// The sessions that members have created. They still identify a process whose parent has
     /// exited, and their IDs are not reused while they have members.
+    #[serde(skip)]
     sessions: BTreeSet<u32>,
 }
 
 impl CommandTree {
-    pub fn of_session(leader: u32) -> Self {
+    pub fn new(leader: Identity, reach: Reach) -> Self {
         Self {
             leader,
-            is_reaped: false,
-            mark: None,
+            reach,
+            is_inside: false,
+            cgroup: None,
             sessions: BTreeSet::new(),
         }
     }
 
-    pub fn of_check(leader: u32, mark: &Mark) -> Self {
-        Self {
-            mark: Some(mark.assignment().into()),
-            ..Self::of_session(leader)
+    /// Kills a command that was recorded at any earlier time. If its leader is gone, the IDs of its
+    /// process group and its session may have been reused, so only a cgroup proves anything.
+    pub fn kill_recorded(self) {
+        if self.leader.exists() || self.cgroup.is_some() {
+            self.kill();
         }
     }
 
-    /// Kills all processes immediately.
+    /// Kills the command, and waits until its processes have exited.
     pub fn kill(mut self) {
-        let mut killed = BTreeSet::new();
+        if self.is_inside {
+            self.kill_inside();
+        }
+        self.kill_immediately();
+    }
+
+    /// Kills what is left immediately after the leader was reaped.
+    pub fn kill_rest(mut self) {
+        match (self.reach, self.group()) {
+            (Reach::All, Some(group)) => kill_group(&group),
+            (Reach::All, None) => signal_group(self.leader.pid, Signal::KILL),
+            (Reach::Group | Reach::Attached, _) => self.kill_immediately(),
+        }
+    }
+
+    fn kill_immediately(&mut self) {
+        let mut killed = BTreeMap::new();
         // A process may fork between the scan and the signal.
         for _ in 0..GENERATIONS_MAX {
             let mut left = self.scan();
-            left.retain(|process| killed.insert(process.pid));
+            left.retain(|it| killed.insert(it.pid, Identity::from(it)).is_none());
             if left.is_empty() {
-                return;
+                break;
             }
             // A shell must not start its next command when its child is killed.
             send(&left, Signal::STOP);
             send(&left, Signal::KILL);
         }
+        if let Some(group) = self.group().filter(|_| self.reach == Reach::All) {
+            kill_group(&group);
+        }
+        if !wait_until(END_TIMEOUT, || !killed.values().any(Identity::is_running)) {
+            tracing::warn!(pids = ?killed.keys(), "processes did not exit after SIGKILL");
+        }
     }
 
     /// Kills a command that runs in a container, children before their parents.
-    pub fn kill_inside(mut self) {
+    fn kill_inside(&mut self) {
         // Background processes ignore SIGINT, so they must be killed while their shell can still
         // reap them. That would resume a shell that waits only for them. A check may run its next
         // command, but a user's interrupted script must not.
-        let is_check = self.mark.is_some();
+        let is_check = self.reach == Reach::All;
         self.kill_leaves(|running| {
             let ignores = |pid: &u32| processes::ignores(*pid, Signal::INT.as_raw());
             let background = running.iter().map(|it| it.pid).filter(ignores).collect();
@@ -103,7 +122,6 @@ impl CommandTree {
         // On SIGINT, a shell reaps its current command and exits without starting the next one.
         send_and_wait(&self.running(), Signal::INT);
         self.kill_leaves(|running| running.iter().map(|it| it.pid).collect());
-        self.kill();
     }
 
     /// Repeatedly kills those of the chosen processes that have no children.
@@ -123,46 +141,72 @@ impl CommandTree {
     /// Returns the running processes except the leader, which has to reap the command.
     fn running(&mut self) -> Vec<Process> {
         let mut found = self.scan();
-        found.retain(|process| !process.zombie && process.pid != self.leader);
+        found.retain(|process| !process.zombie && process.pid != self.leader.pid);
         found
     }
 
-    fn scan(&mut self) -> Vec<Process> {
-        let mark = self.mark.clone();
-        let is_marked = |pid| {
-            mark.as_ref()
-                .is_some_and(|it| processes::has_variable(pid, it))
-        };
-        self.select(&processes::all(), std::process::id(), is_marked)
+    fn group(&self) -> Option<Cgroup> {
+        let path = self.cgroup.as_ref()?;
+        let found = hierarchies().inspect_err(|error| tracing::warn!(%error, "cannot use cgroups"));
+        Some(found.ok()?.group(path))
     }
 
+    fn scan(&mut self) -> Vec<Process> {
+        let all = processes::all();
+        let enclosed = self.cgroup.is_some().then(|| {
+            let found = self.group().map(|group| group.processes()).transpose();
+            let found = found.inspect_err(|error| tracing::warn!(%error, "cannot list a cgroup"));
+            found.ok().flatten().unwrap_or_default()
+        });
+        self.select(&all, std::process::id(), enclosed.as_ref())
+    }
+
+    /// `enclosed` has the processes in the command's cgroup, if it has one.
     fn select(
         &mut self,
         all: &BTreeMap<u32, Process>,
         agent: u32,
-        is_marked: impl Fn(u32) -> bool,
+        enclosed: Option<&BTreeSet<u32>>,
     ) -> Vec<Process> {
-        // Agents up to 0.3.0 could record 0 for a command that had already exited. /proc shows it
-        // as the parent of init, and as the session of processes from outside the PID namespace.
-        if self.leader <= 1 {
+        let is_leader = all.get(&self.leader.pid).map(|it| self.leader.is(it));
+        let mut members = match is_leader {
+            Some(false) => BTreeSet::new(),
+            Some(true) | None => self.relatives(all, agent),
+        };
+        if let Some(enclosed) = enclosed {
+            members.retain(|pid| is_leader == Some(true) || enclosed.contains(pid));
+            members.extend(enclosed.iter().filter(|_| self.reach == Reach::All));
+        }
+        if members.contains(&agent) {
+            let pid = self.leader.pid;
+            tracing::error!(pid, "not killing processes that include the agent");
             return Vec::new();
         }
-        let has_leader = all.contains_key(&self.leader);
-        if self.is_reaped && has_leader {
-            return Vec::new();
+        members
+            .iter()
+            .filter_map(|pid| all.get(pid))
+            .copied()
+            .collect()
+    }
+
+    /// Returns the leader and the processes that stem from it.
+    fn relatives(&mut self, all: &BTreeMap<u32, Process>, agent: u32) -> BTreeSet<u32> {
+        let leader = self.leader.pid;
+        if self.reach == Reach::Group {
+            let group = all.values().filter(|it| it.group == leader);
+            return group.map(|it| it.pid).collect();
         }
-        self.is_reaped = !has_leader;
         // A process is in the session of its parent or in a new one. So only the session that the
-        // leader has inherited can have other members.
+        // leader has inherited can have other members. /proc shows the session of processes from
+        // outside the PID namespace as 0.
         let session_of = |pid| all.get(&pid).map(|process| process.session);
-        let inherited = session_of(self.leader).filter(|session| *session != self.leader);
+        let inherited = session_of(leader).filter(|session| *session != leader);
         let shared = [Some(0), inherited, session_of(agent)];
-        let is_known =
-            |it: &Process| it.group == self.leader || self.sessions.contains(&it.session);
+        let is_known = |it: &Process| it.group == leader || self.sessions.contains(&it.session);
         let mut members = BTreeSet::new();
-        let mut sessions = BTreeSet::from([self.leader]);
+        let mut sessions = BTreeSet::from([leader]);
         grow(all, &mut members, |process, members| {
-            let is_member = process.pid == self.leader
+            let is_member = process.pid == leader
                 || is_known(process)
                 || members.contains(&process.parent)
                 || sessions.contains(&process.session);
@@ -172,19 +216,13 @@ impl CommandTree {
             is_member
         });
         self.sessions = sessions;
-        // Nothing is known about the session of a marked process, so it is not followed.
-        members.extend(all.keys().copied().filter(|pid| is_marked(*pid)));
-        grow(all, &mut members, |it, members| {
-            members.contains(&it.parent)
-        });
-        if members.contains(&agent) {
-            tracing::error!(
-                pid = self.leader,
-                "not killing processes that include the agent"
-            );
-            return Vec::new();
-        }
-        members.iter().map(|pid| all[pid]).collect()
+        members
+    }
+}
+
+fn kill_group(group: &Cgroup) {
+    if let Err(error) = group.kill() {
+        tracing::warn!(%error, "cannot kill the processes of a check");
     }
 }
 
@@ -224,26 +262,8 @@ fn send(targets: &[Process], signal: Signal) {
 
 fn send_and_wait(targets: &[Process], signal: Signal) {
     send(targets, signal);
-    let exists = |process: &Process| Path::new(&format!("/proc/{}", process.pid)).exists();
+    let exists = |process: &Process| Identity::from(process).exists();
     wait_until(REAP_TIMEOUT, || !targets.iter().any(exists));
-}
-
-/// Kills a session that was left behind by a killed agent. A reused session ID is detected because
-/// no process in that session refers to the sandbox.
-pub fn kill_abandoned_session(session: u32, sandbox: &Path) {
-    let all = processes::all();
-    let mut members = all.values().filter(|process| process.session == session);
-    if members.any(|process| processes::environment_names(process.pid, sandbox)) {
-        let tree = CommandTree::of_session(session);
-        // The leader of a plain session has become the command.
-        match processes::command_line(session)
-            .iter()
-            .any(|it| it == SESSION)
-        {
-            true => tree.kill_inside(),
-            false => tree.kill(),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -268,53 +288,66 @@ mod tests {
         all.map(|process| (process.pid, process)).collect()
     }
 
-    fn pids(tree: &mut CommandTree, more: &[(u32, u32, u32)], marked: &[u32]) -> Vec<u32> {
-        let found = tree.select(&table(more), AGENT, |pid| marked.contains(&pid));
+    fn tree(leader: u32, reach: Reach) -> CommandTree {
+        CommandTree::new(Identity::from(&process(leader, 0, 0)), reach)
+    }
+
+    fn pids(tree: &mut CommandTree, all: &BTreeMap<u32, Process>, enclosed: &[u32]) -> Vec<u32> {
+        let enclosed = (!enclosed.is_empty()).then(|| enclosed.iter().copied().collect());
+        let found = tree.select(all, AGENT, enclosed.as_ref());
         found.iter().map(|process| process.pid).collect()
     }
 
     #[test]
-    fn init_the_agent_and_pid_zero_select_no_process() {
-        for leader in [0, 1, 10, AGENT] {
-            let found = pids(&mut CommandTree::of_session(leader), &[], &[]);
+    fn init_and_the_agent_select_no_process() {
+        for leader in [1, 10, AGENT] {
+            let found = pids(&mut tree(leader, Reach::Attached), &table(&[]), &[]);
             assert!(found.is_empty(), "{leader}: {found:?}");
         }
     }
 
     #[test]
     fn orphans_are_found_by_the_sessions_of_the_command() {
-        let mut tree = CommandTree::of_session(30);
+        let mut tree = tree(30, Reach::Attached);
+        let mut pids = |more: &[(u32, u32, u32)]| pids(&mut tree, &table(more), &[]);
         // The runtime, which has exited, created session 31. Process 25 is an orphan already.
         let before = [(30, AGENT, 30), (32, 30, 31), (33, 32, 33), (25, 21, 31)];
-        assert_eq!(pids(&mut tree, &before, &[]), [25, 30, 32, 33]);
-        assert_eq!(
-            pids(&mut tree, &[(33, 21, 33), (25, 21, 31)], &[]),
-            [25, 33]
-        );
-        assert!(pids(&mut tree, &[], &[]).is_empty());
-        // Unrelated processes have reused the IDs of the leader and of a session.
-        assert!(pids(&mut tree, &[(30, 1, 30)], &[]).is_empty());
-        assert!(pids(&mut tree, &[(33, 1, 33)], &[]).is_empty());
+        assert_eq!(pids(&before), [25, 30, 32, 33]);
+        assert_eq!(pids(&[(33, 21, 33), (25, 21, 31)]), [25, 33]);
+        assert!(pids(&[]).is_empty());
+        // An unrelated process has reused the ID of a session.
+        assert!(pids(&[(33, 1, 33)]).is_empty());
+    }
+
+    #[test]
+    fn process_that_has_reused_the_pid_is_not_the_leader() {
+        let mut all = table(&[(30, 1, 30), (31, 30, 30), (40, 21, 40)]);
+        all.get_mut(&30).unwrap().started += 1;
+        for reach in [Reach::Group, Reach::Attached, Reach::All] {
+            assert!(pids(&mut tree(30, reach), &all, &[]).is_empty());
+        }
+        assert_eq!(pids(&mut tree(30, Reach::All), &all, &[40]), [40]);
+    }
+
+    #[test]
+    fn without_its_leader_a_session_has_only_processes_in_its_cgroup() {
+        let all = table(&[(31, 1, 30), (32, 1, 30), (40, 1, 40)]);
+        assert_eq!(pids(&mut tree(30, Reach::Attached), &all, &[32, 40]), [32]);
     }
 
     #[test]
     fn inherited_session_is_not_followed() {
-        // The check of a previous agent is in session 5, together with that agent's shell.
+        // The command of a previous agent is in session 5, together with that agent's shell.
         for session in [0, 5, 10] {
             let more = [(5, 1, 5), (30, 1, session), (31, 30, session), (32, 31, 32)];
-            assert_eq!(
-                pids(&mut CommandTree::of_session(30), &more, &[]),
-                [30, 31, 32]
-            );
+            let found = pids(&mut tree(30, Reach::Attached), &table(&more), &[]);
+            assert_eq!(found, [30, 31, 32]);
         }
     }
 
     #[test]
-    fn marked_process_is_found_with_its_children_but_not_its_session() {
-        let more = [(30, AGENT, 10), (40, 21, 21), (41, 40, 21)];
-        assert_eq!(
-            pids(&mut CommandTree::of_session(30), &more, &[40]),
-            [30, 40, 41]
-        );
+    fn check_has_the_daemons_in_its_cgroup() {
+        let all = table(&[(30, AGENT, 30), (40, 21, 40), (41, 21, 21)]);
+        assert_eq!(pids(&mut tree(30, Reach::All), &all, &[40]), [30, 40]);
     }
 }

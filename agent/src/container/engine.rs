@@ -12,7 +12,7 @@ use caprock_runtime::Runtime;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
-use super::command_tree::Mark;
+use crate::processes::{self, Identity};
 
 /// Timeout for a request, because an engine can hang.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -167,13 +167,20 @@ impl EngineContainer {
     }
 
     /// Builds a command that runs a program in the container.
-    pub fn exec(&self, mark: &Mark, program: &str, arguments: &[String]) -> std::process::Command {
+    pub fn exec(&self, program: &str, arguments: &[String]) -> std::process::Command {
         let mut command = std::process::Command::new(&self.engine.client);
         command
             .args(self.engine.global_arguments())
-            .args(["exec", "--env", &mark.assignment(), &self.name, program])
+            .args(["exec", &self.name, program])
             .args(arguments);
         command
+    }
+
+    /// Finds the process that has a PID inside the container.
+    pub async fn process(&self, inner_pid: u32) -> Option<Identity> {
+        let main = self.inspect().await?.pid;
+        let found = tokio::task::spawn_blocking(move || processes::beside(main, inner_pid)).await;
+        found.ok()?.as_ref().map(Identity::from)
     }
 
     /// Changes the container's limits, given as options of `docker update`.

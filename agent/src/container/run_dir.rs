@@ -18,9 +18,12 @@ use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
 use super::sandbox::unique_sibling;
 use crate::logs::Rotation;
+use crate::processes::Identity;
 
 const SPEC: &str = "spec.json";
 const PROCESSES: &str = "processes";
+/// The identity of a command that no cgroup of its own encloses.
+const COMMAND: &str = "command.json";
 const STATUS: &str = "status";
 /// A placeholder that is later renamed to the status file. It is allocated before the command can
 /// fill the disk.
@@ -95,6 +98,9 @@ pub struct GroupPaths {
     pub container: PathBuf,
     /// The cgroup of all launchers.
     pub launchers: PathBuf,
+    /// The cgroup that sets a check or a session apart from its container's other processes.
+    #[serde(default)]
+    pub enclosure: Option<PathBuf>,
 }
 
 /// A container's cgroup, recorded so that a restarted agent can find it.
@@ -322,6 +328,7 @@ impl RunDir {
         self.remove_files(&[
             SPEC,
             PROCESSES,
+            COMMAND,
             STATUS,
             RESERVED_STATUS,
             GRACE,
@@ -378,9 +385,19 @@ impl RunDir {
         self.write_atomically(PROCESSES, &format!("{launcher} {command}\n"))
     }
 
+    /// Records the command, so that it can be killed if its launcher dies.
+    pub fn record_command(&self, command: &Identity) -> io::Result<()> {
+        self.write_atomically(COMMAND, &serde_json::to_string(command)?)
+    }
+
+    /// Returns the command, if it was recorded.
+    pub fn command(&self) -> Option<Identity> {
+        self.read_record(COMMAND)
+    }
+
     /// Records that all processes have exited.
     pub fn forget_processes(&self) -> io::Result<()> {
-        self.remove_files(&[PROCESSES])
+        self.remove_files(&[COMMAND, PROCESSES])
     }
 
     /// Allocates disk space for the exit status.

@@ -1,8 +1,6 @@
 //! Signals the processes of a container: its command's process group, and descendants that have
 //! left that group (Mesos: stout/os/killtree.hpp).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use caprock_runtime::Bundle;
@@ -12,7 +10,7 @@ use super::run_dir::{Processes, RunDir};
 use crate::processes::{self, Process};
 
 /// How long to wait for a killed process. Only an uninterruptible system call can delay it.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const END_TIMEOUT: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(5);
 
 /// A task's variable that names the signal that replaces SIGTERM.
@@ -109,67 +107,6 @@ fn recipients(all: &[Process], main: u32, is_wrapper: impl Fn(u32) -> bool) -> V
     found
 }
 
-/// Kills the processes of a launcher that was itself killed, and waits until they have exited and
-/// released their ports.
-pub fn kill_abandoned(container: Processes, sandbox: &Path) {
-    let deadline = Instant::now() + END_TIMEOUT;
-    loop {
-        let left = abandoned(&processes::all(), container.launcher, |pid| {
-            processes::environment_names(pid, sandbox)
-        });
-        if left.is_empty() {
-            return;
-        }
-        if Instant::now() > deadline {
-            tracing::warn!(pids = ?left, "processes did not exit after SIGKILL");
-            return;
-        }
-        for pid in left {
-            with_pid(pid, |pid| kill_process(pid, Signal::KILL));
-        }
-        std::thread::sleep(END_POLL);
-    }
-}
-
-/// Finds the processes of a container whose launcher is gone. They have no common parent, and the
-/// recorded PIDs may have been reused. They are recognized by the sandbox path in their
-/// environment, or in the environment of their session leader or of an ancestor.
-fn abandoned(
-    all: &BTreeMap<u32, Process>,
-    launcher: u32,
-    names_sandbox: impl Fn(u32) -> bool,
-) -> BTreeSet<u32> {
-    let alive = all.values().filter(|process| !process.zombie);
-    let marked: Vec<&Process> = alive
-        .clone()
-        .filter(|process| names_sandbox(process.pid))
-        .collect();
-    // Checks run in the agent's session, which must not be killed.
-    let sessions: BTreeSet<u32> = marked
-        .iter()
-        .filter(|process| process.session == launcher || process.session == process.pid)
-        .map(|process| process.session)
-        .collect();
-    let mut found: BTreeSet<u32> = alive
-        .filter(|process| sessions.contains(&process.session))
-        .map(|process| process.pid)
-        .collect();
-    for process in marked {
-        found.insert(process.pid);
-        let below = processes::descendants(all, process.pid);
-        found.extend(below.iter().filter(|one| !one.zombie).map(|one| one.pid));
-    }
-    found
-}
-
-/// Waits until all processes of these groups have exited.
-pub fn wait_for_groups(groups: &BTreeSet<u32>) {
-    let is_left = |process: &Process| groups.contains(&process.group) && !process.zombie;
-    if !wait_until(END_TIMEOUT, || !processes::all().values().any(is_left)) {
-        tracing::warn!(?groups, "processes did not exit after SIGKILL");
-    }
-}
-
 /// Returns false on a timeout.
 pub(super) fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
@@ -214,39 +151,11 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
-    use crate::processes::tests::process;
 
     #[test]
     fn signalling_an_exited_process_succeeds() {
         assert!(with_pid(7, |_| Ok(())));
         assert!(with_pid(7, |_| Err(Errno::SRCH)));
         assert!(!with_pid(7, |_| Err(Errno::PERM)));
-    }
-
-    #[test]
-    fn abandoned_processes_are_found_by_sandbox_session_and_ancestry() {
-        let all: BTreeMap<u32, Process> = [
-            process(1, 0, 1),
-            // These are an agent and a check that refers to the sandbox.
-            process(10, 1, 10),
-            process(11, 10, 10),
-            // The launcher's session 20 has the command and a process that cleared its environment.
-            process(21, 1, 20),
-            process(22, 1, 20),
-            // A server has its own session and a worker.
-            process(30, 1, 30),
-            process(31, 30, 31),
-            // This process is unrelated.
-            process(40, 1, 40),
-        ]
-        .map(|process| (process.pid, process))
-        .into();
-        let marked = [11, 21, 30];
-        let left = |marked: &[u32]| abandoned(&all, 20, |pid| marked.contains(&pid));
-        assert_eq!(left(&marked), BTreeSet::from([11, 21, 22, 30, 31]));
-        assert!(
-            left(&[]).is_empty(),
-            "the id of the session may be another's"
-        );
     }
 }

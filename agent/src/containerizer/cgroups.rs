@@ -73,6 +73,11 @@ impl Groups {
         self.root.join(LAUNCHERS)
     }
 
+    /// Returns the cgroup that holds all containers.
+    pub fn root(&self) -> Cgroup {
+        self.group(&self.root)
+    }
+
     /// Returns the path of a container's cgroup.
     pub fn path_of(&self, container: &ContainerId) -> PathBuf {
         self.root.join(container.as_str())

@@ -2,11 +2,11 @@
 //! filesystem and the networks.
 
 use std::io;
-use std::path::PathBuf;
 
 use super::state::Containerizer;
+use crate::container::command_tree::{CommandTree, Reach};
+use crate::container::hierarchies;
 use crate::container::run_dir::RunDir;
-use crate::container::{hierarchies, signal};
 
 impl Containerizer {
     /// Returns whether the exit can be reported before cleanup: the launcher saw all processes
@@ -20,12 +20,11 @@ impl Containerizer {
             && !is_attached
     }
 
-    /// Cleans up a container. Its ports and other resources are free when this returns. `directory`
-    /// is the working directory of its command.
-    pub(super) async fn clean_up(&self, run: &RunDir, directory: Option<PathBuf>) {
+    /// Cleans up a container. Its ports and other resources are free when this returns.
+    pub(super) async fn clean_up(&self, run: &RunDir) {
         self.remove_from_engine(run).await;
         let cleared = run.clone();
-        let work = move || clear_files(&cleared, directory);
+        let work = move || clear_files(&cleared);
         // Awaiting the task fails only during shutdown.
         let id = tokio::task::spawn_blocking(work).await.ok().flatten();
         if let (Some(id), Ok(networks)) = (id, &self.settings().tools.networks) {
@@ -35,7 +34,7 @@ impl Containerizer {
 }
 
 /// Returns the ID under which the container may be attached to networks.
-fn clear_files(run: &RunDir, directory: Option<PathBuf>) -> Option<String> {
+fn clear_files(run: &RunDir) -> Option<String> {
     let warn = |part: &str, error: &dyn std::fmt::Display| {
         tracing::warn!(part, %error, "cannot clean up after a container");
     };
@@ -45,11 +44,12 @@ fn clear_files(run: &RunDir, directory: Option<PathBuf>) -> Option<String> {
     if let Err(error) = super::namespaces::remove(run) {
         warn("shared memory", &error);
     }
-    if let (Some(processes), Some(directory)) = (run.processes(), directory) {
-        signal::kill_abandoned(processes, &directory);
-        if let Err(error) = run.forget_processes() {
-            warn("PID file", &error);
-        }
+    // The record outlasts the command only if its launcher was killed.
+    if let Some(command) = run.command() {
+        CommandTree::new(command, Reach::All).kill_recorded();
+    }
+    if let Err(error) = run.forget_processes() {
+        warn("PID file", &error);
     }
     let bundle = run.bundle().unwrap_or_else(|error| {
         warn("bundle record", &error);

@@ -140,6 +140,8 @@ pub enum Error {
     FetcherExited(ExitStatus),
     #[error("the launcher exited without a reply")]
     LauncherSilent,
+    #[error("the launch does not return")]
+    LaunchHangs,
     /// The error that the launcher or the fetcher printed. They are separate processes.
     #[error("{0}")]
     Reported(String),

@@ -1,5 +1,5 @@
-//! Runs commands inside OCI containers, for sessions, checks and nested containers without an
-//! image. They share the container's files, processes and network.
+//! Prepares commands that run with a container: sessions, checks and nested containers without an
+//! image. Inside an OCI container, they share its files, processes and network.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,15 +9,19 @@ use caprock_proto::mesos::v1::CommandInfo;
 use caprock_runtime::ExecRequest;
 use caprock_runtime::container::Namespace;
 
+use super::enclosures::Enclosure;
 use super::error::Error;
 use super::state::Containerizer;
 use super::{environment, supported};
-use crate::container::command_tree::Mark;
+use crate::container::engine::EngineContainer;
 use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
-use crate::launcher::SESSION;
+use crate::launcher::{CHECK, SESSION};
 
 /// A counter that gives each check its own run directory.
 static CHECKS: AtomicU64 = AtomicU64::new(0);
+
+/// Precedes the script of a check in a Docker engine, whose client does not report the PID.
+const PRINT_PID: &str = "echo $$; exec >/dev/null\n";
 
 impl ExecSpec {
     /// Prepares a command for a running container. Returns `None` if it is not an OCI container.
@@ -66,58 +70,94 @@ impl ExecSpec {
     }
 }
 
-/// The command of a check. Dropping it removes its files.
+/// The command of a check, ready to start.
 #[derive(Debug)]
-pub struct CheckInside {
-    /// The command to start, which exits with the status of the check's command.
+pub struct Check {
+    /// It exits with the status of the check's command.
     pub command: std::process::Command,
-    run: RunDir,
+    pub place: Place,
+    pub enclosure: Option<Enclosure>,
 }
 
-impl Drop for CheckInside {
-    fn drop(&mut self) {
-        if let Err(error) = self.run.remove() {
-            tracing::warn!(%error, "cannot remove the files of a check");
-        }
+/// Where a check runs.
+#[derive(Debug)]
+pub enum Place {
+    /// Beside a plain container. The command needs this on its stdin.
+    Plain(Vec<u8>),
+    /// In an OCI container. The check's files are in this directory, which the caller removes.
+    Inside(RunDir),
+    /// In the container of a Docker engine. A shell command prints its PID there.
+    Engine {
+        container: EngineContainer,
+        prints_pid: bool,
+    },
+}
+
+/// Derives the launch information of a check or a session from that of its container.
+pub(super) fn beside(
+    container: &RunDir,
+    mut info: LaunchInfo,
+    command: &CommandInfo,
+) -> Result<LaunchInfo, Error> {
+    info.inside = ExecSpec::of(container, &info, command)?.map(Box::new);
+    (info.program, info.arguments) = supported::program_of(command)?;
+    info.environment.extend(environment::values_of(command));
+    Ok(info)
+}
+
+/// Removes the run directory of a check or a session.
+pub fn remove_files(run: &RunDir) {
+    if let Err(error) = run.remove() {
+        tracing::warn!(%error, "cannot remove the files of a check or a session");
     }
 }
 
 impl Containerizer {
-    /// Prepares a check inside a container. Returns `None` for a plain container, whose checks run
-    /// on the host.
-    pub fn check_inside(
+    /// Prepares a check, which has the environment, the user and the limits of its container. This
+    /// blocks.
+    pub fn prepare_check(
         &self,
         container: &ContainerId,
         command: &CommandInfo,
-        mark: &Mark,
-    ) -> Result<Option<CheckInside>, Error> {
+    ) -> Result<Check, Error> {
         let failed = |error| Error::io("prepare a check", error);
         let container = self.run_dir(container);
         if let Some(delegated) = container.engine() {
-            let (program, arguments) = supported::program_of(command)?;
-            return Ok(Some(CheckInside {
-                command: delegated.exec(mark, &program, arguments.get(1..).unwrap_or_default()),
-                run: container.below("check"),
-            }));
+            let (program, mut arguments) = supported::program_of(command)?;
+            if let Some(script) = arguments.last_mut().filter(|_| command.shell()) {
+                script.insert_str(0, PRINT_PID);
+            }
+            return Ok(Check {
+                command: delegated.exec(&program, arguments.get(1..).unwrap_or_default()),
+                place: Place::Engine {
+                    container: delegated,
+                    prints_pid: command.shell(),
+                },
+                enclosure: None,
+            });
         }
-        let mut info = container.read_spec().map_err(failed)?;
-        let Some(mut inside) = ExecSpec::of(&container, &info, command)? else {
-            return Ok(None);
-        };
-        inside.request.environment.push(mark.variable());
-        info.inside = Some(Box::new(inside));
+        let info = container.read_spec().map_err(failed)?;
+        let mut info = beside(&container, info, command)?;
+        let enclosure = self.shared.enclosures.enclose(&mut info).map_err(failed)?;
+        if info.inside.is_none() {
+            let input = serde_json::to_vec(&info).map_err(|error| failed(error.into()))?;
+            return Ok(Check {
+                command: self.launcher_command([CHECK.into()]),
+                place: Place::Plain(input),
+                enclosure,
+            });
+        }
         let number = CHECKS.fetch_add(1, Ordering::Relaxed);
         let run = container.below(&format!("check-{}-{number}", std::process::id()));
-        let mut check = CheckInside {
-            command: std::process::Command::new(""),
-            run,
-        };
-        let spec = check.run.create(&info).map_err(failed)?;
-        check.command = self.launcher_command([SESSION.into(), spec.into()]);
-        check
-            .command
-            .envs([crate::helpers::mark(&self.settings().work_dir)]);
-        Ok(Some(check))
+        let spec = run.create(&info).map_err(|error| {
+            remove_files(&run);
+            failed(error)
+        })?;
+        Ok(Check {
+            command: self.launcher_command([SESSION.into(), spec.into()]),
+            place: Place::Inside(run),
+            enclosure,
+        })
     }
 
     /// Returns the network namespace file of a container or of its pod, if it has one.

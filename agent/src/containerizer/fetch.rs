@@ -11,6 +11,7 @@ use super::prepare::Prepared;
 use super::state::Containerizer;
 use crate::fetcher::FetchSpec;
 use crate::launcher::FETCH;
+use crate::processes::Identity;
 
 /// Maximum length of the fetcher's error message.
 const FETCH_ERROR_MAX_BYTES: u64 = 4096;
@@ -51,13 +52,14 @@ impl Containerizer {
         .map_err(|error| failed(error.into()))?;
         let mut command = tokio::process::Command::from(self.launcher_command([FETCH.into()]));
         command
-            .envs([crate::helpers::mark(&self.settings().work_dir)])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(prepared.stderr.try_clone().map_err(failed)?)
             .process_group(0)
             .kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
+        let leader = Identity::of_child(&child).map_err(failed)?;
+        let _recorded = self.settings().tools.helpers.guard(leader).await;
         if let Some(mut input) = child.stdin.take() {
             // If the child has exited already, its status reports why.
             let _ = input.write_all(&spec).await;

@@ -1,10 +1,6 @@
 //! Deletes images that have been unused for `--image-gc-delay`, and all unused images when their
 //! disk is nearly full (`--image-gc-config`).
 
-use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_images::{Images, Name};
@@ -14,8 +10,8 @@ use caprock_proto::mesos::v1;
 use super::error::Error;
 use super::settings::{Settings, disk_usage};
 use super::state::Containerizer;
+use super::unused_images::collect;
 use crate::config::ImageGc;
-use crate::container::run_dir::RunDir;
 
 /// The maximum interval between collections.
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -56,17 +52,6 @@ fn is_low(images: &Images, policy: &ImageGc) -> bool {
 }
 
 impl Containerizer {
-    /// Frees space on a disk that is running low, so that the agent returns to service. Unused
-    /// images are deleted only if their own disk is low.
-    pub async fn reclaim_disk(&self, is_low: impl Fn(&Path) -> bool + Send + Sync + 'static) {
-        let images = self.settings().tools.images.as_ref();
-        let has_low_images = images.is_ok_and(|it| is_low(it.dir()));
-        self.shared.collector.hurry(Arc::new(is_low));
-        if has_low_images && let Err(error) = self.prune_images(&[]).await {
-            tracing::warn!(%error, "cannot delete unused images");
-        }
-    }
-
     /// Deletes all unused images except those in `kept`. If that is empty, the images that
     /// `--image-gc-config` excludes are kept.
     pub async fn prune_images(&self, kept: &[v1::Image]) -> Result<(), Error> {
@@ -89,36 +74,4 @@ impl Containerizer {
             .await
             .map_err(|error| Error::io("prune images", error))
     }
-}
-
-async fn collect(
-    images: &Images,
-    containers_dir: PathBuf,
-    unused_for: Duration,
-    kept: &[Name],
-) -> io::Result<()> {
-    let in_use = move || layers_in_use(&containers_dir);
-    let collected = images.collect(in_use, unused_for, kept).await?;
-    if collected.images > 0 {
-        let (images, megabytes) = (collected.images, collected.bytes >> 20);
-        tracing::info!(images, megabytes, "deleted unused images");
-    }
-    Ok(())
-}
-
-/// Returns the layers of all containers, including those that a previous agent started.
-fn layers_in_use(containers_dir: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    let mut found = BTreeSet::new();
-    let all = RunDir::list(containers_dir)?;
-    let mut open: Vec<RunDir> = all
-        .iter()
-        .map(|one| RunDir::new(containers_dir, one))
-        .collect();
-    while let Some(run) = open.pop() {
-        if let Some(record) = run.bundle()? {
-            found.extend(record.layers);
-        }
-        open.extend(run.names_below().iter().map(|name| run.below(name)));
-    }
-    Ok(found)
 }

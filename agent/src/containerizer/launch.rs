@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use caprock_agent_core::{Input, LaunchSpec, Limitation};
 use caprock_model::ContainerId;
+use caprock_process::pauses;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{NetworkInfo, Resource, value};
 use rustix::process::Signal;
@@ -16,6 +17,7 @@ use super::launchers::Launcher;
 use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
+use super::subject::Subject;
 use crate::container::order::Order;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
@@ -25,6 +27,9 @@ use crate::processes::pid_of;
 
 /// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
+
+/// A launcher that takes longer to start its command may hang because of the machine.
+pub(super) const SLOW_START: Duration = Duration::from_secs(30);
 
 /// A container whose command is running.
 #[derive(Debug)]
@@ -42,6 +47,7 @@ impl Containerizer {
     /// Launches the container of an executor or a task, and waits for it to exit.
     pub(super) async fn run(self, spec: LaunchSpec, signals: Signals) {
         let container = spec.container.clone();
+        let needed = Subject::of_launch(&spec, self.settings().tools.engine.is_some());
         // The launch is boxed, because its future is much larger than that of the wait.
         let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
             Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals)).await,
@@ -69,6 +75,9 @@ impl Containerizer {
                 self.live().remove(&container);
                 self.settings().tools.gpus.release(&container);
                 tracing::warn!(%container, %error, "cannot launch container");
+                if let Some(subject) = needed.suspected_of(&error) {
+                    self.notify(Input::LaunchSuspect(subject.to_string())).await;
+                }
                 let message = error.to_string();
                 self.notify(Input::ContainerFailed { container, message })
                     .await;
@@ -102,14 +111,14 @@ impl Containerizer {
         let prepared = prepared.await??;
         let run = prepared.run.clone();
         let network = prepared.root.as_ref().map(|root| root.id.clone());
-        let mut started = self.provide_and_spawn(prepared, signals.clone()).await;
+        let mut started = Box::pin(self.provide_and_spawn(prepared, signals.clone())).await;
         if let (Ok(launched), Some(_)) = (&mut started, run.engine())
             && let Err(error) = self.started_by_engine(&run, launched, signals).await
         {
             started = Err(error);
         }
         if started.is_err() {
-            self.clean_up(&run, None).await;
+            self.clean_up(&run).await;
             if let (Some(id), Ok(networks)) = (network, &self.settings().tools.networks) {
                 networks.detach(&id).await;
             }
@@ -205,6 +214,9 @@ impl Containerizer {
         let failed = |error| Error::io("start the launcher", error);
         let networks = provided.as_ref().map(Provided::networks);
         let is_reusable = prepared.can_reuse_launcher();
+        let subject = provided
+            .as_ref()
+            .map_or(Subject::Commands, |_| Subject::Containers);
         let this = self.clone();
         let create = move || {
             // `provided` holds the images until the bundle record names their layers.
@@ -228,7 +240,8 @@ impl Containerizer {
         };
         let mut launcher = launcher.map_err(failed)?;
         let pid = pid_of(&launcher.child).map_err(failed)?;
-        let answer = launcher.answer().await.map_err(failed)?;
+        let answer = self.suspect_if_slow(subject, launcher.answer()).await;
+        let answer = answer.map_err(failed)?;
         let Some(command) = answer
             .strip_prefix("started ")
             .and_then(|pid| pid.parse().ok())
@@ -250,6 +263,16 @@ impl Containerizer {
         })
     }
 
+    async fn suspect_if_slow<T>(&self, subject: Subject, start: impl Future<Output = T>) -> T {
+        let mut start = pin!(start);
+        loop {
+            match pauses::timeout(SLOW_START, start.as_mut()).await {
+                Ok(started) => return started,
+                Err(_) => self.notify(Input::LaunchSuspect(subject.to_string())).await,
+            }
+        }
+    }
+
     fn deliver_pending(&self, container: &ContainerId, processes: Processes) {
         let mut live = self.live();
         if let Some(entry) = live.get_mut(container) {
@@ -264,9 +287,13 @@ impl Containerizer {
     /// Reports the exit of a container whose launcher has exited or is `idle`.
     pub(super) async fn ended(&self, container: &ContainerId, idle: Option<Launcher>) {
         let run = self.run_dir(container);
+        // The launcher's PID may be reused during the cleanup.
+        if let Some(live) = self.live().get_mut(container) {
+            live.processes = None;
+        }
         // A container with its own sandbox is cleaned up later, when the state machine releases it.
         if run.sandbox().is_none() || !self.can_defer_cleanup(&run, container.as_str()) {
-            self.clean_up(&run, run.directory()).await;
+            self.clean_up(&run).await;
         }
         self.settings().tools.gpus.release(container);
         let wait_status = run.status();

@@ -1,9 +1,10 @@
 //! The operations that the driver performs on the containers of executors and tasks.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use caprock_agent_core::{ContainerResources, LaunchSpec, Volume, VolumeMount};
+use caprock_agent_core::{ContainerResources, Input, LaunchSpec, VolumeMount, VolumeWork};
 use caprock_images::Images;
 use caprock_model::ContainerId;
 use caprock_process::clock;
@@ -11,6 +12,8 @@ use tokio::sync::watch as channel;
 
 use super::collector::Collector;
 use super::counts::Counts;
+use super::deletions::Deletion;
+use super::enclosures::Enclosures;
 use super::engine::arguments;
 use super::error::Error;
 use super::exits::Exits;
@@ -19,7 +22,7 @@ use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
 use crate::container::run_dir::{Grace, LaunchInfo};
 use crate::inbox::Inbox;
-use crate::{disk_reserve, volumes};
+use crate::volumes;
 
 impl Containerizer {
     /// Creates the directories and starts garbage collection.
@@ -36,6 +39,8 @@ impl Containerizer {
                 inbox,
                 live,
                 sessions: Sessions::default(),
+                enclosures: Enclosures::default(),
+                canaries: Mutex::default(),
                 nested: Mutex::default(),
                 making_pod: Mutex::default(),
                 joining_pod: tokio::sync::Mutex::default(),
@@ -140,7 +145,7 @@ impl Containerizer {
         tokio::spawn(async move {
             this.destroy_below(&container).await;
             // A pod has no process whose exit would trigger this cleanup.
-            this.clean_up(&run, None).await;
+            this.clean_up(&run).await;
             if let Ok(networks) = &this.settings().tools.networks {
                 networks.detach(container.as_str()).await;
             }
@@ -148,23 +153,27 @@ impl Containerizer {
         });
     }
 
-    /// Creates the directories of persistent volumes that do not exist yet.
-    pub fn make_volumes(&self, all: &[Volume]) -> Result<(), Error> {
-        let work_dir = &self.settings().work_dir;
-        let made = match volumes::make(work_dir, all) {
-            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-                disk_reserve::make_room(work_dir);
-                volumes::make(work_dir, all)
-            }
-            other => other,
-        };
-        made.map_err(|error| Error::io("create persistent volumes", error))
+    /// Deletes whatever would bring a disk back above its threshold.
+    pub fn free_disk_space(&self) {
+        self.shared.collector.hurry();
     }
 
-    /// Deletes persistent volumes and their contents.
-    pub fn delete_volumes(&self, all: &[Volume]) -> Result<(), Error> {
-        volumes::delete(&self.settings().work_dir, all)
-            .map_err(|error| Error::io("delete persistent volumes", error))
+    /// Returns the recent deletion of a sandbox, whose last component may be `latest`.
+    pub fn deletion_of(&self, sandbox: &Path) -> Option<Deletion> {
+        self.shared.collector.deletions.find(sandbox)
+    }
+
+    /// Performs a step for a persistent volume. The inbox receives `VolumeTended`.
+    pub fn tend_volume(&self, work: VolumeWork) {
+        let this = self.clone();
+        tokio::spawn(async move {
+            let work_dir = this.settings().work_dir.clone();
+            let tend = move || (volumes::marker::tend(&work_dir, &work), work);
+            // Awaiting the task fails only during shutdown.
+            if let Ok((outcome, work)) = tokio::task::spawn_blocking(tend).await {
+                this.notify(Input::VolumeTended(work, outcome)).await;
+            }
+        });
     }
 
     /// Links volumes into the sandbox of a running container. They can no longer be made read-only.

@@ -20,10 +20,12 @@ use super::state::Containerizer;
 use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
 use super::{cgroups, environment, supported};
-use crate::container::command_tree::kill_abandoned_session;
 use crate::container::run_dir::{ExecSpec, Found, GroupRecord, LaunchInfo, Processes, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::container::watch::Watch;
+
+/// The maximum length of the part of a cgroup's name that a client chooses.
+const NAME_CHARS_MAX: usize = 48;
 
 /// A container to launch.
 #[derive(Debug, Clone)]
@@ -184,9 +186,12 @@ impl Containerizer {
     fn group_of_nested(&self, own: &str, parent: Option<&LaunchInfo>) -> Option<cgroups::Request> {
         let groups = self.settings().tools.groups.as_ref().ok()?;
         let container = ContainerId::from(own);
+        // A client chooses the ID, which must not name the cgroup of other processes.
+        let prefix: String = own.chars().take(NAME_CHARS_MAX).collect();
+        let name = format!("{prefix}-{:016x}", rand::random::<u64>());
         let path = match parent {
-            Some(parent) => parent.group.as_ref()?.container.join(own),
-            None => groups.path_of(&container),
+            Some(parent) => parent.group.as_ref()?.container.join(name),
+            None => groups.path_of(&name.into()),
         };
         Some(cgroups::Request {
             container,
@@ -227,12 +232,16 @@ impl Containerizer {
     }
 
     async fn nested_ended(&self, id: &ContainerPath, run: &RunDir) {
+        // The launcher's PID may be reused during the cleanup.
+        if let Some(known) = self.nested().get_mut(id) {
+            known.processes = None;
+        }
         let is_below = |other: &[String]| other.len() > id.len() && other.starts_with(id);
         let is_last = !self.nested().keys().any(|other| is_below(other));
         if is_last && self.can_defer_cleanup(run, &id.join(".")) {
             self.publish_exit(id, run.status());
         }
-        self.clean_up(run, run.sandbox()).await;
+        self.clean_up(run).await;
         self.destroy_where(is_below).await;
         self.publish_exit(id, run.status());
         if let Some(known) = self.nested().get(id) {
@@ -242,7 +251,6 @@ impl Containerizer {
 
     fn publish_exit(&self, id: &ContainerPath, exit: Exit) {
         if let Some(known) = self.nested().get_mut(id) {
-            known.processes = None;
             known.exit.send_replace(Some(exit));
         }
     }
@@ -412,8 +420,6 @@ impl Containerizer {
 
     /// Adopts one container after an agent restart.
     pub(super) async fn adopt(&self, id: ContainerPath, run: &RunDir) {
-        // Read this first, because probing a dead container removes its spec.
-        let directory = run.directory();
         let mut known = Nested::new(run.clone());
         match Watch::open(run).await {
             Ok(watch) => {
@@ -430,24 +436,18 @@ impl Containerizer {
                 return;
             }
             Err(Found::Exited(status)) => {
-                self.clean_up(run, run.sandbox()).await;
+                self.clean_up(run).await;
                 known.exit.send_replace(Some(Some(status)));
                 known.is_cleared.send_replace(true);
             }
             Err(_) if run.processes().is_some() && run.sandbox().is_some() => {
-                self.clean_up(run, run.sandbox()).await;
+                self.clean_up(run).await;
                 known.exit.send_replace(Some(None));
                 known.is_cleared.send_replace(true);
             }
             Err(_) => {
-                // The container was a session, or its launch failed.
-                if let (Some(session), Some(directory)) = (run.processes(), directory) {
-                    // This scans /proc. Awaiting the task fails only during shutdown.
-                    let _ = tokio::task::spawn_blocking(move || {
-                        kill_abandoned_session(session.command, &directory);
-                    })
-                    .await;
-                }
+                // The container was a session or a check, or its launch was interrupted.
+                self.clean_up(run).await;
                 if let Err(error) = run.remove() {
                     tracing::warn!(%error, "cannot remove the files of a container");
                 }

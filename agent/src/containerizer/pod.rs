@@ -2,12 +2,15 @@
 //! limits and a network.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::PoisonError;
 
 use caprock_agent_core::{LaunchSpec, VolumeMount};
 use caprock_model::ContainerId;
 use caprock_networks::Request as NetworkRequest;
-use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
+use caprock_proto::mesos::v1::volume::Mode;
+use caprock_proto::mesos::v1::volume::source::sandbox_path;
+use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Volume};
 
 use super::error::Error;
 use super::namespaces::Sharing;
@@ -42,6 +45,35 @@ impl Pod {
             .needs_namespace()
             .then_some("ExecutorInfo.container.network_infos"))
     }
+}
+
+/// Separates the volumes that refer to a persistent volume of the pod. In the pod's sandbox that is
+/// a symbolic link, and the agent follows none there, because tasks can create them.
+pub(super) fn split_volumes(
+    pod: Option<&Pod>,
+    volumes: Vec<Volume>,
+) -> (Vec<Volume>, Vec<VolumeMount>) {
+    let persistent = pod.map(|pod| pod.volumes.as_slice()).unwrap_or_default();
+    let mut of_pod = Vec::new();
+    let mut others = Vec::new();
+    for volume in volumes {
+        let source = volume.source.as_ref();
+        let shared = source.and_then(|source| source.sandbox_path.as_ref());
+        let shared = shared.filter(|shared| shared.r#type() == sandbox_path::Type::Parent);
+        let found = shared.and_then(|shared| {
+            let mut all = persistent.iter();
+            all.find(|mount| Path::new(&mount.container_path) == Path::new(&shared.path))
+        });
+        match found {
+            Some(found) => of_pod.push(VolumeMount {
+                container_path: volume.container_path.clone(),
+                read_only: found.read_only || volume.mode() == Mode::Ro,
+                ..found.clone()
+            }),
+            None => others.push(volume),
+        }
+    }
+    (others, of_pod)
 }
 
 impl Containerizer {
@@ -151,6 +183,7 @@ impl Containerizer {
         Ok(Some(GroupPaths {
             container: request.record.path,
             launchers: groups.launchers(),
+            enclosure: None,
         }))
     }
 }

@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::container_info::Type;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
+use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
 use super::{cgroups, environment, supported};
@@ -85,15 +86,21 @@ impl Containerizer {
             (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
             launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
             let work_dir = &self.settings().work_dir;
-            volumes::link(work_dir, &sandbox.path, &config.persistent_volumes, account)?;
+            let mut info = config.info.clone();
+            let of_pod;
+            (info.volumes, of_pod) = split_volumes(config.pod.as_ref(), info.volumes);
+            let persistent = [config.persistent_volumes.as_slice(), &of_pod].concat();
+            volumes::link(work_dir, &sandbox.path, &persistent, account)?;
             let parent = config.parent_sandbox.as_deref();
             let secrets = SecretFiles {
                 directory: &self.settings().secrets_dir(&config.id),
                 run: &config.run,
             };
             let described =
-                volumes::described::attach(&config.info, &sandbox.path, parent, account, secrets)?;
-            launch_info.read_only = [config.read_only.as_slice(), &described].concat();
+                volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
+            let inherited = [config.read_only.as_slice(), &described].concat();
+            let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
+            launch_info.read_only = read_only.map_err(Error::Volumes)?;
             launch_info.environment = environment::complete(config.environment.clone());
             launch_info
                 .environment
@@ -145,6 +152,7 @@ impl Containerizer {
             launch_info.group = Some(GroupPaths {
                 container: request.record.path,
                 launchers: groups.launchers(),
+                enclosure: None,
             });
         }
         if let Some((root, provided)) = root {

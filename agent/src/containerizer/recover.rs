@@ -28,7 +28,6 @@ impl Containerizer {
         for known in stored {
             let container = known.container.clone();
             let run = self.run_dir(&container);
-            let directory = run.directory();
             let probe = |alive, pid, wait_status| ContainerProbe {
                 container: container.clone(),
                 alive,
@@ -43,7 +42,7 @@ impl Containerizer {
                     survivors.0.push((container.clone(), watch));
                 }
                 Err(found) => {
-                    self.clean_up(&run, directory).await;
+                    self.clean_up(&run).await;
                     self.settings().tools.gpus.release(&container);
                     let wait_status = match found {
                         Found::Exited(status) => Some(status),
@@ -59,6 +58,7 @@ impl Containerizer {
             .flat_map(|known| std::iter::once(&known.container).chain(&known.parent))
             .collect();
         self.destroy_unknown(&known).await;
+        self.remove_canaries().await;
         self.recover_nested(stored).await;
         self.leave_networks(stored, &probes).await;
         (probes, survivors)

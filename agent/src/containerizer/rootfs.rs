@@ -12,8 +12,6 @@ use caprock_agent_core::{ContainerResources, VolumeMount};
 use caprock_images::{Image, Request as ImageRequest};
 use caprock_networks::{Attached, Request as NetworkRequest};
 use caprock_proto::mesos::v1::container_info::Type;
-use caprock_proto::mesos::v1::volume::Mode;
-use caprock_proto::mesos::v1::volume::source::sandbox_path;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, NetworkInfo, Volume};
 use caprock_runtime::{Bundle, Mount, Request, Resolved, Root, Runtime, docker};
 use tokio::sync::watch;
@@ -21,7 +19,7 @@ use tokio::sync::watch;
 use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::namespaces::Sharing;
-use super::pod::Pod;
+use super::pod::{Pod, split_volumes};
 use super::state::Containerizer;
 use super::{limits, registry_login};
 use crate::container::account::Account;
@@ -117,33 +115,6 @@ impl OciContainer {
             (Type::Docker, None) => Err(caprock_runtime::DescribeError::MissingDockerInfo.into()),
             (Type::Mesos, _) => Ok(of_mesos.map(ImageRequest::try_from).transpose()?),
         }
-    }
-
-    /// Separates the volumes that refer to a persistent volume of the pod. In the pod's sandbox, a
-    /// persistent volume is a symbolic link, which an OCI container cannot follow.
-    fn volumes_of_pod(&self, volumes: Vec<Volume>) -> (Vec<Volume>, Vec<VolumeMount>) {
-        let persistent = self.pod.as_ref().map(|pod| pod.volumes.as_slice());
-        let persistent = persistent.unwrap_or_default();
-        let mut of_pod = Vec::new();
-        let mut others = Vec::new();
-        for volume in volumes {
-            let source = volume.source.as_ref();
-            let shared = source.and_then(|source| source.sandbox_path.as_ref());
-            let shared = shared.filter(|shared| shared.r#type() == sandbox_path::Type::Parent);
-            let found = shared.and_then(|shared| {
-                let mut all = persistent.iter();
-                all.find(|mount| Path::new(&mount.container_path) == Path::new(&shared.path))
-            });
-            match found {
-                Some(found) => of_pod.push(VolumeMount {
-                    container_path: volume.container_path.clone(),
-                    read_only: found.read_only || volume.mode() == Mode::Ro,
-                    ..found.clone()
-                }),
-                None => others.push(volume),
-            }
-        }
-        (others, of_pod)
     }
 
     /// Returns the volumes from `ContainerInfo.volumes` and from Docker options.
@@ -299,7 +270,7 @@ impl Containerizer {
             is_docker: root.info.r#type() == Type::Docker,
             images: &images,
         };
-        let (volumes, of_pod) = root.volumes_of_pod(root.volumes()?);
+        let (volumes, of_pod) = split_volumes(root.pod.as_ref(), root.volumes()?);
         let persistent = [root.persistent_volumes.clone(), of_pod].concat();
         let mut mounts = place.mounts(&volumes, &persistent)?;
         let network = provided.network.as_ref();
@@ -468,7 +439,7 @@ mod tests {
             parent_pid: None,
             gpus: Vec::new(),
         };
-        let (others, mounts) = root.volumes_of_pod(root.volumes().unwrap());
+        let (others, mounts) = split_volumes(root.pod.as_ref(), root.volumes().unwrap());
         let expected = VolumeMount {
             container_path: "/db".into(),
             read_only: true,

@@ -18,16 +18,18 @@ use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
+use super::enclosures::Enclosure;
 use super::error::Error;
+use super::exec::{self, remove_files};
 use super::exits::{ContainerPath, Exit};
 use super::state::Containerizer;
 use super::state::{Session, is_below};
 use super::streams::{Output, SessionInput};
-use super::{environment, supported};
-use crate::container::command_tree::CommandTree;
-use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
+use super::supported;
+use crate::container::command_tree::{CommandTree, Reach};
+use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::launcher::SESSION;
-use crate::processes::pid_of;
+use crate::processes::Identity;
 use io::Ends;
 use terminal::Terminal;
 
@@ -56,8 +58,7 @@ impl OpenSession {
 
 #[derive(Debug)]
 struct Guard {
-    pid: u32,
-    is_inside: bool,
+    tree: CommandTree,
     is_killed: Arc<AtomicBool>,
     ended: watch::Receiver<Option<Exit>>,
 }
@@ -68,14 +69,10 @@ impl Drop for Guard {
             return;
         }
         self.is_killed.store(true, Ordering::Relaxed);
-        let tree = CommandTree::of_session(self.pid);
-        let kill = match self.is_inside {
-            true => CommandTree::kill_inside,
-            false => CommandTree::kill,
-        };
+        let tree = self.tree.clone();
         // This scans /proc. Without a Tokio runtime the agent is exiting, which closes the pipes.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn_blocking(move || kill(tree));
+            runtime.spawn_blocking(move || tree.kill_recorded());
         }
     }
 }
@@ -107,23 +104,22 @@ impl Containerizer {
         if run.read_spec().is_ok() || self.shared.sessions.lock().contains_key(&id) {
             return Err(Error::AlreadyStarted(own.clone()));
         }
-        let spec = session_spec(&parent, spec, command, terminal)?;
+        let mut spec = exec::beside(&parent, spec, command)?;
+        if let Some(inside) = &mut spec.inside {
+            inside.request.terminal = terminal;
+        }
         let failed = |error| Error::io("launch container", error);
+        let enclosure = self.shared.enclosures.enclose(&mut spec).map_err(failed)?;
         let spec_path = run.create(&spec).map_err(failed)?;
         let started = self.start_session(&spec, &spec_path, terminal).await;
-        let started = started.map_err(failed);
-        let (child, pid, ends) = match started {
-            Ok(started) => started,
-            Err(error) => {
-                remove(&run);
-                return Err(error);
-            }
-        };
-        // If this agent is killed, the next one uses the record to kill the session.
-        let recorded = run.record_processes(pid, pid);
-        let open = self.follow(id, run, child, pid, ends, spec.inside.is_some());
-        recorded.map_err(failed)?;
-        Ok(open)
+        let (child, leader, ends) = started.map_err(|error| {
+            remove_files(&run);
+            failed(error)
+        })?;
+        let mut tree = CommandTree::new(leader, Reach::Attached);
+        tree.is_inside = spec.inside.is_some();
+        tree.cgroup = enclosure.as_ref().map(|it| it.path.clone());
+        Ok(self.follow(id, run, child, (tree, enclosure), ends).await)
     }
 
     /// Returns the input channel of a session, or of a container that has a terminal.
@@ -153,7 +149,7 @@ impl Containerizer {
         let sessions = self.shared.sessions.lock();
         let found = sessions
             .iter()
-            .map(|(id, session)| (id.clone(), session.pid));
+            .map(|(id, session)| (id.clone(), session.tree.leader.pid));
         found.collect()
     }
 
@@ -177,50 +173,44 @@ impl Containerizer {
         spec: &LaunchInfo,
         spec_path: &Path,
         terminal: Option<WindowSize>,
-    ) -> std::io::Result<(Child, u32, Ends)> {
+    ) -> std::io::Result<(Child, Identity, Ends)> {
         let command = self.launcher_command([SESSION.into(), spec_path.into()]);
         let mut command = Command::from(command);
-        if spec.inside.is_some() {
-            // A restarted agent recognizes the session's processes by this variable.
-            command.env("MESOS_SANDBOX", &spec.directory);
-        }
         let (child, ends) = match (terminal, spec_path.parent()) {
             (None, _) => io::spawn_with_pipes(&mut command)?,
             (Some(_), Some(dir)) if spec.inside.is_some() => {
-                let (child, pid, terminal) = terminal::spawn_inside(&mut command, dir).await?;
-                return Ok((child, pid, Ends::Terminal(terminal)));
+                let (child, leader, terminal) = terminal::spawn_inside(&mut command, dir).await?;
+                return Ok((child, leader, Ends::Terminal(terminal)));
             }
             (Some(size), _) => {
                 let (child, terminal) = terminal::spawn(&mut command, size)?;
                 (child, Ends::Terminal(terminal))
             }
         };
-        let pid = pid_of(&child)?;
-        Ok((child, pid, ends))
+        let leader = Identity::of_child(&child)?;
+        Ok((child, leader, ends))
     }
 
-    fn follow(
+    async fn follow(
         &self,
         id: ContainerPath,
         run: RunDir,
         mut child: Child,
-        pid: u32,
+        (tree, enclosure): (CommandTree, Option<Enclosure>),
         ends: Ends,
-        is_inside: bool,
     ) -> OpenSession {
+        let (record, written) = self.settings().tools.helpers.record(tree.clone());
         let (input, inputs) = mpsc::channel(INPUT_CAPACITY);
         let (ended, watched) = watch::channel(None);
         let output = ends.start(inputs, &watched);
         let is_killed = Arc::new(AtomicBool::new(false));
         let guard = Guard {
-            pid,
-            is_inside,
+            tree: tree.clone(),
             is_killed: Arc::clone(&is_killed),
             ended: watched.clone(),
         };
         let session = Session {
-            pid,
-            is_inside,
+            tree: tree.clone(),
             is_killed: Arc::clone(&is_killed),
             input,
             ended: watched,
@@ -229,46 +219,27 @@ impl Containerizer {
         let this = self.clone();
         tokio::spawn(async move {
             let status = child.wait().await;
-            let is_killed = is_inside && is_killed.load(Ordering::Relaxed);
-            // This is safe, because a session ID is not reused while any process remains in the
-            // session.
-            let _ = tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill()).await;
-            let exit = match is_killed {
+            let exit = match tree.is_inside && is_killed.load(Ordering::Relaxed) {
                 true => Some(Signal::KILL.as_raw()),
                 false => status.ok().map(raw),
             };
+            // Awaiting the task fails only during shutdown.
+            let _ = tokio::task::spawn_blocking(move || {
+                tree.kill_rest();
+                record.remove();
+                drop(enclosure);
+                remove_files(&run);
+            })
+            .await;
             this.shared.exits.remember(id.clone(), exit);
             this.shared.sessions.lock().remove(&id);
-            remove(&run);
             ended.send_replace(Some(exit));
         });
+        written.await;
         OpenSession { output, guard }
     }
 }
 
-/// Derives a session's launch information from that of its parent.
-fn session_spec(
-    parent: &RunDir,
-    mut spec: LaunchInfo,
-    command: &CommandInfo,
-    terminal: Option<WindowSize>,
-) -> Result<LaunchInfo, Error> {
-    let mut inside = ExecSpec::of(parent, &spec, command)?;
-    if let Some(inside) = &mut inside {
-        inside.request.terminal = terminal;
-    }
-    spec.inside = inside.map(Box::new);
-    (spec.program, spec.arguments) = supported::program_of(command)?;
-    spec.environment.extend(environment::values_of(command));
-    Ok(spec)
-}
-
 fn raw(status: ExitStatus) -> i32 {
     std::os::unix::process::ExitStatusExt::into_raw(status)
-}
-
-fn remove(run: &RunDir) {
-    if let Err(error) = run.remove() {
-        tracing::warn!(%error, "cannot remove the files of a session");
-    }
 }

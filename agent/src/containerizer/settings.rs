@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use caprock_agent_core::collection::{Space, YOUNG_FOR};
+use caprock_agent_core::conditions::Threshold;
 use caprock_model::DurationMs;
 
 use super::environment;
@@ -55,15 +57,61 @@ pub struct CollectionPolicy {
     pub disk_watch_interval: DurationMs,
     /// The fraction of the disk to keep free (`--gc_disk_headroom`).
     pub disk_headroom: f64,
+    /// The thresholds of the conditions `disk_pressure` and `inode_pressure`.
+    pub min_free_disk: Threshold,
+    pub min_free_inodes: Threshold,
 }
 
 impl CollectionPolicy {
-    /// Returns the maximum age of a sandbox at the current disk usage.
-    pub fn age_limit(&self, work_dir: &Path) -> DurationMs {
-        let usage = disk_usage(work_dir).unwrap_or(0.0);
-        let factor = (1.0 - self.disk_headroom - usage).max(0.0);
-        DurationMs((self.delay.0 as f64 * factor) as i64)
+    /// Returns what the disk of a directory lacks for its conditions to clear.
+    pub fn lack_of_minimum(&self, dir: &Path) -> Space {
+        lack(dir, |total| self.minimum(total))
     }
+
+    /// Returns what the disk of a directory lacks to have its headroom as well.
+    pub fn lack_of_headroom(&self, dir: &Path) -> Space {
+        lack(dir, |total| {
+            let (share, least) = (
+                |of| (of as f64 * self.disk_headroom) as u64,
+                self.minimum(total),
+            );
+            Space {
+                bytes: share(total.bytes).max(least.bytes),
+                inodes: share(total.inodes).max(least.inodes),
+            }
+        })
+    }
+
+    fn minimum(&self, total: Space) -> Space {
+        Space {
+            bytes: self.min_free_disk.levels(total.bytes).1,
+            inodes: self.min_free_inodes.levels(total.inodes).1,
+        }
+    }
+
+    /// Returns the age from which a sandbox may be deleted at the current disk usage.
+    pub fn age_limit(&self, work_dir: &Path) -> DurationMs {
+        if !self.lack_of_minimum(work_dir).is_zero() {
+            return DurationMs::ZERO;
+        }
+        match self.lack_of_headroom(work_dir).is_zero() {
+            true => self.delay,
+            false => self.delay.min(YOUNG_FOR),
+        }
+    }
+}
+
+/// Returns what a disk lacks, given what should be free of its total. Nothing is deleted for a disk
+/// that cannot be measured.
+fn lack(dir: &Path, wanted: impl FnOnce(Space) -> Space) -> Space {
+    let Ok(disk) = rustix::fs::statvfs(dir) else {
+        return Space::default();
+    };
+    let space = |blocks: u64, inodes| Space {
+        bytes: blocks.saturating_mul(disk.f_frsize),
+        inodes,
+    };
+    wanted(space(disk.f_blocks, disk.f_files)).minus(space(disk.f_bavail, disk.f_favail))
 }
 
 /// Returns the used fraction of the blocks or of the inodes of a file system, whichever is higher.

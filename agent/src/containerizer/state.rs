@@ -1,7 +1,7 @@
 //! The state that all parts of the containerizer share, and the lookups and signals that need
 //! nothing else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch as channel};
 
 use super::collector::Collector;
 use super::counts::Counts;
+use super::enclosures::Enclosures;
 use super::exits::{ContainerPath, Exit, Exits};
 use super::launchers::Pool;
 use super::settings::Settings;
@@ -24,6 +25,7 @@ use crate::container::run_dir::{Grace, LaunchInfo, Processes, RunDir};
 use crate::container::signal;
 use crate::inbox::Inbox;
 use crate::launcher::OPEN_FILES;
+use crate::processes::Identity;
 
 /// A cheaply cloneable handle to all containers of the agent.
 #[derive(Debug, Clone)]
@@ -38,6 +40,9 @@ pub(super) struct Shared {
     /// The containers of executors and tasks that are launching or running.
     pub live: Mutex<BTreeMap<ContainerId, Live>>,
     pub sessions: Sessions,
+    pub enclosures: Enclosures,
+    /// The subjects of the canaries that have not returned.
+    pub canaries: Mutex<BTreeSet<String>>,
     pub nested: Mutex<BTreeMap<ContainerPath, Nested>>,
     /// Held while a pod's container is created.
     pub making_pod: Mutex<()>,
@@ -127,6 +132,10 @@ impl Containerizer {
     /// Signals a container's processes. SIGTERM starts the grace period of the container, and
     /// SIGKILL ends it.
     pub(super) fn send_signal(&self, run: &RunDir, processes: Processes, signal: Signal) {
+        // Reading the container's files can take long, and the launcher may exit meanwhile.
+        let Ok(launcher) = Identity::of(processes.launcher) else {
+            return;
+        };
         let noted = match signal {
             Signal::TERM => run.begin_grace(Grace::Signalled),
             Signal::KILL => run.end_grace(),
@@ -142,6 +151,7 @@ impl Containerizer {
             let chosen = (signal == Signal::TERM).then(|| signal::chosen_to_stop(&run));
             let chosen = chosen.flatten();
             match bundle.filter(|bundle| bundle.root != Root::Host) {
+                _ if !launcher.exists() => {}
                 Some(mut bundle) if signal != Signal::KILL => {
                     if let Some(chosen) = chosen {
                         bundle.container.stop_signal = Some(chosen.as_raw());
@@ -239,8 +249,7 @@ impl Sessions {
 /// A handle to an open session.
 #[derive(Debug, Clone)]
 pub struct Session {
-    pub(super) pid: u32,
-    pub(super) is_inside: bool,
+    pub(super) tree: CommandTree,
     /// Set once the session is killed. Its command may then exit by a gentler signal.
     pub(super) is_killed: Arc<AtomicBool>,
     pub input: mpsc::Sender<SessionInput>,
@@ -251,17 +260,16 @@ pub struct Session {
 impl Session {
     /// Signals the session's processes.
     pub fn signal(&self, signal: Signal) {
-        let pid = self.pid;
-        // All cases but the last scan /proc, which blocks.
-        if signal == Signal::KILL && self.is_inside {
+        let tree = self.tree.clone();
+        if signal == Signal::KILL {
             self.is_killed.store(true, Ordering::Relaxed);
-            tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill_inside());
-        } else if signal == Signal::KILL {
-            tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill());
-        } else if self.is_inside {
-            tokio::task::spawn_blocking(move || signal::signal_inside(pid, signal));
-        } else {
-            signal::signal_group(pid, signal);
         }
+        // This scans /proc, which blocks.
+        tokio::task::spawn_blocking(move || match signal {
+            Signal::KILL => tree.kill_recorded(),
+            _ if !tree.leader.exists() => {}
+            _ if tree.is_inside => signal::signal_inside(tree.leader.pid, signal),
+            _ => signal::signal_group(tree.leader.pid, signal),
+        });
     }
 }

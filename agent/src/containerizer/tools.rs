@@ -18,6 +18,7 @@ use super::limits::Policy;
 use crate::config::{AgentConfig, Containers, Launcher};
 use crate::container::engine::Engine;
 use crate::fetcher::cache::Cache;
+use crate::helpers::Helpers;
 use crate::launcher::NETWORK_NAMESPACE;
 use crate::logs::Rotation;
 use crate::volumes::host_paths::HostPaths;
@@ -39,6 +40,7 @@ pub struct Tools {
     pub networks: Tool<Networks>,
     /// The Docker engine that runs `DOCKER` containers, if one is configured.
     pub engine: Option<Engine>,
+    pub helpers: Helpers,
     pub allowed: Allowed,
     pub gpus: Arc<Gpus>,
     pub disk: DiskPolicy,
@@ -61,7 +63,7 @@ pub struct Allowed {
 
 impl Tools {
     /// Fails if a flag requires a feature that is unavailable.
-    pub fn find(config: &AgentConfig) -> Result<Self, SetupError> {
+    pub fn find(config: &AgentConfig, helpers: Helpers) -> Result<Self, SetupError> {
         let settings = &config.containers;
         let unusable = |source| SetupError::Directory {
             path: config.work_dir.clone(),
@@ -99,7 +101,10 @@ impl Tools {
             return Err(required_by(format!("--oci-runtime={name}"), reason));
         }
         let (images, networks) = match &runtime {
-            Ok(_) => (Ok(images(config)?), networks(config).map_err(Arc::new)),
+            Ok(_) => (
+                Ok(images(config)?),
+                networks(config, &helpers).map_err(Arc::new),
+            ),
             Err(reason) => (Err(reason.clone()), Err(reason.clone())),
         };
         Ok(Self {
@@ -116,6 +121,7 @@ impl Tools {
                 .as_deref()
                 .map(Engine::at)
                 .transpose()?,
+            helpers,
             allowed: Allowed {
                 host_paths: settings.host_path_volumes.clone(),
                 docker: settings.has_containerizer("docker"),
@@ -221,7 +227,7 @@ fn images(config: &AgentConfig) -> Result<Images, SetupError> {
     opened.map_err(SetupError::Images)
 }
 
-fn networks(config: &AgentConfig) -> Result<Networks, SetupError> {
+fn networks(config: &AgentConfig, helpers: &Helpers) -> Result<Networks, SetupError> {
     let settings = &config.containers;
     let launcher = config.launcher_program.clone().into_os_string();
     let arguments = config.launcher_arguments.iter().map(OsString::from);
@@ -238,7 +244,7 @@ fn networks(config: &AgentConfig) -> Result<Networks, SetupError> {
             .plugin_dirs
             .clone_from(&settings.network_cni_plugins_dir);
     }
-    options.plugin_environment = vec![crate::helpers::mark(&config.work_dir)];
+    options.plugin_tracker = Some(Arc::new(helpers.clone()));
     options.default_dns = settings.default_dns()?;
     options.bridge.subnet = settings.bridge_subnet;
     // The chosen subnet must not contain the address of a master.

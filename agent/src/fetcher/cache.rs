@@ -37,6 +37,10 @@ impl Cache {
         Ok((max_bytes > 0).then_some(cache))
     }
 
+    pub fn dir(&self) -> &Path {
+        &self.root
+    }
+
     /// Creates the directory of a user.
     pub fn directory_of(&self, account: Option<&Account>) -> io::Result<PathBuf> {
         let name = account.map_or("agent".into(), |account| account.uid.to_string());
@@ -51,6 +55,11 @@ impl Cache {
     /// because the fetcher has the file open.
     pub fn evict(&self) -> io::Result<()> {
         self.shrink_to(self.max_bytes)
+    }
+
+    /// Evicts all entries.
+    pub fn clear(&self) -> io::Result<()> {
+        self.shrink_to(0)
     }
 
     /// Evicts entries. It touches only the cache's own files, because `--fetcher-cache-dir` may

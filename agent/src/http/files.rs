@@ -354,8 +354,14 @@ async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let work_dir = context.config.work_dir.clone();
     let mut file = SandboxFile::parse(&work_dir, agent_id, path)
         .ok_or_else(|| reply::status_line(StatusCode::NOT_FOUND))?;
-    let settled = blocking(move || Ok((file.settle()?, file))).await?;
-    let (container, mut file) = settled;
+    let (settled, mut file) = blocking(move || Ok((file.settle(), file))).await?;
+    let deletion = || context.containerizer.deletion_of(file.sandbox());
+    if let Some(deletion) = settled.is_err().then(deletion).flatten() {
+        access::check_sandbox(context, &view, view.executor_of(&deletion.container))?;
+        let text = format!("404 Not Found.\n{}", deletion.explanation);
+        return Err(reply::text(StatusCode::NOT_FOUND, text).into());
+    }
+    let container = settled.map_err(|error| refusal(&error))?;
     let run = view.executor_of(&container);
     access::check_sandbox(context, &view, run)?;
     let given = run.map(ExecutorView::volumes).unwrap_or_default();
@@ -370,16 +376,19 @@ async fn blocking<T: Send + 'static>(
     let outcome = tokio::task::spawn_blocking(work)
         .await
         .map_err(io::Error::other);
-    let done = outcome
+    outcome
         .and_then(|outcome| outcome)
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
-                reply::status_line(StatusCode::NOT_FOUND)
-            }
-            io::ErrorKind::IsADirectory => reply::bad_request("Cannot read a directory."),
-            _ => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        })?;
-    Ok(done)
+        .map_err(|error| refusal(&error))
+}
+
+fn refusal(error: &io::Error) -> Refusal {
+    Refusal::from(match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
+            reply::status_line(StatusCode::NOT_FOUND)
+        }
+        io::ErrorKind::IsADirectory => reply::bad_request("Cannot read a directory."),
+        _ => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    })
 }
 
 fn path_of(query: &Query) -> Result<String, Refusal> {

@@ -82,6 +82,10 @@ impl SandboxFile {
         Ok(ContainerId::from(&*name.to_string_lossy()))
     }
 
+    pub fn sandbox(&self) -> &Path {
+        &self.root
+    }
+
     /// Lets links lead to these directories.
     pub fn allow(&mut self, volumes: Vec<PathBuf>) {
         self.volumes = volumes;

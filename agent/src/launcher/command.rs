@@ -88,11 +88,14 @@ fn program_path(info: &LaunchInfo) -> PathBuf {
 
 /// Sets the rlimits, drops privileges and execs the command. Returns only on failure.
 pub(super) fn become_command(spec_path: &Path) -> Error {
-    let info = match RunDir::of_spec(spec_path).read_spec() {
-        Ok(info) => info,
-        Err(error) => return Error::spec(spec_path, error),
-    };
-    if let Err(error) = enter_sandbox(&info) {
+    match RunDir::of_spec(spec_path).read_spec() {
+        Ok(info) => execute(&info),
+        Err(error) => Error::spec(spec_path, error),
+    }
+}
+
+fn execute(info: &LaunchInfo) -> Error {
+    if let Err(error) = enter_sandbox(info) {
         return error;
     }
     if let Err(error) = info.rlimits.iter().try_for_each(|limit| limit.set()) {
@@ -103,8 +106,8 @@ pub(super) fn become_command(spec_path: &Path) -> Error {
     {
         return Error::io(format!("switch to user {}", account.uid), error);
     }
-    let error = command_of(&info).exec();
-    cannot_execute(&info, error)
+    let error = command_of(info).exec();
+    cannot_execute(info, error)
 }
 
 /// Execs a session's command in a new session. Returns only on failure.
@@ -118,19 +121,35 @@ pub(super) fn begin_session(spec_path: &Path) -> Error {
     {
         return Error::io("set the controlling terminal", error);
     }
-    // The session has the same limits and the same view of the file system as its container.
-    if let Ok(info) = RunDir::of_spec(spec_path).read_spec() {
-        if let Some(inside) = &info.inside {
-            return inside::run(inside, info.group.as_ref(), spec_path);
-        }
-        if let Some(paths) = &info.group
-            && let Err(error) = Group::open(paths).and_then(|group| group.join_plain())
-        {
-            return error;
-        }
-        if let Err(error) = mounts::protect(&info.read_only, &info.directory) {
-            return error.into();
-        }
+    match RunDir::of_spec(spec_path).read_spec() {
+        Ok(info) => match &info.inside {
+            Some(inside) => inside::run(inside, info.group.as_ref(), spec_path),
+            None => execute_beside(&info),
+        },
+        Err(error) => Error::spec(spec_path, error),
     }
-    become_command(spec_path)
+}
+
+/// Execs the check of a plain container in a new session. Returns only on failure.
+pub(super) fn begin_check() -> Error {
+    if let Err(error) = rustix::process::setsid() {
+        return Error::io("create a session", error);
+    }
+    match serde_json::from_reader(io::stdin().lock()) {
+        Ok(info) => execute_beside(&info),
+        Err(error) => Error::io("read the check", error),
+    }
+}
+
+/// Execs a command with the limits of a plain container, and its view of the file system.
+fn execute_beside(info: &LaunchInfo) -> Error {
+    if let Some(paths) = &info.group
+        && let Err(error) = Group::open(paths).and_then(|group| group.join_plain())
+    {
+        return error;
+    }
+    match mounts::protect(&info.read_only, &info.directory) {
+        Ok(()) => execute(info),
+        Err(error) => error.into(),
+    }
 }

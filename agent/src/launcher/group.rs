@@ -22,6 +22,8 @@ static HAS_LEFT_AGENT: AtomicBool = AtomicBool::new(false);
 pub(super) struct Group {
     container: Cgroup,
     launchers: Cgroup,
+    /// The cgroup of a check or a session, inside the container's.
+    enclosure: Option<Cgroup>,
 }
 
 /// The thread that watches for OOM kills. Dropping this stops it.
@@ -57,6 +59,7 @@ impl Group {
         Ok(Self {
             container: hierarchies.group(container),
             launchers: hierarchies.group(&paths.launchers),
+            enclosure: paths.enclosure.as_ref().map(|it| hierarchies.group(it)),
         })
     }
 
@@ -64,6 +67,7 @@ impl Group {
     /// launcher enters it briefly, which is faster than an intermediate process.
     pub fn start<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         self.container.enter().map_err(failed)?;
+        self.enter_enclosure()?;
         let started = start();
         self.leave_agent()?;
         started
@@ -84,7 +88,13 @@ impl Group {
     /// Moves this process into the cgroup of a running plain command.
     pub fn join_plain(&self) -> Result<(), Error> {
         self.leave_agent()?;
-        self.container.plain().enter().map_err(failed)
+        self.container.plain().enter().map_err(failed)?;
+        self.enter_enclosure()
+    }
+
+    fn enter_enclosure(&self) -> Result<(), Error> {
+        let entered = self.enclosure.as_ref().map(Cgroup::enter_enclosure);
+        entered.unwrap_or(Ok(())).map_err(failed)
     }
 
     /// Leaves the agent's cgroup, so that stopping the agent's service does not kill the launcher.
@@ -130,7 +140,7 @@ impl Group {
             return Ok(None);
         }
         Ok(Some(LimitExceeded {
-            message: self.container.oom_message()?,
+            message: self.limiting()?.oom_message()?,
             used_bytes: self
                 .container
                 .usage()?
@@ -138,6 +148,19 @@ impl Group {
                 .unwrap_or_default(),
             is_disk: false,
         }))
+    }
+
+    /// Returns the cgroup whose memory limit applies: the container's own, or that of its pod.
+    fn limiting(&self) -> io::Result<Cgroup> {
+        let root = self.launchers.path().parent();
+        let paths = self.container.path().ancestors();
+        for path in paths.take_while(|path| Some(*path) != root) {
+            let group = hierarchies()?.group(path);
+            if group.usage()?.statistics.mem_limit_bytes.is_some() {
+                return Ok(group);
+            }
+        }
+        Ok(self.container.clone())
     }
 }
 

@@ -510,7 +510,7 @@ mod tests {
             absent.contains("'v1'") && absent.contains("does not exist on this agent"),
             "{absent}"
         );
-        super::super::make(&work, std::slice::from_ref(&mount.volume)).unwrap();
+        super::super::make(&work, &mount.volume);
         let mounts = place.mounts(&[], request).unwrap();
         assert_eq!(mounts[0].source, work.join("volumes/roles/eng web/v1"));
         assert!(mounts[0].read_only && mounts[0].target == Path::new("data"));
@@ -667,7 +667,7 @@ mod tests {
             read_only: false,
             shared: false,
         };
-        crate::volumes::make(&work, std::slice::from_ref(&persistent.volume)).unwrap();
+        crate::volumes::make(&work, &persistent.volume);
         let data = work.join("volumes/roles/eng/v1").canonicalize().unwrap();
         let host = work.canonicalize().unwrap().join("host");
         let json = serde_json::json!({"type": "MESOS", "volumes": [

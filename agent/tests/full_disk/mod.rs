@@ -112,30 +112,32 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn oldest_sandboxes_are_removed_until_the_disk_is_above_its_threshold() {
+async fn largest_sandbox_is_removed_for_a_low_disk_and_its_reader_learns_why() {
     if caprock_prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();
     let mut master = FakeMaster::start().await;
     let port = caprock_local_cluster::free_ports(1).unwrap()[0];
-    // The threshold is far above the headroom, at which sandboxes expire by their age.
-    let _agent = disk.start_agent(&master, port, &["--min-free-disk=28MB"]);
+    let agent = disk.start_agent(&master, port, &["--min-free-disk=28MB"]);
     master.receive_attach().await;
-    for (id, script) in [("old", "head -c 25M /dev/zero > big"), ("new", "true")] {
+    for (id, script) in [("small", "true"), ("large", "head -c 25M /dev/zero > big")] {
         master.launch(command_task(id, script));
         master.receive_state(id, TaskState::TaskFinished).await;
     }
     let executors = disk.path().join("slaves/S0/frameworks/F0/executors");
-    assert!(executors.join("old").exists());
+    assert!(executors.join("large").exists());
 
     let space = rustix::fs::statvfs(disk.path()).unwrap();
     let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (24 << 20);
     fs::write(disk.path().join("filler"), vec![1; excess]).unwrap();
-    until("the oldest sandbox is removed", || {
-        !executors.join("old").exists()
+    until("the largest sandbox is removed", || {
+        !executors.join("large").exists()
     });
     master.launch(command_task("last", "true"));
     master.receive_state("last", TaskState::TaskFinished).await;
-    assert!(executors.join("new").exists());
+    assert!(executors.join("small").exists());
+    let url = agent.url("/files/read?path=/frameworks/F0/executors/large/runs/latest/stdout");
+    let (status, text) = super::request("GET", &url, None, "");
+    assert!(status == 404 && text.contains("too full"), "{text}");
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use caprock_proto::MesosMessage;
+use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::{ContainerInfo, HealthCheck, TaskInfo, TaskState, health_check};
 
 use super::fake::command_task;
@@ -165,4 +166,31 @@ async fn finished_check_of_a_plain_task_leaves_no_background_process() {
     launch(&mut world, task).await;
     let pid = super::text_of(&sandbox(world.work.path(), "t1").join("pid"));
     until_exited(&[pid].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_is_in_the_cgroup_of_its_task_and_its_daemon_ends_with_the_task() {
+    for (flag, container) in IMAGES.into_iter().chain([PLAIN]) {
+        let Some((mut world, _images)) = world_and(&[flag]).await else {
+            return;
+        };
+        let sleep = Sleep::unique();
+        let mut task = task(container);
+        let check = hanging_check(&sleep.in_script("(setsid SLEEP &); /bin/sleep 1000"));
+        task.health_check = Some(HealthCheck {
+            timeout_seconds: Some(1000.0),
+            ..check
+        });
+        let (id, _) = launch(&mut world, task).await;
+        let pids = sleep.started(1);
+        let groups = fs::read_to_string(format!("/proc/{}/cgroup", pids.first().unwrap())).unwrap();
+        let memory = groups.lines().find(|line| line.contains(":memory:"));
+        assert!(memory.unwrap_or(&groups).contains(&id), "{flag}: {groups}");
+        world.master.order(order::Order::Kill(Kill {
+            framework_id: "F0".into(),
+            task_id: "t1".into(),
+            kill_policy: None,
+        }));
+        until_exited(&pids);
+    }
 }

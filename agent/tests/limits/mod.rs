@@ -103,7 +103,7 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn session_of_a_plain_task_runs_in_its_cgroup() {
+async fn session_of_a_plain_task_runs_below_its_cgroup() {
     if caprock_prerequisites::skip_without_root() {
         return;
     }
@@ -113,7 +113,10 @@ async fn session_of_a_plain_task_runs_in_its_cgroup() {
     let command = r#""command":{"value":"cat /proc/self/cgroup"}"#;
     let session = super::open_session(&world.agent, &container, "s1", command);
     let expected = fs::read_to_string(format!("/proc/{task}/cgroup")).unwrap();
-    assert_eq!(super::output_of(session, "STDOUT"), expected);
+    let found = super::output_of(session, "STDOUT");
+    let mut pairs = found.lines().zip(expected.lines());
+    let is_below = pairs.all(|(own, task)| own.starts_with(task));
+    assert!(is_below && found.contains("/exec-0"), "{found}{expected}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -249,4 +252,22 @@ async fn unavailable_isolation_prevents_startup() {
     let ended = tokio::task::spawn_blocking(move || agent.child.wait().unwrap().code());
     let code = tokio::time::timeout(Duration::from_secs(30), ended).await;
     assert_eq!(code.expect("it ends").unwrap(), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oom_message_of_a_task_in_a_pod_names_the_limit_of_the_pod() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;
+    let tasks = vec![command_task("t1", "tail /dev/zero")];
+    world
+        .master
+        .order(pod_of(container(r#""volumes":[]"#), tasks));
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    let status = update.status.unwrap();
+    assert!(status.message().contains("Requested: 32MB"), "{status:?}");
 }

@@ -53,6 +53,7 @@ pub use ipnet::Ipv4Net;
 use names::Names;
 pub use options::{Dns, ExtraHost};
 use plugin::Plugins;
+pub use plugin::{PluginTracker, Tracking};
 pub use ports::{PortMapping, Protocol};
 use record::{Record, id_for_plugins};
 use request::DEFAULT;
@@ -82,8 +83,8 @@ pub struct Settings {
     pub bridge: Bridge,
     /// The fallback DNS settings (`--default-container-dns`).
     pub default_dns: DefaultDns,
-    /// Additional environment variables of plugins.
-    pub plugin_environment: Vec<(OsString, OsString)>,
+    /// Learns of each plugin process before the plugin receives its configuration.
+    pub plugin_tracker: Option<Arc<dyn PluginTracker>>,
     /// Timeout for one plugin call.
     pub plugin_timeout: Duration,
     /// Delay before a failed detach is retried.
@@ -100,7 +101,7 @@ impl Settings {
             namespace_command,
             bridge: Bridge::default(),
             default_dns: DefaultDns::default(),
-            plugin_environment: Vec::new(),
+            plugin_tracker: None,
             plugin_timeout: Duration::from_secs(30),
             retry_delay: Duration::from_secs(20),
         }
@@ -177,7 +178,7 @@ impl Networks {
         }
         let plugins = Plugins {
             dirs: settings.plugin_dirs.clone(),
-            environment: settings.plugin_environment.clone(),
+            tracker: settings.plugin_tracker.clone(),
             timeout: settings.plugin_timeout,
         };
         Ok(Self {

@@ -2,10 +2,12 @@
 //! and prints a result or an error as JSON.
 
 use std::env;
-use std::ffi::OsString;
+use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, access};
@@ -23,11 +25,20 @@ const SHOWN_MAX_CHARS: usize = 300;
 /// Plugins run `iptables` and `ip`, which may be missing from the agent's `PATH`.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// Yields a guard that is dropped when the plugin has exited or was killed.
+pub type Tracking = Pin<Box<dyn Future<Output = Box<dyn Send>> + Send>>;
+
+/// Records running plugins, which would outlive a caller that is killed.
+pub trait PluginTracker: Debug + Send + Sync {
+    /// Receives a child process that leads a process group and has not been reaped.
+    fn track(&self, pid: u32) -> Tracking;
+}
+
 /// The plugin directories and the timeout for a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Plugins {
     pub dirs: Vec<PathBuf>,
-    pub environment: Vec<(OsString, OsString)>,
+    pub tracker: Option<Arc<dyn PluginTracker>>,
     pub timeout: Duration,
 }
 
@@ -86,7 +97,6 @@ impl Plugins {
         let mut command = Command::new(program);
         command
             .env_clear()
-            .envs(self.environment.iter().cloned())
             .env("CNI_COMMAND", call.command)
             .env("CNI_CONTAINERID", call.container)
             .env("CNI_IFNAME", call.interface)
@@ -103,6 +113,10 @@ impl Plugins {
         }
         let mut child = command.spawn().map_err(|error| failed(error.into()))?;
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let _tracked = match self.tracker.as_ref().zip(child.id()) {
+            Some((tracker, pid)) => Some(tracker.track(pid).await),
+            None => None,
+        };
         let input = configuration.to_string();
         let communicate = communicate(&mut child, input.as_bytes());
         let output = match tokio::time::timeout(self.timeout, communicate).await {

@@ -168,6 +168,9 @@ impl Bundle {
         if request.terminal.is_some() {
             arguments.extend(["--console-socket", console::SOCKET]);
         }
+        if let Some(name) = &request.cgroup {
+            arguments.extend(["--cgroup", name]);
+        }
         arguments.push(&self.id);
         let arguments: Vec<&OsStr> = arguments.iter().map(OsStr::new).collect();
         let log = request.dir.join("exec.log");

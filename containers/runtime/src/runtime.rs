@@ -39,6 +39,17 @@ impl Runtime {
         self.is_crun()
     }
 
+    /// Asks the runtime whether it can honour [`ExecRequest::cgroup`]. Older versions cannot.
+    pub fn can_exec_in_child_cgroup(&self) -> io::Result<bool> {
+        let mut command = Command::new(&self.program);
+        let help = command
+            .args(["exec", "--help"])
+            .stdin(Stdio::null())
+            .output()?;
+        let help = String::from_utf8_lossy(&help.stdout);
+        Ok(help.split([' ', '=']).any(|word| word == "--cgroup"))
+    }
+
     pub(crate) fn is_crun(&self) -> bool {
         let name = self.program.file_name().unwrap_or_default();
         name.to_string_lossy().contains("crun")
@@ -140,6 +151,9 @@ pub struct ExecRequest {
     /// If set, the command gets a terminal, whose master side is sent to the socket in the
     /// request's directory: see [`crate::console`].
     pub terminal: Option<WindowSize>,
+    /// The name of an existing child of the container's cgroup, in which the command runs.
+    #[serde(default)]
+    pub cgroup: Option<String>,
     /// A directory for this request's files.
     #[serde(rename = "folder")]
     pub dir: PathBuf,

@@ -15,7 +15,7 @@ use crate::attach::Attachment;
 use crate::checkpoint::{Key, Write, encode, outlasts_power};
 use crate::config::Config;
 use crate::drain::Drain;
-use crate::effect::{Effect, Effects, Reply};
+use crate::effect::{Effect, Effects, LaunchSpec, Reply};
 use crate::executor::Executor;
 use crate::fence::Fence;
 use crate::finished::Finished;
@@ -67,6 +67,10 @@ pub struct Agent {
     pub(crate) total: Resources,
     /// Whether an operation has changed the resources.
     pub(crate) converted: bool,
+    pub(crate) ledger: crate::volumes::Ledger,
+    /// The containers that start once the shell has found their volumes.
+    pub(crate) awaiting_volumes: Vec<LaunchSpec>,
+    pub(crate) probes: crate::launch_probes::LaunchProbes,
     /// The drain in progress, if any.
     pub(crate) drain: Option<Drain>,
     /// When the drain stops waiting for the job runner to kill the tasks that drain last.
@@ -118,6 +122,9 @@ impl Agent {
             operations: BTreeMap::new(),
             total: Resources::default(),
             converted: false,
+            ledger: Default::default(),
+            awaiting_volumes: Vec::new(),
+            probes: Default::default(),
             drain: None,
             drain_last_at: None,
             health: Default::default(),
@@ -187,6 +194,8 @@ impl Agent {
             Input::Measured(readings) => self.measured(readings),
             Input::UsageMeasured(usage) => self.usage_measured(usage),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
+            Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),
+            Input::LaunchSuspect(subject) => self.launch_suspect(subject),
             Input::Timer(key) => self.timer(key),
             Input::Retire => self.retire(),
         }
@@ -220,6 +229,11 @@ impl Agent {
             TimerKey::Attach => self.attach_timeout(),
             TimerKey::Retirement => self.retirement_timeout(),
             TimerKey::RetryOperation(uuid) => self.retry_operation(&uuid),
+            TimerKey::Volumes => {
+                self.ledger.timer_fired();
+                self.tend_volumes();
+            }
+            TimerKey::LaunchProbe => self.repeat_launch_probes(),
         }
     }
 
@@ -293,8 +307,11 @@ impl Agent {
                 .get(uuid.as_ref())
                 .map(|found| Record::Operation(found.to_record())),
             Key::Converted => self.converted.then(|| {
-                let resources = self.total.to_protos();
-                Record::Converted(checkpoint::Converted { resources })
+                Record::Converted(checkpoint::Converted {
+                    resources: self.total.to_protos(),
+                    volumes: self.ledger.to_records(),
+                    tracks_volumes: true,
+                })
             }),
             Key::Drain => self.drain.map(|drain| Record::Drain(drain.to_record())),
         }

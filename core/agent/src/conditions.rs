@@ -1,15 +1,21 @@
 //! Decides from the shell's measurements whether the machine can start tasks.
 //!
 //! A condition is raised by the first bad measurement. It is cleared only after the value has been
-//! well above its threshold for some time, and that time doubles after each relapse.
+//! well above its threshold for some time, and that time doubles after each relapse. Conditions are
+//! checkpointed, so a restart does not clear them.
 
 use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_proto::caprock::checkpoint;
 use caprock_proto::caprock::session::Condition;
 
 /// The recovery period doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
+/// A checkpointed condition is dropped if its subject is not measured within this time, because the
+/// agent no longer uses that directory or runtime.
+const RESTORED_FOR: DurationMs = DurationMs::from_secs(60);
+const RECOVERING: &str = "the cause is gone, and the agent waits for the recovery period";
 
 /// A reason why an agent cannot start tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,10 +28,16 @@ pub enum Kind {
     RuntimeBroken,
     /// Reservations need resources that the agent is no longer configured with.
     ResourcesMissing,
+    /// A measurement or a checkpoint does not return.
+    DiskUnresponsive,
+    /// No file system is mounted on the root of a MOUNT disk.
+    DiskNotMounted,
+    /// Launches fail, and so does one that the agent has made up itself.
+    LaunchesFailing,
 }
 
 impl Kind {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::DiskPressure,
         Self::InodePressure,
         Self::MemoryPressure,
@@ -33,6 +45,9 @@ impl Kind {
         Self::WorkDirReadOnly,
         Self::RuntimeBroken,
         Self::ResourcesMissing,
+        Self::DiskUnresponsive,
+        Self::DiskNotMounted,
+        Self::LaunchesFailing,
     ];
 
     /// Returns the name of the gauge that is 1 while the condition holds.
@@ -45,12 +60,23 @@ impl Kind {
             Self::WorkDirReadOnly => "agent/conditions/work_dir_read_only",
             Self::RuntimeBroken => "agent/conditions/runtime_broken",
             Self::ResourcesMissing => "agent/conditions/resources_missing",
+            Self::DiskUnresponsive => "agent/conditions/disk_unresponsive",
+            Self::DiskNotMounted => "agent/conditions/disk_not_mounted",
+            Self::LaunchesFailing => "agent/conditions/launches_failing",
         }
     }
 
     /// Returns the name that masters and operators see.
     pub fn name(self) -> &'static str {
         self.metric().trim_start_matches("agent/conditions/")
+    }
+
+    /// Returns whether the condition is checkpointed. The others are found again at every start.
+    pub(crate) fn is_stored(self) -> bool {
+        !matches!(
+            self,
+            Self::ResourcesMissing | Self::DiskUnresponsive | Self::DiskNotMounted
+        )
     }
 }
 
@@ -62,26 +88,46 @@ pub struct Threshold {
 }
 
 impl Threshold {
-    /// Compares a free amount with the threshold. A total of 0 means that there is no limit.
-    /// `describe` receives the amount that should be free.
-    pub fn judge(self, free: u64, total: u64, describe: impl FnOnce(u64) -> String) -> Finding {
+    /// Returns the free amount below which the condition is raised, and the one that clears it.
+    pub fn levels(self, total: u64) -> (u64, u64) {
         let needed = ((total as f64 * self.percent / 100.0) as u64).min(self.at_most);
         // The margin must stay reachable for a threshold that is close to the total.
         let margin = (needed / 4).min(total.saturating_sub(needed) / 4);
+        (needed, needed.saturating_add(margin))
+    }
+
+    /// Returns whether the threshold is an amount that can never be free.
+    pub fn exceeds(self, total: u64) -> bool {
+        total > 0 && self.levels(total).0 >= total
+    }
+
+    /// Compares a free amount with the threshold. A total of 0 means that there is no limit.
+    /// `describe` receives an amount that is not free, and `show` formats an amount.
+    pub fn judge(
+        self,
+        (free, total): (u64, u64),
+        show: impl Fn(u64) -> String,
+        describe: impl Fn(&str) -> String,
+    ) -> Finding {
+        let (needed, clearing) = self.levels(total);
+        let text = |level| {
+            let lack = describe(&show(level));
+            format!("{lack}; the agent is offered again at {}", show(clearing))
+        };
         match free {
-            _ if free < needed => Finding::Bad(describe(needed)),
-            _ if free < needed.saturating_add(margin) => Finding::Marginal,
+            _ if free < needed => Finding::Bad(text(needed)),
+            _ if free < clearing => Finding::Marginal(text(clearing)),
             _ => Finding::Good,
         }
     }
 }
 
-/// The result of one measurement.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The result of one measurement. A worse one is greater.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
     Good,
     /// Neither bad enough to raise the condition, nor good enough to clear it.
-    Marginal,
+    Marginal(String),
     /// What is wrong, for the operator.
     Bad(String),
 }
@@ -102,6 +148,8 @@ struct Tracked {
     good_since: Option<Millis>,
     cleared_at: Option<Millis>,
     relapses: u32,
+    /// Set from a restart until the next measurement.
+    restored_at: Option<Millis>,
 }
 
 /// The conditions of an agent.
@@ -114,6 +162,7 @@ impl Conditions {
     pub fn note(&mut self, reading: Reading, now: Millis, recovery: DurationMs) {
         let tracked = self.0.entry((reading.kind, reading.subject)).or_default();
         let doubled = |times: u32| DurationMs(recovery.0.saturating_mul(1 << times));
+        tracked.restored_at = None;
         match (reading.finding, tracked.message.is_some()) {
             (Finding::Bad(message), false) => {
                 let is_relapse = |at: Millis| now.since(at) < doubled(DOUBLINGS_MAX);
@@ -123,17 +172,26 @@ impl Conditions {
                 };
                 tracked.message = Some(message);
             }
+            (Finding::Bad(message) | Finding::Marginal(message), true) => {
+                (tracked.message, tracked.good_since) = (Some(message), None);
+            }
             (Finding::Good, true) => {
                 // The clock may have been set back.
                 let since = tracked.good_since.map_or(now, |since| since.min(now));
-                tracked.good_since = Some(since);
+                (tracked.message, tracked.good_since) = (Some(RECOVERING.into()), Some(since));
                 if now.since(since) >= doubled(tracked.relapses) {
                     (tracked.message, tracked.good_since) = (None, None);
                     tracked.cleared_at = Some(now);
                 }
             }
-            _ => tracked.good_since = None,
+            (Finding::Good | Finding::Marginal(_), false) => {}
         }
+    }
+
+    /// Drops the checkpointed conditions whose subjects are no longer measured.
+    pub fn expire(&mut self, now: Millis) {
+        let is_stale = |at: Millis| now.since(at) > RESTORED_FOR;
+        self.0.retain(|_, it| !it.restored_at.is_some_and(is_stale));
     }
 
     /// Raises or clears a condition that does not depend on measurements.
@@ -142,20 +200,56 @@ impl Conditions {
     }
 
     pub fn holds(&self, kind: Kind) -> bool {
-        self.raised().any(|(raised, _)| raised == kind)
+        self.raised().any(|((raised, _), _)| *raised == kind)
+    }
+
+    /// Returns the subjects for which a condition holds.
+    pub fn subjects(&self, kind: Kind) -> impl Iterator<Item = &String> {
+        let raised = self.raised().filter(move |((it, _), _)| *it == kind);
+        raised.map(|((_, subject), _)| subject)
+    }
+
+    pub fn to_records(&self) -> Vec<checkpoint::Condition> {
+        let stored = self.0.iter().filter(|((kind, _), _)| kind.is_stored());
+        let records = stored.filter_map(|((kind, subject), tracked)| {
+            Some(checkpoint::Condition {
+                kind: kind.name().to_owned(),
+                subject: subject.clone(),
+                message: tracked.message.clone()?,
+                relapses: tracked.relapses,
+            })
+        });
+        records.collect()
+    }
+
+    /// Raises the checkpointed conditions again. Their recovery period starts again.
+    pub fn restore(&mut self, records: Vec<checkpoint::Condition>, now: Millis) {
+        for record in records {
+            let Some(kind) = Kind::ALL.into_iter().find(|it| it.name() == record.kind) else {
+                continue;
+            };
+            let tracked = Tracked {
+                message: Some(record.message),
+                relapses: record.relapses.min(DOUBLINGS_MAX),
+                restored_at: Some(now),
+                ..Tracked::default()
+            };
+            self.0.insert((kind, record.subject), tracked);
+        }
     }
 
     pub fn to_protos(&self) -> Vec<Condition> {
-        let to_proto = |(kind, message): (Kind, &String)| Condition {
+        let conditions = self.raised().map(|((kind, _), message)| Condition {
             kind: kind.name().to_owned(),
             message: message.clone(),
-        };
-        self.raised().map(to_proto).collect()
+        });
+        conditions.collect()
     }
 
-    fn raised(&self) -> impl Iterator<Item = (Kind, &String)> {
+    /// Returns the kind, the subject and the message of each condition that holds.
+    pub fn raised(&self) -> impl Iterator<Item = (&(Kind, String), &String)> {
         let all = self.0.iter();
-        all.filter_map(|((kind, _), tracked)| Some((*kind, tracked.message.as_ref()?)))
+        all.filter_map(|(key, tracked)| Some((key, tracked.message.as_ref()?)))
     }
 }
 
@@ -168,13 +262,22 @@ mod tests {
         at_most: 1_000,
     };
 
+    fn judge(free: u64, total: u64) -> Finding {
+        THRESHOLD.judge(
+            (free, total),
+            |it| it.to_string(),
+            |it| format!("below {it}"),
+        )
+    }
+
     #[test]
     fn threshold_is_a_share_up_to_a_maximum() {
-        let judge = |free, total| THRESHOLD.judge(free, total, |needed| needed.to_string());
-        assert_eq!(judge(99, 2_000), Finding::Bad("100".into()));
-        assert_eq!(judge(100, 2_000), Finding::Marginal);
+        let text =
+            |level, clearing| format!("below {level}; the agent is offered again at {clearing}");
+        assert_eq!(judge(99, 2_000), Finding::Bad(text(100, 125)));
+        assert_eq!(judge(100, 2_000), Finding::Marginal(text(125, 125)));
         assert_eq!(judge(125, 2_000), Finding::Good);
-        assert_eq!(judge(999, u64::MAX), Finding::Bad("1000".into()));
+        assert_eq!(judge(999, u64::MAX), Finding::Bad(text(1_000, 1_250)));
         assert_eq!(judge(0, 0), Finding::Good, "btrfs reports no inodes");
     }
 
@@ -185,7 +288,7 @@ mod tests {
             let reading = Reading {
                 kind: Kind::DiskPressure,
                 subject: "/work".into(),
-                finding: THRESHOLD.judge(free, 2_000, |_| "full".into()),
+                finding: judge(free, 2_000),
             };
             conditions.note(reading, Millis(seconds * 1_000), DurationMs::from_secs(10));
             conditions.holds(Kind::DiskPressure)

@@ -14,8 +14,20 @@ use crate::effect::{Effect, LaunchSpec};
 use crate::executor::Termination;
 use crate::input::TimerKey;
 use crate::launch::role_of_task;
+use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState};
 use crate::volumes::mounts_of;
+
+/// The queued tasks whose volumes are not usable, each with the index of its group.
+struct Waiting(Vec<(TaskId, u64)>);
+
+impl Waiting {
+    /// Returns whether a task waits, because it or another task of its group lacks a volume.
+    fn holds(&self, id: &TaskId, task: &Task) -> bool {
+        let mut all = self.0.iter();
+        all.any(|(other, group)| other == id || (*group != 0 && *group == task.group_index))
+    }
+}
 
 impl Agent {
     pub(crate) fn launch_custom(
@@ -111,13 +123,16 @@ impl Agent {
 
     /// Sends the queued tasks and groups to an executor that has a stream.
     pub(crate) fn deliver_queued(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
+        let waiting = self.launches_without_volumes(framework, executor);
         let Some(found) = self.executor_mut(framework, executor) else {
             return;
         };
         if found.state != ExecutorState::Running || found.connection.is_none() {
             return;
         }
-        let queue = std::mem::take(&mut found.queue);
+        let tasks = &found.tasks;
+        let waits = |id: &TaskId| tasks.get(id).is_some_and(|it| waiting.holds(id, it));
+        let queue: Vec<TaskId> = found.queue.extract_if(.., |id| !waits(id)).collect();
         let mut groups: Vec<(u64, Vec<TaskInfo>)> = Vec::new();
         for id in queue {
             let Some(task) = found.tasks.get_mut(&id) else {
@@ -152,6 +167,18 @@ impl Agent {
             }
             self.send_event(framework, executor, launch_event(index != 0, tasks));
         }
+    }
+
+    fn launches_without_volumes(&self, framework: &FrameworkId, executor: &ExecutorId) -> Waiting {
+        let found = self.executor(framework, executor).into_iter();
+        let queued =
+            found.flat_map(|it| it.queue.iter().filter_map(|id| it.tasks.get_key_value(id)));
+        let lacking = queued.filter(|(_, task)| !self.has_volumes(&task.info.resources));
+        Waiting(
+            lacking
+                .map(|(id, task)| (id.clone(), task.group_index))
+                .collect(),
+        )
     }
 
     pub(crate) fn registration_timeout(&mut self, container: &ContainerId) {

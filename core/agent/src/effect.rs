@@ -11,9 +11,9 @@ use caprock_proto::mesos::v1::{
 
 use crate::checkpoint::Write;
 use crate::container_resources::ContainerResources;
-use crate::input::{ConnectionId, LinkId, RequestId, TimerKey};
+use crate::input::{ConnectionId, Input, LinkId, RequestId, TimerKey};
 use crate::log_line::LogLine;
-use crate::volumes::{Volume, VolumeMount};
+use crate::volumes::{Outcome, Step, VolumeMount, Work as VolumeWork};
 
 /// The effects of one step.
 pub type Effects = Vec<Effect>;
@@ -58,10 +58,13 @@ pub enum Effect {
     },
     /// Stop a container's checks.
     StopChecks(ContainerId),
-    /// Create the directories of these volumes if they do not exist.
-    MakeVolumes(Vec<Volume>),
-    /// Delete these volumes and their contents.
-    DeleteVolumes(Vec<Volume>),
+    /// Perform a step for a persistent volume, and answer with [`crate::Input::VolumeTended`].
+    TendVolume(VolumeWork),
+    /// Launch a container of the agent's own that needs this part of the machine, and answer with a
+    /// reading of [`crate::conditions::Kind::LaunchesFailing`].
+    ProbeLaunch(String),
+    /// A disk is so full that the agent is not offered. Delete whatever would change that.
+    FreeDiskSpace,
     /// Add these volumes to a running container.
     LinkVolumes {
         container: ContainerId,
@@ -98,6 +101,31 @@ pub fn take_early(effects: &mut Effects) -> Effects {
         is_leading
     };
     effects.extract_if(.., is_early).collect()
+}
+
+/// Removes the effects that must not be performed while checkpoints cannot be written, and returns
+/// the inputs that answer them. Nothing may start that a restart would start again, and no change
+/// of resources may be confirmed. Everything else continues, so that tasks can still be killed.
+pub fn refuse_unrecorded(effects: &mut Effects, cause: &str) -> Vec<Input> {
+    let mut answers = Vec::new();
+    effects.retain(|effect| {
+        match effect {
+            Effect::Launch(spec) => answers.push(Input::ContainerFailed {
+                container: spec.container.clone(),
+                message: cause.to_owned(),
+            }),
+            Effect::TendVolume(work) if work.step != Step::Check => {
+                let outcome = Outcome::Failed(cause.to_owned());
+                answers.push(Input::VolumeTended(work.clone(), outcome));
+            }
+            // The status is sent again until it is acknowledged.
+            Effect::ToMaster { message, .. }
+                if matches!(**message, from_agent::Message::OperationUpdate(_)) => {}
+            _ => return true,
+        }
+        false
+    });
+    answers
 }
 
 /// A signal for a container.

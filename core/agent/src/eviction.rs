@@ -62,7 +62,12 @@ impl Evictions {
         self.is_review_due = self.has_borrowers;
     }
 
-    /// Drops the launch of a container. Returns false if the shell already has the container.
+    /// Records that a container was killed before it was passed to the shell.
+    pub fn note_cancelled(&mut self, container: ContainerId) {
+        self.cancelled.push(container);
+    }
+
+    /// Drops the launch of a held container. Returns whether the launch is cancelled.
     pub fn cancel_launch(&mut self, container: &ContainerId) -> bool {
         let held = self
             .held
@@ -99,6 +104,7 @@ impl Executor {
     fn is_stopping(&self) -> bool {
         let mut live = self.tasks.values().filter(|task| !task.is_terminal());
         !self.is_live()
+            || self.is_stopping_in_order()
             || (!self.is_custom()
                 && live.all(|task| task.process.as_ref().is_some_and(|it| it.kill.is_some())))
     }
@@ -114,7 +120,7 @@ impl Agent {
     }
 
     /// Passes a container to the shell as soon as no revocable container holds its resources.
-    pub(crate) fn launch_container(&mut self, spec: LaunchSpec) {
+    pub(crate) fn launch_when_free(&mut self, spec: LaunchSpec) {
         let spec = Box::new(spec);
         if !self.evictions.has_borrowers {
             return self.emit(Effect::Launch(spec));
@@ -235,7 +241,7 @@ impl Agent {
         found.termination = Some(Termination::evicted(cause));
         let container = found.container.clone();
         // A container that has not started needs no grace period.
-        self.evictions.cancel_launch(&container);
+        self.cancel_launch(&container);
         self.mark(crate::Key::Run(framework.clone(), executor.clone()));
         self.counters.executors_preempted += 1;
         let line = LogLine::info("evicting a revocable container");

@@ -1,22 +1,26 @@
-//! Reports to the leader the agent's conditions, its revocable resources, and volume directories
-//! that belong to no volume.
+//! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes, and
+//! volume directories that belong to no volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_proto::caprock::session::{self, Condition, UnclaimedVolume, from_agent};
+use caprock_proto::caprock::session::{self, UnclaimedVolume, from_agent};
 
 use crate::agent::Agent;
+use crate::checkpoint::Key;
 use crate::conditions::{Conditions, Finding, Kind, Reading};
+use crate::effect::Effect;
 use crate::log_line::LogLine;
 use crate::volumes::Volume;
 
-/// The maximum number of unclaimed volumes in a report.
-const UNCLAIMED_MAX: usize = 256;
+/// The maximum number of unclaimed volumes, and of unusable ones, in a report.
+const VOLUMES_MAX: usize = 256;
 
 /// What the agent knows about its machine.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub conditions: Conditions,
+    /// The conditions that have been logged as raised.
+    logged: BTreeSet<(Kind, String)>,
     /// The directories that belonged to no volume in the last listing.
     suspects: BTreeSet<Volume>,
     /// Those that also did in the listing before. A single listing may predate a deletion.
@@ -33,25 +37,45 @@ impl Health {
 }
 
 impl Agent {
+    /// Returns whether the agent has a condition of this kind.
+    pub fn has_condition(&self, kind: Kind) -> bool {
+        self.health.conditions.holds(kind)
+    }
+
     pub(crate) fn measured(&mut self, readings: Vec<Reading>) {
         let recovery = self.config.condition_recovery_period;
-        for reading in readings {
-            if let (Kind::MemoryPressure, Finding::Bad(_)) = (reading.kind, &reading.finding) {
-                self.relieve_memory();
+        let mut needs_space = false;
+        for mut reading in readings {
+            match (reading.kind, &reading.finding) {
+                (Kind::MemoryPressure, Finding::Bad(_)) => self.relieve_memory(),
+                (Kind::LaunchesFailing, _) => self.launch_probed(&reading.subject),
+                // The disk of a volume is not offered for others, and only that volume is missing.
+                (Kind::DiskNotMounted, _) if self.ledger.uses_mount(&reading.subject) => {
+                    reading.finding = Finding::Good;
+                }
+                _ => {}
             }
+            let (kind, is_good) = (reading.kind, reading.finding == Finding::Good);
             self.health.conditions.note(reading, self.now, recovery);
+            needs_space |= matches!(kind, Kind::DiskPressure | Kind::InodePressure)
+                && !is_good
+                && self.has_condition(kind);
         }
+        if needs_space {
+            self.emit(Effect::FreeDiskSpace);
+        }
+        self.health.conditions.expire(self.now);
         self.review_health();
     }
 
     pub(crate) fn volumes_found(&mut self, found: Vec<Volume>) {
         let mut suspects = BTreeSet::from_iter(found);
-        for volume in self.volumes() {
-            suspects.remove(&volume);
+        for volume in self.ledger.volumes() {
+            suspects.remove(volume);
         }
         self.health.unclaimed = &suspects & &self.health.suspects;
         self.health.suspects = suspects;
-        self.review_health();
+        self.tend_volumes();
     }
 
     /// Stops reporting directories that have become volumes.
@@ -65,33 +89,48 @@ impl Agent {
 
     /// Logs and reports any change.
     pub(crate) fn review_health(&mut self) {
-        let unclaimed = self.health.unclaimed.iter().take(UNCLAIMED_MAX);
+        let unclaimed = self.health.unclaimed.iter().take(VOLUMES_MAX);
         let unclaimed = unclaimed.map(|volume| UnclaimedVolume {
             role: volume.role.clone(),
             id: volume.id.clone(),
         });
+        let problems = self.ledger.problems().take(VOLUMES_MAX);
         let report = session::Health {
             conditions: self.health.conditions.to_protos(),
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
+            volume_problems: problems.collect(),
         };
-        let before = self.health.report.clone().unwrap_or_default();
-        if report == before {
-            return;
+        self.review_conditions();
+        if report != self.health.report.clone().unwrap_or_default() {
+            self.health.report = Some(report);
+            self.send_health();
         }
-        let only_in = |some: &[Condition], others: &[Condition]| -> Vec<String> {
-            let only = some.iter().filter(|it| !others.contains(it));
-            only.map(|it| format!("{}: {}", it.kind, it.message))
-                .collect()
-        };
-        for raised in only_in(&report.conditions, &before.conditions) {
-            self.log(LogLine::warn("condition raised; this agent is not offered").detail(raised));
+    }
+
+    /// Logs and checkpoints the conditions that were raised or cleared.
+    fn review_conditions(&mut self) {
+        let raised = self.health.conditions.raised();
+        let raised: BTreeMap<_, _> = raised.map(|(key, it)| (key.clone(), it.clone())).collect();
+        let before = std::mem::replace(&mut self.health.logged, raised.keys().cloned().collect());
+        for ((kind, _), message) in raised.iter().filter(|(key, _)| !before.contains(key)) {
+            let line = LogLine::warn("condition raised; this agent is not offered");
+            self.log(line.detail(format!("{}: {message}", kind.name())));
         }
-        for cleared in only_in(&before.conditions, &report.conditions) {
-            self.log(LogLine::info("condition cleared").detail(cleared));
+        for (kind, subject) in before.iter().filter(|key| !raised.contains_key(key)) {
+            let detail = format!("{} {subject}", kind.name());
+            self.log(LogLine::info("condition cleared").detail(detail.trim_end()));
         }
-        self.health.report = Some(report);
-        self.send_health();
+        let records = self.health.conditions.to_records();
+        let stored = self.identity.conditions.iter();
+        let is_stored = stored
+            .map(|it| (&it.kind, &it.subject))
+            .eq(records.iter().map(|it| (&it.kind, &it.subject)));
+        // A checkpoint would block the agent on a disk that does not respond.
+        if !is_stored && !self.has_condition(Kind::DiskUnresponsive) {
+            self.identity.conditions = records;
+            self.mark(Key::Identity);
+        }
     }
 
     /// Sends the report to the leader that the agent is attached to, or is attaching to.

@@ -49,6 +49,10 @@ pub enum TimerKey {
     Retirement,
     /// Resend the status of an operation that is not acknowledged.
     RetryOperation(Vec<u8>),
+    /// Try again the volumes that are not usable.
+    Volumes,
+    /// Repeat the probes of launches that have failed.
+    LaunchProbe,
 }
 
 /// One input of [`crate::Agent::step`].
@@ -122,6 +126,10 @@ pub enum Input {
     UsageMeasured(Vec<crate::ContainerUsage>),
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
+    /// The shell has performed a step for a persistent volume.
+    VolumeTended(crate::VolumeWork, crate::VolumeOutcome),
+    /// A launch has failed or hangs, possibly because of this part of the machine.
+    LaunchSuspect(String),
     /// A timer that was set with [`crate::Effect::Wake`] has fired.
     Timer(TimerKey),
     /// The agent received SIGUSR1, so it kills its executors, unregisters and exits.

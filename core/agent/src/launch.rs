@@ -129,6 +129,9 @@ impl Agent {
         }
         let group_index = if request.group { index } else { 0 };
         for task in tasks {
+            if request.kind == ExecutorKind::Custom {
+                self.recheck_volumes(&task.resources);
+            }
             self.add_task(&framework, &executor, task, index, group_index);
         }
         self.start_tasks(&framework, &executor);

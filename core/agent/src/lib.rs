@@ -20,10 +20,11 @@
 //! handles containers; `command_task` and `pods` handle tasks that the agent runs itself; `custom`,
 //! `subscribe` and `executor_call` handle custom executors. `updates` creates statuses and
 //! `status_updates` delivers them. [`checkpoint`] and [`recovery`] preserve the state across
-//! restarts, and [`view`] exposes it to readers. [`conditions`] and `health` take an unhealthy
-//! agent out of service.
+//! restarts, and [`view`] exposes it to readers. [`conditions`], `health` and `launch_probes` take
+//! an unhealthy agent out of service, and [`collection`] chooses the sandboxes to delete.
 
 pub mod checkpoint;
+pub mod collection;
 pub mod conditions;
 pub mod config;
 pub mod effect;
@@ -53,6 +54,7 @@ mod ids;
 mod in_sync;
 mod kill;
 mod launch;
+mod launch_probes;
 mod lifecycle;
 mod link;
 mod log_line;
@@ -87,4 +89,7 @@ pub use log_line::{LogLevel, LogLine};
 pub use recovery::{ContainerProbe, Recovered, StoredContainer, agent_id_in, containers_in};
 pub use slack::ContainerUsage;
 pub use view::AgentView;
-pub use volumes::{Disk as VolumeDisk, Volume, VolumeMount};
+pub use volumes::{
+    Disk as VolumeDisk, Outcome as VolumeOutcome, Step as VolumeStep, Volume, VolumeMount,
+    Work as VolumeWork,
+};

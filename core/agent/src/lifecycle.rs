@@ -18,7 +18,7 @@ impl Agent {
     }
 
     pub(crate) fn kill_container(&mut self, container: &ContainerId) {
-        if self.evictions.cancel_launch(container) {
+        if self.cancel_launch(container) {
             return;
         }
         self.emit(Effect::Signal {

@@ -6,7 +6,7 @@ use caprock_model::operation::conversion;
 use caprock_model::{DurationMs, Millis, Resources};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::caprock::session::{self, from_agent};
-use caprock_proto::mesos::v1::offer::{Operation as OfferOperation, operation};
+use caprock_proto::mesos::v1::offer::Operation as OfferOperation;
 use caprock_proto::mesos::v1::{self, OperationState, OperationStatus};
 
 use crate::agent::Agent;
@@ -40,10 +40,9 @@ impl PendingOperation {
         }
     }
 
-    /// Returns the DESTROY operation, if this is one and it has succeeded.
-    pub fn destroyed(&self) -> Option<&operation::Destroy> {
-        let done = self.status.state() == OperationState::OperationFinished;
-        self.info.destroy.as_ref().filter(|_| done)
+    /// Returns the operation if it has succeeded.
+    pub fn applied(&self) -> Option<&OfferOperation> {
+        (self.status.state() == OperationState::OperationFinished).then_some(&self.info)
     }
 
     pub fn from_record(record: checkpoint::Operation) -> Option<Self> {
@@ -166,6 +165,15 @@ impl Agent {
         }
     }
 
+    /// Sends the statuses that have waited for the disk.
+    pub(crate) fn send_held_operations(&mut self) {
+        let all = self.operations.iter();
+        let held = all.filter(|(_, it)| it.resend_at.is_none());
+        for key in held.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.send_operation(&key, self.config.status_update_retry_min);
+        }
+    }
+
     pub(crate) fn retry_operation(&mut self, key: &[u8]) {
         let Some(found) = self.operations.get(key) else {
             return;
@@ -178,14 +186,15 @@ impl Agent {
     }
 
     fn send_operation(&mut self, key: &[u8], pause: DurationMs) {
-        let attached = self.is_attached();
+        let applied = self.operations.get(key).and_then(PendingOperation::applied);
+        let is_due = self.is_attached() && !applied.is_some_and(|info| self.awaits_disk(info));
         let again_at = self.after(pause);
         let Some(found) = self.operations.get_mut(key) else {
             return;
         };
         found.pause = pause;
-        found.resend_at = attached.then_some(again_at);
-        if !attached {
+        found.resend_at = is_due.then_some(again_at);
+        if !is_due {
             return;
         }
         let update = session::OperationUpdate {

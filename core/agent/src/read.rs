@@ -66,6 +66,8 @@ impl Agent {
             let holds = self.health.conditions.holds(kind);
             metrics.insert(kind.metric(), f64::from(u8::from(holds)));
         }
+        let unusable = self.ledger.problems().count();
+        metrics.insert("agent/volumes_unusable", unusable as f64);
         for name in GAUGES {
             metrics.insert(name, 0.0);
         }

@@ -8,7 +8,7 @@ mod start;
 use bytes::Bytes;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::checkpoint::record::Record;
-use caprock_proto::mesos::v1::NetworkInfo;
+use caprock_proto::mesos::v1::{AgentInfo, NetworkInfo};
 
 use crate::checkpoint::{DecodeError, decode};
 use crate::input::Limitation;
@@ -64,6 +64,14 @@ pub fn agent_id_in(records: &[(Bytes, Bytes)]) -> Result<Option<String>, DecodeE
         }
     }
     Ok(None)
+}
+
+/// Returns the agent's description at its last start, if the records have one.
+pub fn info_in(records: &[(Bytes, Bytes)]) -> Option<AgentInfo> {
+    records.iter().find_map(|(_, value)| match decode(value) {
+        Ok(Record::Identity(identity)) => identity.info,
+        _ => None,
+    })
 }
 
 /// Returns the member addresses that the leader most recently sent.

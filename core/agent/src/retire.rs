@@ -139,7 +139,8 @@ impl Agent {
         self.finished = Default::default();
         self.orphans.clear();
         self.operations.clear();
-        self.converted = self.has_reservations() && !faults::is(Fault::ForgetVolumes);
+        let has_data = self.has_reservations() || self.ledger.volumes().next().is_some();
+        self.converted = has_data && !faults::is(Fault::ForgetVolumes);
         self.drain = None;
         for key in keys {
             self.mark(key);

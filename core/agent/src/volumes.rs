@@ -1,12 +1,27 @@
 //! Decides which persistent volumes must exist and which of them each container sees. The shell
 //! decides where their directories are.
+//!
+//! Only CREATE makes a directory. A container starts when the shell has found the markers of its
+//! volumes, and waits for as long as one is missing.
 
-use caprock_model::Resource;
-use caprock_proto::mesos::v1::offer::{Operation, operation};
+mod ledger;
+
+use caprock_model::{ContainerId, DurationMs, Resource};
+use caprock_proto::caprock::checkpoint::{self, volume::State};
+use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{self, resource::disk_info::source, volume};
 
 use crate::agent::Agent;
-use crate::effect::Effect;
+use crate::checkpoint::Key;
+use crate::effect::{Effect, LaunchSpec};
+use crate::input::TimerKey;
+use crate::log_line::LogLine;
+
+pub(crate) use ledger::Ledger;
+pub use ledger::{Outcome, Step, Work};
+
+/// The interval between attempts for a volume that is not usable.
+const INTERVAL: DurationMs = DurationMs::from_secs(2);
 
 /// A persistent volume on the agent's disk.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +54,11 @@ pub struct VolumeMount {
 }
 
 impl Volume {
+    /// Returns whether two volumes have the same directory.
+    fn has_place_of(&self, other: &Self) -> bool {
+        self == other || matches!(self.disk, Disk::Mount(_)) && self.disk == other.disk
+    }
+
     fn of(resource: &Resource) -> Option<Self> {
         let id = resource.persistence_id()?.to_owned();
         let source = resource.disk().and_then(|disk| disk.source.as_ref());
@@ -77,69 +97,177 @@ pub(crate) fn mounts_of(resources: &[v1::Resource]) -> Vec<VolumeMount> {
     resources.iter().filter_map(mount).collect()
 }
 
-/// Returns the volumes that an operation creates or destroys.
-fn volumes_of(resources: &[v1::Resource]) -> Vec<Volume> {
-    let parsed = resources
-        .iter()
-        .filter_map(|proto| Resource::from_proto(proto).ok());
-    parsed
-        .filter_map(|resource| Volume::of(&resource))
-        .collect()
+/// Returns the volumes among resources.
+fn volumes_of<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Vec<Volume> {
+    let with_disk = resources.into_iter().filter(|proto| proto.disk.is_some());
+    let parsed = with_disk.filter_map(|proto| Resource::from_proto(proto).ok());
+    parsed.filter_map(|it| Volume::of(&it)).collect()
+}
+
+fn created_by(info: &Operation) -> Vec<Volume> {
+    volumes_of(info.create.iter().flat_map(|create| &create.volumes))
+}
+
+fn destroyed_by(info: &Operation) -> Vec<Volume> {
+    volumes_of(info.destroy.iter().flat_map(|destroy| &destroy.volumes))
+}
+
+fn used_by(spec: &LaunchSpec) -> impl Iterator<Item = &Volume> {
+    let mounts = spec.volumes.iter().chain(&spec.pod_volumes);
+    mounts.map(|mount| &mount.volume)
 }
 
 impl Agent {
-    /// Performs the disk changes for a checkpointed operation.
+    /// Starts the disk changes for an operation that was applied to the resources.
     pub(crate) fn follow_up(&mut self, info: &Operation) {
-        match info.r#type() {
-            operation::Type::Create => {
-                let volumes = info
-                    .create
-                    .as_ref()
-                    .map(|create| volumes_of(&create.volumes));
-                self.make_volumes(volumes.unwrap_or_default());
-            }
-            operation::Type::Destroy => {
-                let volumes = info
-                    .destroy
-                    .as_ref()
-                    .map(|destroy| volumes_of(&destroy.volumes));
-                self.delete_volumes(volumes.unwrap_or_default());
-            }
-            _ => {}
+        let (created, destroyed) = (created_by(info), destroyed_by(info));
+        if created.is_empty() && destroyed.is_empty() {
+            return;
         }
-    }
-
-    /// Creates the directories of existing volumes and deletes those of destroyed ones after a
-    /// restart.
-    pub(crate) fn restore_volumes(&mut self) {
+        // A repeated order may name a volume that has since been destroyed or created again.
         let kept = self.volumes();
-        self.make_volumes(kept);
-        let destroyed: Vec<Volume> = self
-            .operations
-            .values()
-            .filter_map(|pending| pending.destroyed())
-            .flat_map(|destroy| volumes_of(&destroy.volumes))
-            .collect();
-        self.delete_volumes(destroyed);
+        for volume in destroyed.iter().filter(|volume| !kept.contains(volume)) {
+            self.ledger.destroy(volume);
+        }
+        for volume in created.iter().filter(|volume| kept.contains(volume)) {
+            self.ledger.add(self.ids.uuid_text(), volume, State::New);
+        }
+        self.store_ledger();
+        self.claim_volumes(&created);
+        self.tend_volumes();
     }
 
-    pub(crate) fn volumes(&self) -> Vec<Volume> {
+    /// Returns whether the shell has yet to attempt the disk changes of an operation.
+    pub(crate) fn awaits_disk(&self, info: &Operation) -> bool {
+        let mut volumes = created_by(info).into_iter().chain(destroyed_by(info));
+        volumes.any(|volume| self.ledger.is_unattempted(&volume))
+    }
+
+    /// Restores the ledger after a restart. `record` is absent in a new work directory.
+    pub(crate) fn restore_volumes(&mut self, record: Option<checkpoint::Converted>) {
+        let kept = self.volumes();
+        let is_new = record.is_none() && self.identity.registration_id.is_empty();
+        let record = record.unwrap_or_default();
+        self.ledger = Ledger::from_records(record.volumes, &kept);
+        let before = self.ledger.to_records();
+        let mut created = Vec::new();
+        // An agent without a ledger repeated the unacknowledged operations at every start.
+        let applied = self.operations.values().filter_map(|it| it.applied());
+        for info in applied.filter(|_| !record.tracks_volumes) {
+            created.extend(created_by(info));
+            for volume in destroyed_by(info) {
+                if !kept.iter().any(|it| it.has_place_of(&volume)) {
+                    self.ledger
+                        .add(self.ids.uuid_text(), &volume, State::Unmarked);
+                    self.ledger.destroy(&volume);
+                }
+            }
+        }
+        for volume in &kept {
+            let state = match is_new || created.contains(volume) {
+                true => State::New,
+                false => State::Unmarked,
+            };
+            self.ledger.add(self.ids.uuid_text(), volume, state);
+        }
+        if self.ledger.to_records() != before {
+            self.store_ledger();
+        }
+        self.tend_volumes();
+    }
+
+    fn volumes(&self) -> Vec<Volume> {
         self.total.iter().filter_map(Volume::of).collect()
     }
 
-    fn make_volumes(&mut self, volumes: Vec<Volume>) {
-        if !volumes.is_empty() {
-            self.claim_volumes(&volumes);
-            self.emit(Effect::MakeVolumes(volumes));
+    fn store_ledger(&mut self) {
+        self.converted = true;
+        self.mark(Key::Converted);
+    }
+
+    /// Asks the shell for the next step of every volume.
+    pub(crate) fn tend_volumes(&mut self) {
+        let work = self.ledger.start_all(self.now);
+        self.order_volume_work(work);
+    }
+
+    fn order_volume_work(&mut self, work: Vec<Work>) {
+        for work in work {
+            self.emit(Effect::TendVolume(work));
+        }
+        if self.ledger.claim_timer() {
+            self.wake(self.after(INTERVAL), TimerKey::Volumes);
+        }
+        for (message, problem) in self.ledger.take_news() {
+            self.log(match problem {
+                true => LogLine::warn("a persistent volume is unusable").detail(message),
+                false => LogLine::info("a persistent volume has recovered").detail(message),
+            });
+        }
+        self.review_health();
+    }
+
+    pub(crate) fn volume_tended(&mut self, work: &Work, outcome: Outcome) {
+        let (is_changed, next) = self.ledger.finish(work, outcome, self.now);
+        if is_changed {
+            self.store_ledger();
+        }
+        self.order_volume_work(next);
+        self.send_held_operations();
+        let waiting = std::mem::take(&mut self.awaiting_volumes);
+        for spec in waiting {
+            if used_by(&spec).all(|volume| self.ledger.is_usable(volume)) {
+                self.pull_ended(spec.container.clone());
+                self.launch_when_free(spec);
+            } else {
+                self.awaiting_volumes.push(spec);
+            }
+        }
+        let queued = self.running_executors();
+        let queued = queued.filter(|it| it.is_custom() && !it.queue.is_empty());
+        let queued = queued.map(|it| (it.framework_id.clone(), it.id.clone()));
+        for (framework, executor) in queued.collect::<Vec<_>>() {
+            self.deliver_queued(&framework, &executor);
         }
     }
 
-    /// Deletes volumes, except any that have since been recreated with the same name.
-    fn delete_volumes(&mut self, mut volumes: Vec<Volume>) {
-        let kept = self.volumes();
-        volumes.retain(|volume| !kept.contains(volume));
+    /// Has the shell check the volumes of a task again, because a disk can vanish at any time.
+    pub(crate) fn recheck_volumes(&mut self, resources: &[v1::Resource]) {
+        self.recheck(&volumes_of(resources));
+    }
+
+    fn recheck(&mut self, volumes: &[Volume]) {
         if !volumes.is_empty() {
-            self.emit(Effect::DeleteVolumes(volumes));
+            let work = self.ledger.recheck(volumes, self.now);
+            self.order_volume_work(work);
         }
+    }
+
+    /// Returns whether the volumes among these resources can be used.
+    pub(crate) fn has_volumes(&self, resources: &[v1::Resource]) -> bool {
+        let volumes = volumes_of(resources);
+        volumes.iter().all(|volume| self.ledger.is_usable(volume))
+    }
+
+    /// Passes a container on as soon as the shell has found its volumes.
+    pub(crate) fn launch_container(&mut self, spec: LaunchSpec) {
+        let volumes: Vec<Volume> = used_by(&spec).cloned().collect();
+        self.recheck(&volumes);
+        if volumes.iter().all(|volume| self.ledger.is_usable(volume)) {
+            return self.launch_when_free(spec);
+        }
+        // Like a pull, the wait does not count towards the registration timeout.
+        self.pull_began(&spec.container);
+        self.awaiting_volumes.push(spec);
+    }
+
+    /// Drops the launch of a container. Returns false if the shell already has the container.
+    pub(crate) fn cancel_launch(&mut self, container: &ContainerId) -> bool {
+        let is_it = |spec: &LaunchSpec| spec.container == *container;
+        if let Some(at) = self.awaiting_volumes.iter().position(is_it) {
+            let spec = self.awaiting_volumes.remove(at);
+            self.evictions.note_cancelled(spec.container);
+        }
+        self.evictions.cancel_launch(container)
     }
 }

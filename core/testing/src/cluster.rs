@@ -305,6 +305,10 @@ impl ClusterRig {
                     effects.extend(self.agents[agent].started(&spec.container));
                 }
                 agent::Effect::Signal { container, signal } => self.signal(container, signal),
+                agent::Effect::TendVolume(work) => {
+                    let done = agent::Input::VolumeTended(work, agent::VolumeOutcome::Done);
+                    effects.extend(self.agents[agent].step(done));
+                }
                 agent::Effect::Wake { at, .. } => self.timers.extend([(at, agent)]),
                 _ => {}
             }

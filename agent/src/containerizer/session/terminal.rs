@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::io::Ended;
 use crate::containerizer::streams::{Output, SessionInput};
-use crate::processes::pid_of;
+use crate::processes::Identity;
 
 /// The character that signals end of input on a terminal (Ctrl-D).
 const END_OF_INPUT: u8 = 4;
@@ -69,8 +69,11 @@ pub fn spawn(command: &mut Command, size: WindowSize) -> io::Result<(Child, Term
 }
 
 /// Starts a command whose terminal the runtime creates and sends to a socket in a directory.
-/// Also returns its PID, which the child no longer has if it has already exited.
-pub async fn spawn_inside(command: &mut Command, dir: &Path) -> io::Result<(Child, u32, Terminal)> {
+/// Also identifies the child, which is no longer possible if it has already exited.
+pub async fn spawn_inside(
+    command: &mut Command,
+    dir: &Path,
+) -> io::Result<(Child, Identity, Terminal)> {
     let connected = console::listen(dir)?;
     connected.set_nonblocking(true)?;
     let listener = UnixListener::from_std(connected.try_clone()?)?;
@@ -79,7 +82,7 @@ pub async fn spawn_inside(command: &mut Command, dir: &Path) -> io::Result<(Chil
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut child = command.spawn()?;
-    let pid = pid_of(&child)?;
+    let leader = Identity::of_child(&child)?;
     let stream = tokio::select! {
         accepted = listener.accept() => accepted?.0.into_std()?,
         // A short command may have connected and exited already.
@@ -91,7 +94,7 @@ pub async fn spawn_inside(command: &mut Command, dir: &Path) -> io::Result<(Chil
     stream.set_nonblocking(false)?;
     let controller = take(stream).await?;
     let errors = child.stderr.take();
-    Ok((child, pid, Terminal { controller, errors }))
+    Ok((child, leader, Terminal { controller, errors }))
 }
 
 /// Forwards what the runtime prints. runc fails after it has created the terminal if the program

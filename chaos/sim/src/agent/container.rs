@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Notifies the agent's process, if it is still alive by then.
-    fn send_container_input(&mut self, agent: usize, input: Input) {
+    pub(super) fn send_container_input(&mut self, agent: usize, input: Input) {
         if !self.agents[agent].process.alive {
             return;
         }

@@ -141,6 +141,7 @@ impl World {
         self.ruin(agent);
         self.agents[agent].disk.wipe();
         self.agents[agent].volumes.clear();
+        self.agents[agent].markers.clear();
         self.agents[agent].has_lost_reservations = false;
         self.oracles.terms.forget(agent);
         self.agents[agent].id.clear();

@@ -103,7 +103,9 @@ impl World {
         };
         self.step_agent(agent, Input::Measured(vec![reading]));
         let tick = self.case.pace.tick();
-        if self.now < START + self.case.trouble + MEASURED_TICKS * tick {
+        // A condition outlasts a restart, which may come after the measured ticks.
+        let holds = self.agents[agent].core.has_condition(Kind::DiskPressure);
+        if holds || self.now < START + self.case.trouble + MEASURED_TICKS * tick {
             self.after(tick, Event::Measure { agent, life });
         }
     }

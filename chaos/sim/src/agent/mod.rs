@@ -5,6 +5,7 @@ pub mod disk;
 pub mod executor;
 mod lifecycle;
 pub mod machine;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +55,8 @@ pub struct AgentHost {
     pub rebooted: bool,
     /// The directories of persistent volumes.
     pub volumes: BTreeSet<Volume>,
+    /// The tokens of the volumes that have a marker.
+    markers: BTreeSet<String>,
     /// Whether the record of its reservations and volumes was destroyed.
     pub has_lost_reservations: bool,
     /// Whether it has been resized so that its reservations may not fit.
@@ -88,6 +91,7 @@ impl AgentHost {
             failed_starts: 0,
             rebooted: false,
             volumes: BTreeSet::new(),
+            markers: BTreeSet::new(),
             has_lost_reservations: false,
             may_be_too_small: false,
             pressure_until: None,
@@ -236,11 +240,7 @@ impl World {
                 Effect::Signal { container, signal } => self.signal(agent, &container, signal),
                 Effect::Wake { at, key } => self.set_agent_timer(agent, at, key),
                 Effect::Exit { error } => exit = Some(error),
-                Effect::MakeVolumes(made) => self.agents[agent].volumes.extend(made),
-                Effect::DeleteVolumes(deleted) => {
-                    let volumes = &mut self.agents[agent].volumes;
-                    volumes.retain(|volume| !deleted.contains(volume));
-                }
+                Effect::TendVolume(work) => self.tend_volume(agent, work),
                 Effect::Checkpoint(_)
                 | Effect::FollowMasters(_)
                 | Effect::StartChecks { .. }
@@ -249,6 +249,8 @@ impl World {
                 | Effect::UpdateContainer { .. }
                 | Effect::CollectSandbox(_)
                 | Effect::GiveGrace(_)
+                | Effect::ProbeLaunch(_)
+                | Effect::FreeDiskSpace
                 | Effect::Log(_) => {}
             }
         }

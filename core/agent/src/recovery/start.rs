@@ -87,8 +87,12 @@ impl Agent {
         if let Some(change) = change.as_ref().filter(|_| !is_free) {
             return self.fail_recovery(change.to_string());
         }
+        let converted = loaded.converted.clone();
         self.take_over(loaded);
-        self.restore_volumes();
+        let conditions = self.identity.conditions.clone();
+        self.health.conditions.restore(conditions, self.now);
+        self.repeat_launch_probes();
+        self.restore_volumes(converted);
         self.review_reservations();
         if !is_known {
             self.abandon_all(&recovered.containers);

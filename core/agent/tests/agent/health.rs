@@ -1,11 +1,11 @@
 //! The reports of conditions and unclaimed volumes.
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
-use caprock_agent_core::{Effects, Input, Volume, VolumeDisk};
+use caprock_agent_core::{Effect, Effects, Input, Volume, VolumeDisk};
 use caprock_core_testing::agent::*;
 use caprock_proto::caprock::session::{Health, from_agent::Message};
 
-fn report(effects: &Effects) -> Option<Health> {
+pub fn report(effects: &Effects) -> Option<Health> {
     let mut messages = to_masters(effects).into_iter();
     messages.find_map(|(_, message)| match message {
         Message::Health(health) => Some(health),
@@ -28,7 +28,10 @@ fn only_changes_are_reported() {
     assert_eq!(measure(&mut rig, Finding::Good), None);
     let raised = measure(&mut rig, Finding::Bad("few".into())).unwrap();
     assert_eq!(raised.conditions[0].kind, "pid_pressure");
-    assert_eq!(measure(&mut rig, Finding::Bad("fewer".into())), None);
+    assert_eq!(measure(&mut rig, Finding::Bad("few".into())), None);
+    let current = measure(&mut rig, Finding::Marginal("more".into())).unwrap();
+    assert_eq!(current.conditions[0].message, "more");
+    assert!(measure(&mut rig, Finding::Good).is_some());
     assert_eq!(measure(&mut rig, Finding::Good), None);
     rig.advance(rig.config.condition_recovery_period.0);
     assert_eq!(measure(&mut rig, Finding::Good), Some(Health::default()));
@@ -63,4 +66,42 @@ fn directory_is_unclaimed_once_it_is_in_two_listings() {
     assert_eq!(unclaimed.unclaimed_volumes[0].id, "v1");
     let emptied = report(&rig.step(Input::VolumesFound(Vec::new())));
     assert_eq!(emptied, Some(Health::default()));
+}
+
+#[test]
+fn restart_does_not_clear_a_condition_early() {
+    let mut rig = AgentRig::attached();
+    measure(&mut rig, Finding::Bad("few".into()));
+    rig.restart(alive);
+    let period = rig.config.condition_recovery_period.0;
+    for finding in [Finding::Marginal("more".into()), Finding::Good] {
+        rig.advance(period);
+        measure(&mut rig, finding);
+        assert!(rig.agent.has_condition(Kind::PidPressure));
+    }
+    rig.advance(period);
+    measure(&mut rig, Finding::Good);
+    rig.restart(alive);
+    assert!(!rig.agent.has_condition(Kind::PidPressure));
+}
+
+#[test]
+fn failed_launches_raise_a_condition_only_if_a_probe_fails_too() {
+    let mut rig = AgentRig::attached();
+    let probes = |effects: Effects| {
+        let is_probe = |it: &&Effect| matches!(it, Effect::ProbeLaunch(_));
+        effects.iter().filter(is_probe).count()
+    };
+    for (finding, holds) in [(Finding::Good, false), (Finding::Bad("no".into()), true)] {
+        let suspect = |_| probes(rig.step(Input::LaunchSuspect("commands".into())));
+        assert_eq!([0; 3].map(suspect), [0, 0, 1]);
+        assert!(!rig.agent.has_condition(Kind::LaunchesFailing));
+        rig.step(Input::Measured(vec![Reading {
+            kind: Kind::LaunchesFailing,
+            subject: "commands".into(),
+            finding,
+        }]));
+        assert_eq!(rig.agent.has_condition(Kind::LaunchesFailing), holds);
+        assert_eq!(probes(rig.advance(5_000)), usize::from(holds));
+    }
 }

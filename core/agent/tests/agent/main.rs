@@ -22,3 +22,4 @@ mod retire;
 mod sizes;
 mod unsynced;
 mod updates;
+mod volumes;

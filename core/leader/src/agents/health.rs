@@ -89,9 +89,11 @@ fn bounded(health: &Health) -> Health {
     let clip = |text: &mut String| *text = text.chars().take(TEXT_CHARS_MAX).collect();
     let conditions = health.conditions.iter().take(CONDITIONS_MAX);
     let volumes = health.unclaimed_volumes.iter().take(VOLUMES_MAX);
+    let problems = health.volume_problems.iter().take(VOLUMES_MAX);
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
+        volume_problems: problems.cloned().collect(),
         lending: health
             .lending
             .as_ref()
@@ -111,6 +113,11 @@ fn bounded(health: &Health) -> Health {
     for volume in &mut bounded.unclaimed_volumes {
         clip(&mut volume.role);
         clip(&mut volume.id);
+    }
+    for problem in &mut bounded.volume_problems {
+        clip(&mut problem.role);
+        clip(&mut problem.id);
+        clip(&mut problem.message);
     }
     bounded
 }

@@ -1,0 +1,169 @@
+//! Launches a container of the agent's own, to find out whether the machine can. It takes the same
+//! path as a task, but nothing in it comes from one.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
+
+use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::{ContainerResources, Input};
+use caprock_model::ContainerId;
+use caprock_process::pauses;
+use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo};
+use tokio::sync::watch;
+
+use super::container_config::ContainerConfig;
+use super::error::Error;
+use super::launch::SLOW_START;
+use super::state::Containerizer;
+use super::subject::Subject;
+use super::{cgroups, environment, supported};
+use crate::container::run_dir::{GroupRecord, RunDir};
+use crate::container::sandbox::Sandbox;
+
+/// The program that a canary runs, as every shell command does.
+const SHELL: &str = "/bin/sh";
+
+impl Containerizer {
+    /// Launches a canary, and reports the result to the state machine.
+    pub fn probe_launch(&self, subject: String) {
+        let this = self.clone();
+        tokio::spawn(async move {
+            let finding = match this.try_launch(&subject).await {
+                Ok(()) => Finding::Good,
+                Err(error) => Finding::Bad(format!("cannot start {subject}: {error}")),
+            };
+            let reading = Reading {
+                kind: Kind::LaunchesFailing,
+                subject,
+                finding,
+            };
+            this.notify(Input::Measured(vec![reading])).await;
+        });
+    }
+
+    async fn try_launch(&self, text: &str) -> Result<(), Error> {
+        let (subject, tools) = (Subject::parse(text), &self.settings().tools);
+        // An agent is not broken because it lacks a feature.
+        let is_available = match &subject {
+            Subject::Commands => true,
+            Subject::Containers => tools.runtime.is_ok(),
+            Subject::Network(name) => {
+                let networks = tools.networks.as_ref();
+                networks.is_ok_and(|it| it.available().contains(name))
+            }
+        };
+        if !is_available || !Path::new(SHELL).exists() {
+            return Ok(());
+        }
+        if !self.canaries().insert(text.to_owned()) {
+            return Err(Error::LaunchHangs);
+        }
+        let (this, text) = (self.clone(), text.to_owned());
+        let launch = tokio::spawn(async move {
+            let result = this.run_canary(subject).await;
+            this.canaries().remove(&text);
+            result
+        });
+        let result = pauses::timeout(SLOW_START, launch).await;
+        result.map_err(|_| Error::LaunchHangs)??
+    }
+
+    async fn run_canary(&self, subject: Subject) -> Result<(), Error> {
+        let id = ContainerId::from(format!("canary-{:016x}", rand::random::<u64>()));
+        let (_pending, signals) = watch::channel(None);
+        let own = id.clone();
+        let describe = move |this: &Self| Ok(this.config_of_canary(&own, subject));
+        let result = match Box::pin(self.start(describe, signals)).await {
+            Ok(started) => {
+                started.launcher.close().await;
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+        self.remove_canary(&id).await;
+        result
+    }
+
+    fn config_of_canary(&self, id: &ContainerId, subject: Subject) -> ContainerConfig {
+        let (run, sandbox) = self.places_of_canary(id);
+        let command = CommandInfo {
+            value: Some("exit".into()),
+            ..CommandInfo::default()
+        };
+        let needs_root = (subject != Subject::Commands).then_some("canary");
+        let mut info = supported::plain();
+        if let Subject::Network(name) = subject {
+            info.network_infos.push(NetworkInfo {
+                name: Some(name),
+                ..NetworkInfo::default()
+            });
+        }
+        let groups = self.settings().tools.groups.as_ref().ok();
+        let group = groups.map(|groups| cgroups::Request {
+            container: id.clone(),
+            record: GroupRecord {
+                path: groups.path_of(id),
+                is_always_limited: false,
+            },
+            resources: None,
+        });
+        ContainerConfig {
+            id: id.to_string(),
+            needs_root,
+            inside: None,
+            is_executor: false,
+            network_of: None,
+            pod: None,
+            resources: ContainerResources::default(),
+            run,
+            environment: environment::of_nested(&command, &sandbox),
+            sandbox: Sandbox::at(sandbox),
+            command,
+            info,
+            group,
+            account: None,
+            persistent_volumes: Vec::new(),
+            read_only: Vec::new(),
+            parent_sandbox: None,
+            parent_pid: None,
+        }
+    }
+
+    fn canaries(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        let canaries = self.shared.canaries.lock();
+        canaries.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn canaries_dir(&self) -> PathBuf {
+        self.settings().work_dir.join("canaries")
+    }
+
+    /// Returns the run directory and the sandbox, which is on the same file system as those of
+    /// tasks.
+    fn places_of_canary(&self, id: &ContainerId) -> (RunDir, PathBuf) {
+        let sandbox = self.settings().work_dir.join("slaves").join(id.as_str());
+        (RunDir::new(&self.canaries_dir(), id), sandbox)
+    }
+
+    async fn remove_canary(&self, id: &ContainerId) {
+        let (run, sandbox) = self.places_of_canary(id);
+        self.clean_up(&run).await;
+        let remove = move || {
+            caprock_tree::remove(&sandbox)?;
+            run.remove()
+        };
+        // Awaiting the task fails only during shutdown.
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(remove).await {
+            tracing::warn!(%error, "cannot remove the files of a canary");
+        }
+    }
+
+    /// Cleans up after the canaries of a previous agent.
+    pub(super) async fn remove_canaries(&self) {
+        // The directory exists only after the first canary.
+        for id in RunDir::list(&self.canaries_dir()).unwrap_or_default() {
+            self.remove_canary(&id).await;
+        }
+    }
+}
