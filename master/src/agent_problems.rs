@@ -20,6 +20,18 @@ pub struct AgentProblems {
     pub unclaimed_volumes: Vec<Volume>,
     /// The volumes of an unreachable agent.
     pub unreachable_volumes: Vec<Volume>,
+    /// Volumes that are missing, or that the agent cannot create or delete.
+    #[serde(default)]
+    pub unusable_volumes: Vec<UnusableVolume>,
+}
+
+/// A persistent volume whose tasks wait, or whose data remains although it was destroyed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct UnusableVolume {
+    pub role: String,
+    pub id: String,
+    pub is_destroyed: bool,
+    pub message: String,
 }
 
 /// A reason why an agent cannot start tasks.
@@ -50,7 +62,11 @@ pub(crate) fn handle(
         let mut row = problems_of(agent, &view)?;
         row.unclaimed_volumes.retain(is_visible);
         row.unreachable_volumes.retain(is_visible);
-        let volumes = row.unclaimed_volumes.len() + row.unreachable_volumes.len();
+        row.unusable_volumes
+            .retain(|it| acls.common.may_view_role(principal, &it.role));
+        let volumes = row.unclaimed_volumes.len()
+            + row.unreachable_volumes.len()
+            + row.unusable_volumes.len();
         (volumes > 0 || !row.conditions.is_empty()).then_some(row)
     });
     let rows: Vec<AgentProblems> = rows.collect();
@@ -69,7 +85,9 @@ pub(crate) fn conditions_of(agent: &Agent, view: &LeaderView) -> Vec<Condition> 
 
 fn problems_of(agent: &Agent, view: &LeaderView) -> Option<AgentProblems> {
     let health = view.agent_health.get(&agent.id);
-    let health = health.filter(|it| !it.conditions.is_empty() || !it.unclaimed_volumes.is_empty());
+    let health = health.filter(|it| {
+        it.conditions.len() + it.unclaimed_volumes.len() + it.volume_problems.len() > 0
+    });
     if health.is_none() && agent.is_reachable() {
         return None;
     }
@@ -78,6 +96,13 @@ fn problems_of(agent: &Agent, view: &LeaderView) -> Option<AgentProblems> {
         role: volume.role.clone(),
         id: volume.id.clone(),
         size_mb: None,
+    });
+    let unusable = health.into_iter().flat_map(|it| &it.volume_problems);
+    let unusable = unusable.map(|problem| UnusableVolume {
+        role: problem.role.clone(),
+        id: problem.id.clone(),
+        is_destroyed: problem.is_destroyed,
+        message: problem.message.clone(),
     });
     let unreachable = agent.total.iter().filter(|_| !agent.is_reachable());
     let unreachable = unreachable.filter_map(|resource| {
@@ -93,5 +118,6 @@ fn problems_of(agent: &Agent, view: &LeaderView) -> Option<AgentProblems> {
         conditions: conditions_of(agent, view),
         unclaimed_volumes: unclaimed.collect(),
         unreachable_volumes: unreachable.collect(),
+        unusable_volumes: unusable.collect(),
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use caprock_client::Operator;
-use caprock_master::agent_problems::{AgentProblems, Condition};
+use caprock_master::agent_problems::{AgentProblems, Condition, UnusableVolume};
 use caprock_proto::mesos::v1::master::response;
 use caprock_proto::mesos::v1::{DrainState, Resource, value};
 use serde::{Deserialize, Serialize};
@@ -96,6 +96,12 @@ impl Problems {
         };
         let by_id = rows.into_iter().map(|row| (row.agent_id.clone(), row));
         Ok(Self(by_id.collect()))
+    }
+
+    /// Returns the unusable volumes, each with its agent.
+    pub fn unusable_volumes(&self) -> impl Iterator<Item = (&AgentProblems, &UnusableVolume)> {
+        let agents = self.0.values();
+        agents.flat_map(|agent| agent.unusable_volumes.iter().map(move |it| (agent, it)))
     }
 
     pub fn conditions(&self, agent: &str) -> &[Condition] {

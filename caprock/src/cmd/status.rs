@@ -242,12 +242,18 @@ async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Fi
     if let count @ 1.. = unclaimed.sum::<usize>() {
         detail += &format!("; {count} unclaimed volume(s): see `caprock volume list`");
     }
+    let unusable = problems.unusable_volumes().next();
+    if let Some((agent, volume)) = unusable {
+        let (id, hostname) = (&volume.id, &agent.hostname);
+        detail += &format!("; volume '{id}' on {hostname} is unusable: see `caprock volume list`");
+    }
     if metric("caprock/alarm_agents_missing") > 0 {
         let detail = format!("{detail}; many agents went missing at the same time");
         return Ok((Health::Critical, detail));
     }
     let is_missing = counts.contains_key("inactive") || unreachable > 0;
     let is_short = is_missing || counts.contains_key("unhealthy") || counts["active"] == 0;
+    let is_short = is_short || unusable.is_some();
     Ok((warn_if(is_short), detail))
 }
 

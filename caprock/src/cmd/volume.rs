@@ -29,8 +29,12 @@ struct VolumeRow<'a> {
     role: &'a str,
     size_mb: f64,
     in_use: bool,
-    /// `available`, `unclaimed` or `unreachable`. An unclaimed volume has the size 0.
+    /// `available`, `missing`, `deleting`, `unclaimed` or `unreachable`. A volume that is being
+    /// deleted or is unclaimed has the size 0.
     state: &'static str,
+    /// Why the volume is missing, or is not deleted yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<&'a str>,
 }
 
 impl Row for VolumeRow<'_> {
@@ -77,6 +81,10 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
             let (Some(id), Some(role)) = (id_of(resource), role_of(resource)) else {
                 continue;
             };
+            let mut unusable = problems.unusable_volumes().filter(|(of, it)| {
+                of.agent_id == agent.id() && it.id == id && it.role == role && !it.is_destroyed
+            });
+            let problem = unusable.next().map(|(_, it)| it.message.as_str());
             let mut used = agent.allocated_resources.iter();
             rows.push(VolumeRow {
                 id,
@@ -85,10 +93,24 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
                 role,
                 size_mb: size_of(resource),
                 in_use: used.any(|used| id_of(used) == Some(id) && role_of(used) == Some(role)),
-                state: "available",
+                state: problem.map_or("available", |_| "missing"),
+                problem,
             });
         }
     }
+    let destroyed = problems
+        .unusable_volumes()
+        .filter(|(_, it)| it.is_destroyed);
+    rows.extend(destroyed.map(|(agent, volume)| VolumeRow {
+        id: &volume.id,
+        agent_id: &agent.agent_id,
+        hostname: &agent.hostname,
+        role: &volume.role,
+        size_mb: 0.0,
+        in_use: false,
+        state: "deleting",
+        problem: Some(&volume.message),
+    }));
     for agent in problems.0.values() {
         for (state, volumes) in [
             ("unclaimed", &agent.unclaimed_volumes),
@@ -102,6 +124,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
                 size_mb: volume.size_mb.unwrap_or_default(),
                 in_use: false,
                 state,
+                problem: None,
             }));
         }
     }
@@ -109,6 +132,15 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         eprintln!("`caprock volume adopt` makes an unclaimed volume usable again");
     }
     output::print(query.output, &rows, "volumes")?;
+    for row in rows
+        .iter()
+        .filter(|_| query.output == output::Format::Table)
+    {
+        if let Some(problem) = row.problem {
+            let text = format!("{} on {}: {problem}", row.id, row.hostname);
+            eprintln!("{}", output::visible(&text));
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 

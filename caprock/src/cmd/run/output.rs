@@ -84,9 +84,17 @@ impl Output {
 
     /// Explains to the user why the output of a task cannot be read.
     pub fn describe_failure(task: &str, error: &ClientError) -> String {
-        let cause = match is_not_found(error) {
-            true => "its sandbox does not exist; the agent may have deleted it".to_owned(),
-            false => error.to_string(),
+        let cause = match error {
+            ClientError::Status {
+                status: 404, text, ..
+            } => {
+                // An agent that knows the cause appends it to the status line.
+                let cause = text.split_once('\n').map(|(_, cause)| cause.trim());
+                let cause = cause.filter(|cause| !cause.is_empty());
+                let usual = "its sandbox does not exist; the agent may have deleted it";
+                cause.unwrap_or(usual).to_owned()
+            }
+            other => other.to_string(),
         };
         let text = format!("cannot read the output of {task}: {cause}");
         crate::output::visible(&text).into_owned()
