@@ -19,6 +19,19 @@ const INSIDE: &str = "CAPROCK_TEST_INSIDE";
 /// Every test that uses the bridge needs this. A port mapping that it left on the host would divert
 /// the connections of whichever test gets that port next.
 pub fn on_own_machines(test: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
+    rerun(test, &[], work)
+}
+
+/// Works like [`on_own_machines`], in a PID namespace too. No signal can leave it, and all its
+/// processes exit with the test.
+pub fn with_own_processes(test: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let namespace = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+    // The shell is PID 1, and reaps orphans.
+    let init = ["sh", "-c", "\"$@\"; exit $?", "init"];
+    rerun(test, &[namespace, init].concat(), work)
+}
+
+fn rerun(test: &str, more: &[&str], work: impl Future<Output = Result<()>>) -> Result<()> {
     if std::env::var_os(INSIDE).is_some() {
         run("ip", &["link", "set", "lo", "up"])?;
         // This holds the names of namespaces, the leases of bridges and the lock of iptables.
@@ -32,6 +45,7 @@ pub fn on_own_machines(test: &str, work: impl Future<Output = Result<()>>) -> Re
         command.arg("--map-root-user");
     }
     command
+        .args(more)
         .arg(std::env::current_exe()?)
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, "1");
@@ -106,6 +120,11 @@ impl Machines {
             stderr: text(&output.stderr),
         })
     }
+}
+
+/// Runs a shell command that must succeed.
+pub fn shell(script: &str) -> Result<()> {
+    run("sh", &["-ec", script])
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<()> {

@@ -25,7 +25,7 @@ async fn with_volume() -> Result<Cluster> {
     Ok(cluster)
 }
 
-async fn wait_for_operations(cluster: &Cluster) {
+pub async fn wait_for_operations(cluster: &Cluster) {
     eventually("the agent has applied the operations", async || {
         anyhow::ensure!(pending(cluster).await? == 0, "some are pending");
         Ok(())
