@@ -219,8 +219,8 @@ groups:
           runbook: docs/guides/jobs.md#if-the-job-runner-crashes
 
       - alert: CaprockSandboxDiskFull
-        # The retention time of finished tasks' sandboxes shrinks as the disk fills, and is 0 when
-        # less than --gc-disk-headroom (a tenth) is free.
+        # The retention time of finished tasks' sandboxes is 0 while the disk is near
+        # --min-free-disk or --min-free-inodes.
         expr: caprock_slave_executor_directory_max_allowed_age_secs == 0
         for: 5m
         labels:
