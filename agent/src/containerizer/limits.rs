@@ -41,8 +41,10 @@ impl Policy {
             limits.memory_bytes = Some(limit);
             limits.memory_and_swap_bytes = self.limit_swap.then_some(limit);
         }
-        if resources.is_revocable {
+        if resources.borrows_cpus {
             limits.cpus = limits.cpus.and(Some(0.0));
+        }
+        if resources.is_revocable {
             limits.memory_soft_bytes = limits.memory_soft_bytes.and(Some(UNPROTECTED));
         }
         limits
@@ -100,6 +102,15 @@ mod tests {
             ..policy("cgroups/cpu")
         };
         assert_eq!(quota.limits(&plain, false).cpu_quota, Some(0.5));
+    }
+
+    #[test]
+    fn only_revocable_cpus_lower_the_cpu_weight() {
+        let (policy, mut borrower) = (policy("cgroups/cpu"), resources(&[]));
+        borrower.is_revocable = true;
+        assert_eq!(policy.limits(&borrower, false).cpus, Some(0.5));
+        borrower.borrows_cpus = true;
+        assert_eq!(policy.limits(&borrower, false).cpus, Some(0.0));
     }
 
     #[test]

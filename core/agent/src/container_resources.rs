@@ -20,8 +20,10 @@ pub struct ContainerResources {
     pub limits: BTreeMap<String, f64>,
     /// The host ports that the container may use.
     pub ports: Vec<RangeInclusive<u64>>,
-    /// Whether any of the resources is revocable, which gives the container the lowest priority.
+    /// Whether any of the resources is revocable, so that the kernel kills the container first.
     pub is_revocable: bool,
+    /// Whether its CPUs are revocable, which gives the container the lowest CPU weight.
+    pub borrows_cpus: bool,
 }
 
 impl ContainerResources {
@@ -35,6 +37,7 @@ impl ContainerResources {
                 .collect(),
             ports: ports(&task.resources),
             is_revocable: task.resources.iter().any(|it| it.revocable.is_some()),
+            borrows_cpus: task.resources.iter().any(is_borrowed_cpu),
         }
     }
 
@@ -91,6 +94,10 @@ fn add_scalars(sums: &mut BTreeMap<String, f64>, resources: &[Resource]) {
     }
 }
 
+fn is_borrowed_cpu(resource: &Resource) -> bool {
+    resource.name == "cpus" && resource.revocable.is_some()
+}
+
 fn ports(resources: &[Resource]) -> Vec<RangeInclusive<u64>> {
     let ports = resources.iter().filter(|resource| resource.name == "ports");
     let ranges = ports.flat_map(|resource| resource.ranges.iter().flat_map(|all| &all.range));
@@ -130,6 +137,7 @@ impl Executor {
             limits: BTreeMap::new(),
             ports: ports(&self.info.resources),
             is_revocable: self.is_revocable(),
+            borrows_cpus: self.allocated().any(is_borrowed_cpu),
         };
         let live = self.tasks.values().filter(|task| !task.is_terminal());
         for task in live {

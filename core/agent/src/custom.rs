@@ -53,9 +53,10 @@ impl Agent {
             .iter()
             .find_map(|r| r.allocation_info.as_ref());
         let mut resources = found.container_resources();
-        resources.is_revocable |= tasks
-            .iter()
-            .any(|it| ContainerResources::of_task(it).is_revocable);
+        for task in tasks.iter().map(ContainerResources::of_task) {
+            resources.is_revocable |= task.is_revocable;
+            resources.borrows_cpus |= task.borrows_cpus;
+        }
         let spec = LaunchSpec {
             container: found.container.clone(),
             framework_id: framework.to_string(),

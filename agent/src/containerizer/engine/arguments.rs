@@ -106,7 +106,7 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
 /// Returns the options that enforce a task's resources.
 pub fn resources(resources: &ContainerResources) -> Vec<String> {
     let cpus = resources.requests.get("cpus").copied().unwrap_or_default();
-    let cpus = if resources.is_revocable { 0.0 } else { cpus };
+    let cpus = if resources.borrows_cpus { 0.0 } else { cpus };
     let shares = (cpus * SHARES_PER_CPU).max(LEAST_SHARES) as u64;
     let mut all = vec![format!("--cpu-shares={shares}")];
     let limit = resources

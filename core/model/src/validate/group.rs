@@ -5,7 +5,7 @@ use caprock_proto::mesos::v1::{
     ExecutorInfo, TaskInfo, container_info, executor_info, health_check,
 };
 
-use super::resources::taken;
+use super::resources::{no_mixed_revocables, taken};
 use super::task::share_cgroups;
 use super::{Prefixed, Validity, ensure, executor, task};
 use crate::ids::AgentId;
@@ -32,6 +32,12 @@ pub fn task_group(tasks: &[TaskInfo], executor: &ExecutorInfo, agent_id: &AgentI
             ),
         )?;
     }
+    let mut total = taken(&executor.resources)?;
+    for task in tasks {
+        total += taken(&task.resources)?;
+    }
+    no_mixed_revocables(&total)
+        .prefixed("Task group and executor mix revocable and non-revocable resources: ")?;
     share_cgroups_agree(tasks)
 }
 
@@ -169,6 +175,28 @@ mod tests {
         assert!(check(limits).unwrap_err().0.contains("'share_cgroups'"));
         let own = r#","container":{"type":"MESOS","linux_info":{"share_cgroups":false}}"#;
         assert_eq!(check(&format!("{limits}{own}")), Ok(()));
+    }
+
+    #[test]
+    fn task_must_not_borrow_what_its_executor_does_not() {
+        let (mut borrower, agent) = (task(""), AgentId::from("S0"));
+        borrower.resources[0].revocable = Some(Default::default());
+        let mut shared = executor(ENOUGH, DEFAULT);
+        let error = task_group(std::slice::from_ref(&borrower), &shared, &agent).unwrap_err();
+        assert!(
+            error.to_string().starts_with("Task group and executor mix"),
+            "{error}"
+        );
+        let mut single = borrower.clone();
+        single.executor = Some(executor(ENOUGH, r#","command":{"value":"x"}"#));
+        let error = task::task(&single, &agent).unwrap_err();
+        assert!(
+            error.to_string().starts_with("Task and its executor mix"),
+            "{error}"
+        );
+        let cpus = shared.resources.iter_mut().find(|it| it.name == "cpus");
+        cpus.unwrap().revocable = Some(Default::default());
+        assert_eq!(task_group(&[borrower], &shared, &agent), Ok(()));
     }
 
     #[test]

@@ -117,7 +117,10 @@ pub fn task_executor(task: &TaskInfo) -> Validity {
     let Some(info) = &task.executor else {
         return Ok(());
     };
-    ports_apart(&taken(&task.resources)?, &taken(&info.resources)?)
+    let (own, of_executor) = (taken(&task.resources)?, taken(&info.resources)?);
+    no_mixed_revocables(&(&own + &of_executor))
+        .prefixed("Task and its executor mix revocable and non-revocable resources: ")?;
+    ports_apart(&own, &of_executor)
 }
 
 fn custom_executor(info: &ExecutorInfo) -> Validity {
