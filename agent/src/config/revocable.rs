@@ -27,8 +27,8 @@ pub struct Revocable {
     #[arg(long, default_value = "15secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = HEADING)]
     pub oversubscribed_resources_interval: DurationMs,
-    /// Longest grace period of a revocable container that the agent evicts. The task that needs its
-    /// resources waits for it
+    /// Longest grace period of a preemptible job's task, and of a revocable container that the
+    /// agent evicts. The task that needs its resources waits for it
     #[arg(long, default_value = "30secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = HEADING)]
     pub max_eviction_grace_period: DurationMs,

@@ -2,7 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
-use caprock_model::task::is_job_runner;
+use caprock_model::task::{eviction_priority, is_job_runner};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
@@ -210,7 +210,7 @@ impl Agent {
         grace: DurationMs,
         cause: KillCause,
     ) {
-        let now = self.now;
+        let (now, longest) = (self.now, self.config.max_eviction_grace_period);
         let Some(owner) = self.frameworks.get_mut(framework) else {
             return;
         };
@@ -226,6 +226,13 @@ impl Agent {
             || (is_evicted && is_job_runner(framework.as_str()));
         let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
             return;
+        };
+        // Any stop of a preemptible task may be one for which another job waits.
+        let is_preemptible = eviction_priority(framework.as_str(), &task.info).is_some();
+        let grace = if is_preemptible {
+            grace.min(longest)
+        } else {
+            grace
         };
         let Some(process) = &mut task.process else {
             return;

@@ -41,7 +41,7 @@ pub(crate) struct Executor {
     /// Why the main task of an ordered pod is being killed. It is not checkpointed, so after an
     /// agent restart the task is reported as killed.
     pub sidecar_failure: Option<String>,
-    /// When a drain no longer waits for the tasks of an ordered pod.
+    /// When a drain or an eviction no longer waits for the tasks of an ordered pod.
     pub stop_by: Option<Millis>,
     pub connection: Option<ConnectionId>,
     /// Whether the executor survived an agent restart and has not resubscribed yet.

@@ -7,7 +7,7 @@
 //! Whatever stops the pod, its tasks stop in the reverse order, each when the later ones have
 //! exited.
 
-use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, label_of};
+use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, eviction_priority, label_of};
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
@@ -136,13 +136,15 @@ impl Agent {
         let policy = policy.filter(|_| order.last() == Some(&id));
         let grace = found.tasks.get(&id).map(|it| self.kill_grace(it, policy));
         let mut grace = grace.unwrap_or_default();
-        // The longest grace period of a drain is for all tasks together.
-        let longest = self.drain.and_then(|drain| drain.config.max_grace_period);
+        // The longest grace periods of a drain and of a preemptible job are for all tasks together.
+        let of_drain = self.drain.and_then(|drain| drain.config.max_grace_period);
+        let mut tasks = found.tasks.values();
+        let of_job = tasks.find_map(|it| eviction_priority(framework.as_str(), &it.info));
+        let of_job = of_job.map(|_| self.config.max_eviction_grace_period);
+        let longest = of_drain.iter().map(DurationMs::from).chain(of_job).min();
         let now = self.now;
         if let (Some(longest), Some(found)) = (longest, self.executor_mut(framework, executor)) {
-            let deadline = *found
-                .stop_by
-                .get_or_insert(now + DurationMs::from(&longest));
+            let deadline = *found.stop_by.get_or_insert(now + longest);
             grace = grace.min(deadline - now).max(DurationMs::ZERO);
         }
         self.kill_process(framework, &id, grace, KillCause::Requested);

@@ -4,7 +4,7 @@
 //! exited: the ports, the network and the persistent volumes. Its label makes the agent start the
 //! containers in order and end them together, so the runner only has to follow the main task.
 
-use caprock_model::task::{DRAIN_LAST_LABEL, INIT_LABEL, START_ORDER_LABEL};
+use caprock_model::task::{DRAIN_LAST_LABEL, INIT_LABEL, PRIORITY_LABEL, START_ORDER_LABEL};
 use caprock_model::{Name, Quantities, Resources, Scalar};
 use caprock_proto::mesos::v1::offer::operation::LaunchGroup;
 use caprock_proto::mesos::v1::volume::{Mode, Source, source};
@@ -17,7 +17,7 @@ use super::{AssignedPorts, Place, container, select_scalars, volumes};
 use crate::job::Job;
 use crate::spec::{Sidecar, Spec, Volume};
 
-/// The label of the main task with the resources of the whole group.
+/// The label of the main task with the resources of the whole group, which older leaders read.
 pub(super) const RESOURCES: &str = "caprock_job_resources";
 /// The least CPUs and memory that an executor may have, and disk space for a job that names none.
 const EXECUTOR: [(&str, f64); 3] = [("cpus", 0.01), ("mem", 32.0), ("disk", 32.0)];
@@ -78,6 +78,10 @@ pub(crate) fn launch(
         let labels = labels.iter().filter(|(_, is_set)| *is_set);
         let labels = labels
             .map(|(key, _)| label(key, "true".to_owned()))
+            .chain(
+                spec.preemptible
+                    .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
+            )
             .collect();
         tasks.push(TaskInfo {
             name: format!("{}.{}", spec.name, sidecar.name),
