@@ -155,8 +155,10 @@ async fn a_service_survives_the_leader_and_is_started_again_when_it_dies() -> Re
     // Otherwise an alert would report that the job framework gets no offers.
     let leader = cluster.leader().await;
     let metrics = wire::get(&cluster.masters[leader].address(), "/metrics").await?;
-    let offers = r#"events_total{framework="jobs",framework_id="caprock-jobs-1",type="offers"}"#;
-    assert!(metrics.text().contains(offers), "{}", metrics.text());
+    let text = metrics.text();
+    let mut lines = text.lines().filter(|it| it.contains(r#"framework="jobs""#));
+    let suppressed = lines.find(|it| it.starts_with("caprock_master_framework_role_suppressed"));
+    assert!(suppressed.is_some_and(|it| it.ends_with(" 1.0")), "{text}");
     cluster.kill_leader().await;
     running(&cluster, 1).await;
     let pid = read().trim().parse().expect("a pid");

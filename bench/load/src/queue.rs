@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use caprock_jobs::bare::BareQueue;
 use caprock_jobs::queue::{Order, Rules};
 use caprock_jobs::spec::Span;
 use caprock_jobs::{Jobs, Spec, Submission};
 use caprock_model::{Millis, Resources};
-use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bench::{Bench, Kind};
@@ -25,9 +25,9 @@ const OPERATIONS: [&str; 13] = [
     "submit all one by one",
     "status of one job",
     "list all jobs",
-    "first offer",
-    "offer that fits one job",
-    "offer that fits no job",
+    "first round",
+    "round with room for one job",
+    "round with room for no job",
     "drain, FCFS with backfill",
     "drain, SJF",
     "drain, fair",
@@ -67,6 +67,10 @@ fn specs(count: usize, cpus: f64) -> Vec<Spec> {
     (0..count).map(spec).collect()
 }
 
+fn one_cpu() -> Result<Resources> {
+    Ok(Resources::parse("cpus:1;mem:1024", "*")?)
+}
+
 fn cpu_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
     let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let started = now();
@@ -92,27 +96,17 @@ fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
         all.try_for_each(|spec| submit(&mut jobs, vec![spec.clone()], spec.name).map(drop))
     });
     result?;
-    let total = Resources::parse("cpus:16;mem:65536", "*")?.counts();
-    jobs.set_agents(
-        (0..AGENTS)
-            .map(|n| (format!("a{n}"), total.clone()))
-            .collect(),
-    );
-    let (status, result) = cpu_time(|| jobs.detail("job-1"));
+    let mut queue = BareQueue::new(jobs, NOW, AGENTS, &one_cpu()?);
+    let (status, result) = cpu_time(|| queue.jobs.detail("job-1"));
     result?;
-    let (list, _) = cpu_time(|| jobs.list(false));
-    let mut offer = |cpus: f64| {
-        let resources = Resources::parse(&format!("cpus:{cpus};mem:1024"), "*")?;
-        let offer = Offer {
-            agent_id: "a1".into(),
-            resources: resources.allocated_to("jobs").to_protos(),
-            ..Offer::default()
-        };
-        let (time, _) = cpu_time(|| (jobs.offers(NOW, vec![offer]), jobs.take_effects()));
-        anyhow::Ok(time)
-    };
-    let (first, fitting, small) = (offer(1.0)?, offer(1.0)?, offer(0.5)?);
-    ensure!(jobs.load() == (size - 2, 2), "exactly two jobs must start");
+    let (list, _) = cpu_time(|| queue.jobs.list(false));
+    let (first, started) = cpu_time(|| queue.place(NOW));
+    let (small, _) = cpu_time(|| queue.place(NOW));
+    let started = started?;
+    ensure!(started.len() == AGENTS.min(size), "the agents must fill");
+    queue.finish(NOW, &started[0]);
+    let (fitting, result) = cpu_time(|| queue.place(NOW));
+    result?;
     let mut times = vec![together, separately, status, list, first, fitting, small];
     let mut different = specs(size, 1.0);
     for (seconds, spec) in (1..).zip(different.iter_mut().rev()) {
@@ -126,7 +120,7 @@ fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
     Ok(times[..].try_into()?)
 }
 
-/// Returns the CPU time for running a whole queue, with one offer for each job.
+/// Returns the CPU time for running a whole queue, with one round for each job.
 fn drain(specs: Vec<Spec>, order: Order) -> Result<Duration> {
     let (mut jobs, size) = (Jobs::default(), specs.len());
     jobs.set_rules(Rules {
@@ -140,41 +134,22 @@ fn drain(specs: Vec<Spec>, order: Order) -> Result<Duration> {
     };
     jobs.submit(NOW, submission)?;
     jobs.take_effects();
-    let offer = Offer {
-        agent_id: "a1".into(),
-        resources: Resources::parse("cpus:1;mem:1024", "*")?
-            .allocated_to("jobs")
-            .to_protos(),
-        ..Offer::default()
-    };
-    let (time, ()) = cpu_time(|| {
+    let mut queue = BareQueue::new(jobs, NOW, 1, &one_cpu()?);
+    let (time, result) = cpu_time(|| {
         for _ in 0..size {
-            jobs.offers(NOW, vec![offer.clone()]);
-            let accepts = jobs
-                .take_effects()
-                .calls
-                .into_iter()
-                .filter_map(|call| call.accept);
-            let launches = accepts
-                .flat_map(|it| it.operations)
-                .filter_map(|it| it.launch);
-            for task in launches.flat_map(|launch| launch.task_infos) {
-                let status = TaskStatus {
-                    task_id: task.task_id,
-                    state: TaskState::TaskFinished.into(),
-                    ..TaskStatus::default()
-                };
-                jobs.update(NOW, &status);
+            for task in queue.place(NOW)? {
+                queue.finish(NOW, &task);
             }
-            jobs.tick(NOW);
         }
+        anyhow::Ok(())
     });
-    ensure!(jobs.load() == (0, 0), "all jobs must finish");
+    result?;
+    ensure!(queue.jobs.load() == (0, 0), "all jobs must finish");
     Ok(time)
 }
 
 /// Launches tasks on two clusters in turn, one of which has jobs that are too large to start. That
-/// is the worst case: the runner has no share, so it is offered all free resources first.
+/// is the worst case: the runner has no share, so it has the first turn on all free resources.
 async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
     let mut benches = Vec::new();
     for count in [0, jobs] {

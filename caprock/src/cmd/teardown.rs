@@ -31,7 +31,7 @@ pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
             ..Call::default()
         };
         operator.call(call).await?;
-        if framework.id().starts_with("caprock-jobs-") {
+        if caprock_model::task::is_job_runner(framework.id()) {
             eprintln!(
                 "note: the job runner restarts these tasks; 'caprock job cancel' stops a job"
             );

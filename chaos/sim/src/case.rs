@@ -38,6 +38,8 @@ pub struct Case {
     pub snapshot_every: usize,
     /// Whether agents lend revocable resources.
     pub lends: bool,
+    /// Whether agents have GPUs, for which gangs compete.
+    pub has_gpus: bool,
 }
 
 /// The parts of a seed's scenario to keep.
@@ -56,10 +58,11 @@ impl Case {
     pub fn of(seed: u64) -> Self {
         let mut case = Self::without_lending(seed);
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
+        jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
         case
     }
 
-    /// Returns the scenario of a seed without guarantees or revocable resources.
+    /// Returns the scenario of a seed without guarantees, GPUs or revocable resources.
     pub fn without_lending(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
         let pace = if rng.chance(75) {
@@ -85,6 +88,7 @@ impl Case {
             job_requests: Vec::new(),
             snapshot_every,
             lends: false,
+            has_gpus: false,
         };
         case.faults = fault::plan(&case, &mut Rng::new(seed, 2));
         case.operations = operator::plan(&case, &mut Rng::new(seed, 3));

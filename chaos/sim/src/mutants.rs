@@ -78,7 +78,12 @@ pub fn all() -> Vec<Mutant> {
         (Fault::SkipCanaries, "has an unpromoted version"),
         (Fault::RollBackEarly, "was accepted, but"),
         (Fault::KeepSurplus, "the instances are"),
-        (Fault::KeepOffers, "holds the offer"),
+        (Fault::KeepAgents, "the runner keeps agent"),
+        (Fault::IgnoreRefusedClaims, "its claim was refused"),
+        (Fault::ChargeWholeAgents, "a job that fits"),
+        (Fault::IgnoreParentGuarantee, "a job that fits"),
+        (Fault::NeverRescind, "a job that fits"),
+        (Fault::RepeatGangs, "repeats work"),
         (Fault::ForgetClaims, "has its data on"),
         (Fault::ForgetUsage, "is not in the log"),
         (Fault::IgnoreUsage, "has no usage"),
@@ -133,8 +138,12 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
         Fault::EvictAnyone => specs.iter().any(|spec| spec.priority > 0),
         Fault::EvictInVain => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),
         Fault::ReclaimBeyondGuarantee => case.lends && is_contended,
-        Fault::SplitGangs => specs.iter().any(|spec| spec.gang),
-        _ => !specs.is_empty() && !is_contended,
+        Fault::ChargeWholeAgents | Fault::IgnoreParentGuarantee | Fault::NeverRescind => {
+            case.has_gpus
+        }
+        Fault::KeepAgents | Fault::IgnoreRefusedClaims => is_contended || case.has_gpus,
+        Fault::SplitGangs | Fault::RepeatGangs => specs.iter().any(|spec| spec.gang),
+        _ => !specs.is_empty() && !is_contended && !case.has_gpus,
     }
 }
 
@@ -152,6 +161,10 @@ fn likely_seed(mutant: Mutant) -> u64 {
         (Fault::IgnoreUsage, _) => 74,
         (Fault::ReclaimBeyondGuarantee, _) => 93,
         (Fault::IgnoreStateQuota, "was admitted") => 109,
+        (Fault::IgnoreRefusedClaims, _) => 20,
+        (Fault::IgnoreParentGuarantee, _) => 39,
+        (Fault::RepeatGangs, _) => 149,
+        (Fault::ChargeWholeAgents, _) => 150,
         (Fault::KeepSurplus, _) => 223,
         (Fault::IgnoreParallel, _) => 705,
         _ => 0,

@@ -23,6 +23,7 @@ pub enum Operation {
     SetQuota { role: &'static str, cpus: u64 },
     RemoveQuota { role: &'static str },
     SetGuarantee { cpus: u64, mem: u64 },
+    SetGpuQuota { limit: Option<u64>, guarantee: u64 },
     SetWeight { role: &'static str, weight: u64 },
     Reserve { agent: usize, role: &'static str },
     Unreserve { agent: usize, role: &'static str },
@@ -136,11 +137,11 @@ fn persistent_volume() -> Vec<Resource> {
     resources
 }
 
-fn quota(role: &str, cpus: Option<u64>, guarantees: &[(&str, u64)]) -> Call {
+fn quota(role: &str, limit: Option<(&str, u64)>, guarantees: &[(&str, u64)]) -> Call {
     let scalar = |value: u64| value::Scalar {
         value: value as f64,
     };
-    let limits = cpus.map(|cpus| ("cpus".to_owned(), scalar(cpus)));
+    let limits = limit.map(|(name, amount)| (name.to_owned(), scalar(amount)));
     let config = QuotaConfig {
         role: role.to_owned(),
         limits: limits.into_iter().collect(),
@@ -173,12 +174,17 @@ impl World {
 
         let none = Call::default();
         match operation {
-            O::SetQuota { role, cpus } => Some(quota(role, Some(cpus), &[])),
+            O::SetQuota { role, cpus } => Some(quota(role, Some(("cpus", cpus)), &[])),
             O::RemoveQuota { role } => Some(quota(role, None, &[])),
             O::SetGuarantee { cpus, mem } => Some(quota(
                 crate::lending::OWNER,
                 None,
                 &[("cpus", cpus), ("mem", mem)],
+            )),
+            O::SetGpuQuota { limit, guarantee } => Some(quota(
+                crate::jobs::GPU_ROLE,
+                limit.map(|it| ("gpus", it)),
+                &[("gpus", guarantee)],
             )),
             O::SetWeight { role, weight } => {
                 let weight_infos = vec![WeightInfo {

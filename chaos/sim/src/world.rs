@@ -131,6 +131,7 @@ impl World {
             case,
         }
         .with_lending()
+        .with_gpus()
     }
 
     /// Runs the fault phase, the quiet phase and the final checks.

@@ -104,7 +104,7 @@ fn stale_update_of_a_returning_agent_does_not_revive_a_lost_task() {
 }
 
 #[test]
-fn job_runner_declines_the_offer_of_a_failed_accept() {
+fn job_runner_recovers_from_a_failed_launch() {
     run(3_000_001_656);
 }
 
@@ -129,7 +129,7 @@ fn kill_by_a_deposed_job_runner_is_not_a_violation() {
 }
 
 #[test]
-fn job_runner_repeats_a_failed_revive() {
+fn job_runner_recovers_from_a_failed_call() {
     run(1_798_263_000_000_000_564);
 }
 

@@ -29,6 +29,15 @@ pub struct Grant {
     pub resources: Resources,
 }
 
+/// An agent that a cycle has left free, because jobs come before the framework that wants it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobsTurn {
+    /// The agent.
+    pub agent: AgentId,
+    /// The roles of those jobs.
+    pub roles: Vec<Role>,
+}
+
 /// Why a framework was not offered an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
@@ -135,7 +144,9 @@ impl fmt::Display for Reason {
             }
             Reason::Constraints => "the framework's offer constraints exclude the agent",
             Reason::TaskFailed => "a task of the framework has just failed on the agent",
-            Reason::Earmarked => "the agent is kept for a job for which tasks were evicted there",
+            Reason::Earmarked => {
+                "the agent is kept for a job: tasks were evicted, or a gang is starting"
+            }
             Reason::AlreadyOffered => {
                 "only shared volumes are free, and the framework already has an offer for them"
             }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 
-use crate::allocation::{Grant, Tally};
+use crate::allocation::{Grant, JobsTurn, Tally};
 use crate::awake::Awake;
 use crate::book::Book;
 use crate::cycle::{Candidate, Cycle};
@@ -35,6 +35,7 @@ pub struct Allocator {
     book: Book,
     agents: BTreeMap<AgentId, Agent>,
     awake: Awake,
+    turns: Vec<JobsTurn>,
 }
 
 impl Allocator {
@@ -45,6 +46,7 @@ impl Allocator {
             total: Quantities::new(),
             agents: BTreeMap::new(),
             awake: Awake::default(),
+            turns: Vec::new(),
             options,
         }
     }
@@ -94,6 +96,16 @@ impl Allocator {
     /// Returns an agent's free resources as known to this allocator.
     pub fn available(&self, agent: &AgentId) -> Option<&Resources> {
         Some(&self.agents.get(agent)?.supply.available)
+    }
+
+    /// Returns the free, unreserved, non-revocable amounts on all agents.
+    pub fn free(&self) -> Quantities {
+        self.book.free()
+    }
+
+    /// Returns the agents that the last cycle has left to jobs.
+    pub fn take_turns(&mut self) -> Vec<JobsTurn> {
+        std::mem::take(&mut self.turns)
     }
 
     fn count_free(&mut self, resources: &Resources, sign: i64) {
@@ -221,6 +233,7 @@ impl Allocator {
                 self.awake.visited(id, prospect, &agent.supply.available);
             }
         }
+        self.turns = outcome.turns;
         outcome.grants
     }
 
@@ -235,6 +248,7 @@ impl Allocator {
             agent.keep(rest);
             self.awake.visited(id, prospect, &agent.supply.available);
         }
+        self.turns = outcome.turns;
         outcome.grants
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::{FrameworkId, Quantities, Resources, Role};
+use caprock_model::{FrameworkId, Quantities, Resources, Role, Scalar};
 
 use crate::allocation::Tally;
 use crate::clients::Clients;
@@ -63,7 +63,7 @@ impl Book {
     }
 
     /// Returns the role's slot, adding the role if it is new.
-    fn require(&mut self, role: &Role) -> u32 {
+    pub(crate) fn require(&mut self, role: &Role) -> u32 {
         if let Some(number) = self.by_name.get(role) {
             return *number;
         }
@@ -84,6 +84,37 @@ impl Book {
         }
         self.by_name.insert(role.clone(), number);
         number
+    }
+
+    /// Returns the top-level node of a role, adding the role if it is new.
+    pub(crate) fn require_top(&mut self, role: &Role) -> u32 {
+        let number = self.require(role);
+        self.roles[number as usize].top
+    }
+
+    /// Returns the free, unreserved, non-revocable amounts on all agents.
+    pub(crate) fn free(&self) -> Quantities {
+        let amounts = self.dimensions.names().iter().zip(self.quotas.free());
+        amounts
+            .map(|(name, amount)| (name.clone(), Scalar(*amount)))
+            .collect()
+    }
+
+    /// Returns whether any of these amounts would go towards a guarantee that is not met.
+    pub(crate) fn is_owed(&self, role: &str, wanted: &Quantities) -> bool {
+        let top = self.tree.top_of(role);
+        top.filter(|top| self.quotas.is_missing(*top))
+            .is_some_and(|top| {
+                let mut places = wanted.iter().filter_map(|it| self.dimensions.place(it.0));
+                places.any(|at| self.quotas.balance(top, at).1 > 0)
+            })
+    }
+
+    /// Returns whether the jobs of a role get these amounts before the frameworks of another role.
+    /// As in a cycle, guarantees come first and shares second.
+    pub(crate) fn precedes(&self, role: &str, wanted: &Quantities, other: &str) -> bool {
+        (self.is_owed(role, wanted) && !self.is_owed(other, wanted))
+            || self.tree.compare_roles(role, other).is_lt()
     }
 
     /// Adds or replaces a role with all its frameworks.

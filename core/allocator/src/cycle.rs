@@ -2,11 +2,15 @@
 //! over the agents: guarantees first, then fair shares. In each pass, every agent is offered to the
 //! roles in share order, and within a role to the frameworks in share order. Frameworks that have
 //! just had their turn on the agent go last.
+//!
+//! Jobs receive no offers. If waiting jobs come before the framework that would get an agent, the
+//! cycle leaves the agent free, and reports that it is their [`JobsTurn`].
 
-use caprock_model::lending::lendable;
-use caprock_model::{Quantities, Resources};
+use std::collections::BTreeMap;
 
-use crate::allocation::{Grant, Reason};
+use caprock_model::{Quantities, Resources, Role};
+
+use crate::allocation::{Grant, JobsTurn, Reason};
 use crate::awake::Prospect;
 use crate::book::Book;
 use crate::entitlement::{is_allocatable, receivable};
@@ -58,6 +62,10 @@ pub(crate) struct Cycle<'a> {
     unsettled_amounts: Vec<i64>,
     /// The frameworks that go last on the current agent.
     deferred: Vec<Owner>,
+    /// The agents that are left to jobs, each with its position and its free resources.
+    turns: Vec<(usize, Resources, JobsTurn)>,
+    /// What those agents add to the share of each role until the end of the cycle.
+    expected: BTreeMap<Role, Quantities>,
     charged: Vec<i64>,
     amounts: Vec<i64>,
     watch: Option<&'a mut Watch>,
@@ -67,6 +75,7 @@ pub(crate) struct Cycle<'a> {
 /// prospect.
 pub(crate) struct Outcome {
     pub(crate) grants: Vec<Grant>,
+    pub(crate) turns: Vec<JobsTurn>,
     pub(crate) rest: Vec<Resources>,
     pub(crate) prospects: Vec<Prospect>,
 }
@@ -96,6 +105,8 @@ impl<'a> Cycle<'a> {
             unsettled: Vec::new(),
             unsettled_amounts: Vec::new(),
             deferred: Vec::new(),
+            turns: Vec::new(),
+            expected: BTreeMap::new(),
             charged: Vec::new(),
             amounts: Vec::new(),
             watch: None,
@@ -127,8 +138,17 @@ impl<'a> Cycle<'a> {
             self.share_out(at);
             self.settle();
         }
+        for (role, amounts) in std::mem::take(&mut self.expected) {
+            self.shift_share(&role, &amounts, -1);
+        }
+        let mut turns = Vec::new();
+        for (at, free, turn) in self.turns {
+            (self.rest[at], self.prospects[at]) = (free, Prospect::Granted);
+            turns.push(turn);
+        }
         Outcome {
             grants: self.grants,
+            turns,
             rest: self.rest,
             prospects: self.prospects,
         }
@@ -184,11 +204,58 @@ impl<'a> Cycle<'a> {
                 continue;
             }
             match self.judge(pass, owner, at) {
+                Ok(_) if self.leave_to_jobs(pass, None, at) => {}
                 Ok(resources) => self.give(owner, at, &resources),
                 Err(reason) if pass == Pass::Fair => self.refuse(owner, at, reason),
                 Err(_) => {}
             }
         }
+    }
+
+    /// Sets an agent aside if any waiting jobs come before the `next` framework, and returns
+    /// whether they do. All of them come before a framework that has had its turn, which is `None`.
+    fn leave_to_jobs(&mut self, pass: Pass, next: Option<Owner>, at: usize) -> bool {
+        let agent = &self.candidates[at].supply.id;
+        let waiting = self.restrictions.waiting_jobs(agent);
+        if waiting.is_empty() {
+            return false;
+        }
+        let (book, free) = (&*self.book, self.rest[at].quantities());
+        let comes_first = |(role, used): &&(Role, Quantities)| {
+            let Some(next) = next else { return true };
+            let state = &book.roles[next.role as usize];
+            if state.role != *role {
+                return book.precedes(role, &free, &state.role);
+            }
+            let expected = self.expected.get(role).cloned().unwrap_or_default();
+            book.dimensions.share_of(&(expected + used)) < state.clients.share(next.client)
+        };
+        let ahead = waiting.iter().filter(comes_first).map(|(role, _)| role);
+        let ahead = ahead.filter(|role| pass == Pass::Fair || book.is_owed(role, &free));
+        let roles: Vec<Role> = ahead.cloned().collect();
+        let first = roles.iter().min_by(|a, b| book.tree.compare_roles(a, b));
+        let Some(first) = first.cloned() else {
+            return false;
+        };
+        // Otherwise the jobs would get the first turn on every agent of this cycle.
+        self.shift_share(&first, &free, 1);
+        *self.expected.entry(first).or_default() += &free;
+        let turn = JobsTurn {
+            agent: agent.clone(),
+            roles,
+        };
+        let free = std::mem::take(&mut self.rest[at]);
+        self.turns.push((at, free, turn));
+        true
+    }
+
+    fn shift_share(&mut self, role: &Role, amounts: &Quantities, sign: i64) {
+        let book = &mut *self.book;
+        let number = book.require(role);
+        let mut change = book.dimensions.known(amounts);
+        change.iter_mut().for_each(|amount| *amount *= sign);
+        let leaf = book.roles[number as usize].leaf;
+        book.tree.adjust(leaf, &book.dimensions, &change, 0);
     }
 
     fn has_had_turn(&self, owner: Owner, at: usize, offered: &Resources) -> bool {
@@ -227,6 +294,7 @@ impl<'a> Cycle<'a> {
                     self.deferred.push(owner);
                     continue;
                 }
+                Ok(_) if self.leave_to_jobs(pass, Some(owner), at) => return,
                 Ok(resources) => self.give(owner, at, &resources),
             }
             let top = self.book.roles[role as usize].top;
@@ -282,9 +350,8 @@ impl<'a> Cycle<'a> {
         let mut offered =
             self.portions
                 .offer(client.capabilities, minimum, &terms, &mut self.random)?;
-        if let Some(room) = &agent.lent_idle {
-            let granted = lendable(&agent.available) - &lendable(&self.rest[at]);
-            offered = lending::trim(&offered, &client.id, &(room.clone() - &granted));
+        if agent.lends_idle {
+            offered = lending::trim(&offered);
             if !is_allocatable(&offered, minimum.unwrap_or(terms.min_allocatable)) {
                 return Err(Reason::BelowMinimum);
             }
@@ -300,7 +367,7 @@ impl<'a> Cycle<'a> {
         if !faults::is(Fault::GrantTwice) {
             take(&mut self.rest[at], resources);
         }
-        if self.candidates[at].supply.lent_idle.is_some() {
+        if self.candidates[at].supply.lends_idle {
             self.rest[at] -= lending::counterpart(resources);
         }
         self.prospects[at] = Prospect::Granted;

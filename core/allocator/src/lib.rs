@@ -28,7 +28,9 @@
 //! `condition`, `entitlement`, `portions`, `lending` and `restrictions` decide what may be offered.
 //! `policy` and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain`
 //! are the entry points that run a cycle. `awake` tracks the agents that are worth a visit.
+//! `accounts` and `vacancy` apply the same rules to the claims of jobs.
 
+mod accounts;
 mod allocation;
 mod allocator;
 mod awake;
@@ -51,8 +53,10 @@ mod shuffle;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod vacancy;
 
-pub use allocation::{Allocation, Grant, Reason, Tally};
+pub use accounts::{Accounts, RoleUsage, Shortage};
+pub use allocation::{Allocation, Grant, JobsTurn, Reason, Tally};
 pub use allocator::Allocator;
 pub use condition::{AgentCondition, AgentFacts};
 pub use entitlement::is_allocatable;
@@ -63,3 +67,4 @@ pub use request::{
     AgentSupply, FrameworkDemand, Options, Quota, Request, RoleDemand, Surroundings,
 };
 pub use restrictions::{Restrictions, Unrestricted};
+pub use vacancy::{Holder, Vacancy, cap_unreserved};

@@ -188,6 +188,22 @@ impl Quotas {
         accumulate(&mut self.free, change);
     }
 
+    /// Moves amounts between the free resources and a role's consumption, outside a cycle.
+    pub(crate) fn transfer(&mut self, top: u32, amounts: &[i64], is_taken: bool) {
+        let negated: Vec<i64> = amounts.iter().map(|amount| -amount).collect();
+        let (consumed, free) = match is_taken {
+            true => (amounts, &negated[..]),
+            false => (&negated[..], amounts),
+        };
+        self.consume(top, consumed);
+        self.change_free(free);
+    }
+
+    /// Returns the total of free resources.
+    pub(crate) fn free(&self) -> &[i64] {
+        &self.free
+    }
+
     /// Returns whether any role has a guarantee. Free resources need to be tracked only then.
     pub(crate) fn has_guarantees(&self) -> bool {
         !self.guaranteed.is_empty()

@@ -85,9 +85,8 @@ pub struct AgentSupply {
     pub is_remote: bool,
     /// The agent's capabilities.
     pub capabilities: AgentCapabilities,
-    /// Set if the revocable part of `available` includes the agent's idle resources. It holds the
-    /// amounts that the job runner can take without displacing its own revocable tasks.
-    pub lent_idle: Option<Quantities>,
+    /// Whether the revocable part of `available` includes the agent's idle resources.
+    pub lends_idle: bool,
 }
 
 impl AgentSupply {
@@ -99,7 +98,7 @@ impl AgentSupply {
             has_gpus: false,
             is_remote: false,
             capabilities: AgentCapabilities::ALL,
-            lent_idle: None,
+            lends_idle: false,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Restrictions on offers that are not part of a [`Request`](crate::Request). The caller supplies
 //! the facts, and this module applies them for both allocation and explanations.
 
-use caprock_model::{AgentId, FrameworkId, Resource, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Quantities, Resource, Resources, Role};
 
 use crate::allocation::Reason;
 
@@ -25,10 +25,17 @@ pub trait Restrictions {
         false
     }
 
-    /// Returns whether the agent is earmarked for another framework or role.
-    fn is_kept_from(&self, framework: &FrameworkId, role: &Role, agent: &AgentId) -> bool {
-        let _ = (framework, role, agent);
+    /// Returns whether the agent is kept for a job, and so is offered to no framework.
+    fn is_kept(&self, agent: &AgentId) -> bool {
+        let _ = agent;
         false
+    }
+
+    /// Returns the roles whose waiting jobs have not had their turn on the agent, each with the
+    /// amounts that its jobs use.
+    fn waiting_jobs(&self, agent: &AgentId) -> &[(Role, Quantities)] {
+        let _ = agent;
+        &[]
     }
 
     /// Returns whether the framework has an unexpired filter that covers these resources, given in
@@ -91,7 +98,7 @@ pub(crate) fn reason_against(
     if known.has_to_wait(framework, agent) {
         return Some(Reason::TaskFailed);
     }
-    if known.is_kept_from(framework, role, agent) {
+    if known.is_kept(agent) {
         return Some(Reason::Earmarked);
     }
     // A shared volume stays free while it is offered, so it does not justify another offer to a

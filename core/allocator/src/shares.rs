@@ -83,6 +83,16 @@ impl Dimensions {
         }
     }
 
+    /// Converts amounts to a vector, without those whose name has no position.
+    pub(crate) fn known(&self, amounts: &Quantities) -> Vec<i64> {
+        self.names.iter().map(|name| amounts.of(name).0).collect()
+    }
+
+    /// Returns the dominant share of these amounts.
+    pub(crate) fn share_of(&self, amounts: &Quantities) -> f64 {
+        self.dominant(&self.known(amounts))
+    }
+
     pub(crate) fn dominant(&self, amounts: &[i64]) -> f64 {
         let mut largest: f64 = 0.0;
         for (amount, total) in amounts.iter().zip(&self.totals) {

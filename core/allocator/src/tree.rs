@@ -152,6 +152,30 @@ impl Tree {
         self.nodes[leaf as usize].top
     }
 
+    /// Returns the top-level node of a role, if any role exists under it.
+    pub(crate) fn top_of(&self, role: &str) -> Option<u32> {
+        let name = role.split('/').next()?;
+        self.nodes[ROOT as usize].children.get(name).copied()
+    }
+
+    /// Compares two roles by the shares of the nodes at which their paths part. A role that is not
+    /// in the tree has no share.
+    pub(crate) fn compare_roles(&self, one: &str, other: &str) -> Ordering {
+        let paths = [one, other].map(|role| role.split('/').chain([DIRECT]));
+        let [one, other] = paths;
+        let mut at = Some(ROOT);
+        for (left, right) in one.zip(other) {
+            let child = |name| self.nodes[at? as usize].children.get(name).copied();
+            if left != right {
+                let share = |name| child(name).map(|it| self.nodes[it as usize].standing.share());
+                let [left, right] = [left, right].map(|name| share(name).unwrap_or(0.0));
+                return left.total_cmp(&right);
+            }
+            at = child(left);
+        }
+        Ordering::Equal
+    }
+
     /// Returns a role's own allocation, excluding its subroles.
     pub(crate) fn standing(&self, leaf: u32) -> &Standing {
         &self.nodes[leaf as usize].standing

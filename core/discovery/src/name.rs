@@ -4,7 +4,6 @@ use caprock_registry::Framework;
 
 /// The name of the job runner's framework.
 pub(crate) const JOBS: &str = "jobs";
-const JOBS_ID_PREFIX: &str = "caprock-jobs-";
 const LABEL_MAX: usize = 63;
 
 /// The labels of a name from right to left, so that the names below it follow it in a sorted map.
@@ -26,7 +25,7 @@ pub(crate) fn label(name: &str) -> String {
 }
 
 pub(crate) fn is_job_runner(framework: &Framework) -> bool {
-    framework.id.starts_with(JOBS_ID_PREFIX)
+    caprock_model::task::is_job_runner(&framework.id)
 }
 
 /// Returns the key of a framework. Dots in its name separate labels.

@@ -19,9 +19,9 @@ pub(crate) fn explain(cluster: &ClusterView, id: &AgentId) -> Option<AgentAnswer
         true => candidates(cluster, id, agent),
         false => Vec::new(),
     };
-    let lending = match agent.supply.lent_idle {
-        Some(_) => " It lends its idle resources, so revocable tasks may be using free ones.",
-        None => "",
+    let lending = match agent.supply.lends_idle {
+        true => " It lends its idle resources, so revocable tasks may be using free ones.",
+        false => "",
     };
     Some(AgentAnswer {
         agent_id: id.to_string(),

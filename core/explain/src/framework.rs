@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_allocator::{AgentSupply, Explanation, Reason, Request, Verdict};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, limits, line};
@@ -11,6 +12,9 @@ use crate::answer::{
 };
 use crate::restrictions::Known;
 use crate::view::{ClusterView, FrameworkView, OfferView, Refusal};
+
+const JOB_RUNNER: &str = "This is the job runner, which claims resources and needs no offers. \
+                          'caprock job list' says why jobs wait.";
 
 pub(crate) fn explain(cluster: &ClusterView, id: &FrameworkId) -> Option<FrameworkAnswer> {
     let framework = cluster.frameworks.get(id)?;
@@ -32,7 +36,10 @@ pub(crate) fn explain(cluster: &ClusterView, id: &FrameworkId) -> Option<Framewo
     Some(FrameworkAnswer {
         framework_id: id.to_string(),
         name: framework.name.clone(),
-        summary: summary(cluster, framework, &roles, offers.len()),
+        summary: match is_job_runner(id) {
+            true => JOB_RUNNER.to_owned(),
+            false => summary(cluster, framework, &roles, offers.len()),
+        },
         connected: framework.connected,
         roles,
         offers: offers

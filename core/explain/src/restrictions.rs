@@ -52,9 +52,8 @@ impl Restrictions for Known<'_> {
         !waiting.is_empty() && waiting.contains(&(framework.clone(), agent.clone()))
     }
 
-    fn is_kept_from(&self, framework: &FrameworkId, role: &Role, agent: &AgentId) -> bool {
-        let holder = self.cluster.earmarks.get(agent);
-        holder.is_some_and(|holder| (&holder.0, &holder.1) != (framework, role))
+    fn is_kept(&self, agent: &AgentId) -> bool {
+        self.cluster.kept.contains(agent)
     }
 
     fn has_refused(

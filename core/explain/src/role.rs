@@ -31,7 +31,7 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
     let quota = quota_line(cluster, role);
     Some(RoleAnswer {
         role: role.to_string(),
-        summary: summary(&frameworks),
+        summary: summary(&frameworks) + &waiting_jobs(cluster, role),
         weight: known.map_or(1.0, |known| known.weight),
         share: explained.as_ref().map_or_else(
             || own_share(cluster, role),
@@ -104,6 +104,20 @@ fn summary(frameworks: &[FrameworkInRole]) -> String {
         (_, wanting, getting) => format!(
             "{wanting} of its frameworks want offers; the next allocation cycle would make offers \
              to {getting} of them."
+        ),
+    }
+}
+
+/// Describes the waiting jobs of a role, which need no offers.
+fn waiting_jobs(cluster: &ClusterView, role: &Role) -> String {
+    if !cluster.job_roles.contains(role) {
+        return String::new();
+    }
+    let text = " Jobs are waiting in this role; 'caprock job list' says why.".to_owned();
+    match cluster.kept.len() {
+        0 => text,
+        agents => format!(
+            "{text} Agents kept for a gang, or for a job for which tasks were evicted: {agents}."
         ),
     }
 }

@@ -64,7 +64,7 @@ pub fn simulate(
     if start.forget_refusals {
         before.refusals.clear();
         before.turns.clear();
-        before.earmarks.clear();
+        before.kept.clear();
     }
     let mut after = before.clone();
     for set in sets {

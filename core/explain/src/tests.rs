@@ -27,7 +27,8 @@ fn cluster() -> ClusterView {
         refusals: Vec::new(),
         turns: BTreeMap::new(),
         waiting: BTreeSet::new(),
-        earmarks: BTreeMap::new(),
+        kept: BTreeSet::new(),
+        job_roles: BTreeSet::new(),
         options: Options::default(),
     };
     for name in ["a1", "a2"] {

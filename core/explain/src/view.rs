@@ -31,8 +31,10 @@ pub struct ClusterView {
     /// The frameworks that are throttled on an agent because a task failed there right after
     /// launch.
     pub waiting: BTreeSet<(FrameworkId, AgentId)>,
-    /// The only framework and role that each earmarked agent is offered to.
-    pub earmarks: BTreeMap<AgentId, (FrameworkId, Role)>,
+    /// The agents that are kept for jobs.
+    pub kept: BTreeSet<AgentId>,
+    /// The roles in which jobs are waiting.
+    pub job_roles: BTreeSet<Role>,
     /// The allocation options.
     pub options: Options,
 }

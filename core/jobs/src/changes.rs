@@ -26,7 +26,8 @@ pub enum Change {
         tasks: usize,
         reason: String,
         for_job: Option<JobId>,
-        by_agent: bool,
+        /// Whether something else needs the resources. Otherwise a gang has stopped itself.
+        is_preemption: bool,
     },
 }
 
@@ -62,6 +63,7 @@ struct EvictionFields {
     number: u32,
     reason: String,
     for_job: Option<JobId>,
+    for_role: Option<IgnoredAny>,
     #[serde(default)]
     by_agent: bool,
 }
@@ -122,14 +124,16 @@ impl Write<'_> {
                 && let Some(after) = eviction(Some(&record.value[..]))
                 && eviction((self.stored)(&record.key)).is_none_or(|it| it.number < after.number)
             {
+                let is_preemption =
+                    after.for_job.is_some() || after.for_role.is_some() || after.by_agent;
                 *counts
-                    .entry((id, after.reason, after.for_job, after.by_agent))
+                    .entry((id, after.reason, after.for_job, is_preemption))
                     .or_default() += 1;
             }
         }
         counts
             .into_iter()
-            .filter_map(|((id, reason, for_job, by_agent), tasks)| {
+            .filter_map(|((id, reason, for_job, is_preemption), tasks)| {
                 Some((
                     id,
                     self.label(id)?,
@@ -137,7 +141,7 @@ impl Write<'_> {
                         tasks,
                         reason,
                         for_job,
-                        by_agent,
+                        is_preemption,
                     },
                 ))
             })

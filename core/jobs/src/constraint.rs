@@ -1,6 +1,8 @@
 //! Placement constraints such as `rack == r1, r2` and `hostname != db-*`.
 
-use std::collections::BTreeMap;
+use caprock_proto::mesos::v1::AgentInfo;
+
+use crate::cluster::attribute;
 
 /// A condition on one attribute of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,15 +44,15 @@ impl Constraint {
         })
     }
 
-    /// Returns whether the attributes satisfy the constraint. An agent without the attribute
+    /// Returns whether an agent satisfies the constraint. An agent without the attribute
     /// matches only `!=`.
-    pub fn matches(&self, attributes: &BTreeMap<String, String>) -> bool {
-        let value = attributes.get(&self.attribute);
-        let is_match = |value: &String| {
+    pub fn matches(&self, agent: &AgentInfo) -> bool {
+        let value = attribute(agent, &self.attribute);
+        let is_match = |value: &str| {
             let mut patterns = self.patterns.iter();
             patterns.any(|pattern| glob(pattern, value) || is_same_number(pattern, value))
         };
-        value.is_some_and(is_match) != self.negated
+        value.as_deref().is_some_and(is_match) != self.negated
     }
 }
 
@@ -65,9 +67,9 @@ impl Constraints {
         Self(parsed.collect())
     }
 
-    pub fn matches(&self, attributes: &BTreeMap<String, String>) -> bool {
+    pub fn matches(&self, agent: &AgentInfo) -> bool {
         let all = self.0.as_ref();
-        all.is_some_and(|all| all.iter().all(|one| one.matches(attributes)))
+        all.is_some_and(|all| all.iter().all(|one| one.matches(agent)))
     }
 }
 
@@ -104,10 +106,17 @@ fn glob(pattern: &str, text: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn agent(attributes: &str) -> AgentInfo {
+        AgentInfo {
+            hostname: "web-7.example".to_owned(),
+            attributes: caprock_model::attribute::parse(attributes).unwrap(),
+            ..AgentInfo::default()
+        }
+    }
+
     #[test]
     fn constraints_match_lists_and_wildcards() {
-        let agent = [("rack", "r1"), ("hostname", "web-7.example")];
-        let agent = BTreeMap::from(agent.map(|(name, value)| (name.into(), value.into())));
+        let agent = agent("rack:r1");
         for (text, expected) in [
             ("rack == r1", true),
             ("rack==r2, r1", true),
@@ -128,8 +137,7 @@ mod tests {
     #[test]
     fn numeric_attributes_match_as_they_were_written() {
         let text = "kernel:5.10;generation:2.0;row:07;model:1e3;serial:12345678901234567890";
-        let agent = caprock_model::attribute::parse(text).unwrap();
-        let agent = crate::cluster::attributes("host", &agent);
+        let agent = agent(text);
         let matches = |text: &str| Constraint::parse(text).unwrap().matches(&agent);
         for (name, value) in text.split(';').filter_map(|pair| pair.split_once(':')) {
             assert!(matches(&format!("{name} == {value}")), "{name}");

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
@@ -391,8 +391,6 @@ pub struct Run {
     pub previous: Option<Live>,
     /// Tasks that were killed and are not terminal yet.
     pub stopping: Vec<Live>,
-    /// When the queued run was first matched against offers.
-    pub considered_at: Option<Millis>,
 }
 
 impl Run {
@@ -445,6 +443,8 @@ pub struct Eviction {
     pub reason: String,
     /// The job that needs the resources, if that is the reason.
     pub for_job: Option<JobId>,
+    /// The role whose frameworks need the resources for their guarantee, if that is the reason.
+    pub for_role: Option<String>,
     /// Whether the agent evicted the task to reclaim revocable resources.
     pub by_agent: bool,
 }
@@ -483,16 +483,11 @@ pub struct Live {
     pub number: u32,
     pub task: String,
     pub agent: Agent,
-    /// The task's resources, including the number of its ports.
-    pub resources: Quantities,
-    /// The revocable part of `resources`.
-    pub borrowed: Quantities,
-    /// The reserved part of `resources`.
-    pub reserved: Quantities,
+    /// All resources of the task and its sidecars, in allocated form.
+    pub resources: Resources,
     /// The task's ports, in the order of `$PORT0`, `$PORT1`.
     pub ports: Vec<u64>,
     pub named_ports: BTreeMap<String, u64>,
-    /// Whether it holds persistent volumes, which are not in `resources`.
     pub has_volumes: bool,
     pub has_sidecars: bool,
     pub state: TaskState,
@@ -532,6 +527,11 @@ impl Live {
     pub fn ran_for(&self, now: Millis) -> DurationMs {
         let since = self.running_since;
         since.map_or(DurationMs::ZERO, |since| now.since(since))
+    }
+
+    /// Returns whether the task uses revocable resources.
+    pub fn borrows(&self) -> bool {
+        self.resources.iter().any(Resource::is_revocable)
     }
 
     /// Returns when contact with the task was lost.

@@ -2,33 +2,30 @@
 
 mod actions;
 mod agents;
-mod borrowing;
 mod canaries;
 mod capacity;
 mod claims;
 mod classes;
 mod drain_plan;
-mod earmarks;
 mod end;
 mod eviction;
 mod explain;
 mod fairness;
 mod gangs;
-mod gathering;
-mod guarantees;
+mod invariants;
 mod lanes;
-mod offers;
+mod launch;
+mod need;
 mod pauses;
 mod phases;
-mod placement;
 mod plan;
-mod preemption;
 mod ready;
 mod reconcile;
 mod restore;
 mod roles;
 mod rollout;
 mod room;
+mod round;
 mod routing;
 mod schedules;
 mod sizes;
@@ -36,19 +33,18 @@ mod spread;
 mod status;
 mod submit;
 mod surplus;
-mod usage;
 mod versions;
-mod victims;
 mod wall_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use caprock_leader::JobCall;
 use caprock_model::faults::{self, Fault};
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
-use crate::cluster::{Guarantee, Host, Quota};
+use crate::cluster::Hosts;
 use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
@@ -80,10 +76,14 @@ pub struct Record {
     pub value: Vec<u8>,
 }
 
-/// The result of a step. The caller writes the records atomically, then makes the calls.
+/// The result of a step. The caller writes the records atomically, then makes the calls, and
+/// then sends the claims. In that order, no successor of a task is launched unless its kill is in
+/// the log, which a new leader needs to tell the tasks of a run apart.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Effects {
     pub records: Vec<Record>,
+    /// The claims for resources, followed by the demand if it has changed.
+    pub claims: Vec<JobCall>,
     pub calls: Vec<Call>,
 }
 
@@ -106,6 +106,18 @@ pub(crate) struct Learnt {
     pub at: Millis,
 }
 
+/// The state of the services.
+#[derive(Clone, Debug, Default)]
+struct Services {
+    unfinished: BTreeSet<JobId>,
+    /// When each service has to be evaluated again.
+    rollouts: BTreeSet<(Millis, JobId)>,
+    /// The volume claims, by service name and instance index.
+    claims: BTreeMap<(String, Index), Claim>,
+    /// The routes of the active services, as they are stored.
+    routes: BTreeMap<JobId, Published>,
+}
+
 /// The state of the job runner.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
@@ -113,30 +125,14 @@ pub struct Jobs {
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
     fairness: fairness::Fairness,
-    /// The volume claims, by service name and instance index.
-    claims: BTreeMap<(String, Index), Claim>,
-    /// The routes of the active services, as they are stored.
-    routes: BTreeMap<JobId, Published>,
 
-    /// Agents by ID.
-    hosts: BTreeMap<String, Host>,
-    /// False until the caller has described the agents.
-    hosts_known: bool,
-    /// Whether the state of an agent or the reachability of a task changed since the last tick.
-    hosts_changed: bool,
-    /// The quotas, by role.
-    quotas: BTreeMap<String, Quota>,
-    /// The guarantees of all roles, including those without jobs.
-    guarantees: BTreeMap<String, Guarantee>,
+    hosts: Hosts,
+    queue: ready::Queue,
+    services: Services,
+    evictions: eviction::Evictions,
     roles: roles::Roles,
     sizes: sizes::Sizes,
     limits: QueueLimits,
-    /// No gang may hold offers before this time.
-    gather_from: Option<Millis>,
-    /// The offers that are held for a gang.
-    gathering: Option<gathering::Gathering>,
-    preemption: preemption::Preemption,
-    earmarks: earmarks::Earmarks,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
@@ -145,8 +141,6 @@ pub struct Jobs {
     keys: BTreeSet<(String, JobId)>,
     /// The last service or schedule of each name.
     updatable: BTreeMap<String, JobId>,
-    /// Unfinished services.
-    services: BTreeSet<JobId>,
     /// Pairs of an unfinished job and a job that waits for it.
     dependents: BTreeSet<(JobId, JobId)>,
     /// Pairs of a schedule and an unfinished job that it started.
@@ -154,19 +148,6 @@ pub struct Jobs {
     finished: BTreeSet<(Option<Millis>, JobId)>,
     finished_runs: usize,
     unfinished_runs: usize,
-    /// Runs that can start now.
-    ready: BTreeSet<(JobId, Index)>,
-    /// The batch jobs with runs in `ready`, in the order of each policy and by class.
-    lanes: lanes::Lanes,
-    classes: classes::Classes,
-    /// A lower bound of the resources that any batch run in `ready` needs, or `None` if it must be
-    /// recomputed.
-    smallest: Option<Quantities>,
-    /// What batch tasks have freed on each agent since its last launch, and by when all of it
-    /// should have been offered.
-    freed: BTreeMap<String, (Millis, Quantities)>,
-    /// Runs that wait for the end of a backoff.
-    delayed: BTreeSet<(Millis, JobId, Index)>,
     /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
     /// The next start of each schedule.
@@ -175,17 +156,12 @@ pub struct Jobs {
     wall_offset: Option<DurationMs>,
     /// The sum of the leader's pauses.
     paused: DurationMs,
-    /// When each service has to be evaluated again.
-    rollouts: BTreeSet<(Millis, JobId)>,
-    /// When the next task reaches its `lost_after`.
-    next_lost: Option<Millis>,
 
     /// Records that changed since the last [`Effects`].
     changed: BTreeSet<Key>,
     calls: Vec<Call>,
-    /// Whether a run became ready, so that previously declined offers are needed again.
-    revive: bool,
-    /// Why the runner receives no offers; empty if it does.
+    claims: Vec<JobCall>,
+    /// Why the runner cannot launch tasks; empty if it can.
     trouble: String,
     /// The jobs whose records cannot be read, each with the keys of those records. Only
     /// [`Jobs::restore_disabled`] sets this field.
@@ -202,7 +178,7 @@ impl Jobs {
         let is_idle = |job: &Job| {
             job.phase.is_finished() || (job.is_scheduled() && job.phase == Phase::Active)
         };
-        !self.live.is_empty() || !self.ready.is_empty() || !self.jobs.values().all(is_idle)
+        !self.live.is_empty() || !self.queue.ready.is_empty() || !self.jobs.values().all(is_idle)
     }
 
     /// Returns whether jobs are run, and not only listed and cancelled.
@@ -212,7 +188,9 @@ impl Jobs {
 
     /// Returns the numbers of waiting and of running tasks.
     pub fn load(&self) -> (usize, usize) {
-        let waiting = self.ready.len() + self.delayed.len();
+        let (ready, delayed) = (&self.queue.ready, &self.queue.delayed);
+        let only_delayed = delayed.iter().filter(|it| !ready.contains(&(it.1, it.2)));
+        let waiting = ready.len() + only_delayed.count();
         (waiting, self.live.len())
     }
 
@@ -223,11 +201,14 @@ impl Jobs {
 
     /// Records a new subscription. The caller has to call [`Jobs::reconcile`] next.
     pub fn subscribed(&mut self) {
-        self.revive = false;
-        self.roles.subscribed();
-        self.forget_offers();
         self.trouble.clear();
         self.calls.clear();
+        self.claims.clear();
+    }
+
+    /// Records that the subscription has ended. Nothing is placed until the next one.
+    pub(crate) fn unsubscribed(&mut self) {
+        self.queue.is_open = false;
     }
 
     /// Records why the runner cannot launch tasks, for the status of waiting jobs.
@@ -251,36 +232,34 @@ impl Jobs {
     /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
         self.fairness.now = now;
-        self.freed.retain(|_, (until, _)| now < *until);
         if self.disabled.is_some() {
             return;
         }
-        while let Some((at, id, index)) = self.delayed.first().copied()
+        while let Some((at, id, index)) = self.queue.delayed.first().copied()
             && at <= now
         {
-            self.delayed.pop_first();
+            self.queue.delayed.pop_first();
             self.make_ready(id, index);
             self.wake_service(id);
         }
         self.start_scheduled(now);
-        if self.hosts_changed || self.next_lost.is_some_and(|at| at <= now) {
+        let is_lost = self.hosts.next_lost.is_some_and(|at| at <= now);
+        if self.hosts.are_known && (self.hosts.have_changed || is_lost) {
             self.review_agents(now);
         }
         self.advance_rollouts(now);
-        self.review_gathering(now);
-        self.preempt(now);
+        self.place_queue(now);
     }
 
     /// Returns when [`Jobs::tick`] has to be called next.
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
-            self.delayed.first().map(|(at, ..)| *at),
+            self.queue.delayed.first().map(|(at, ..)| *at),
             self.starts.first().map(|(at, _)| self.steady_time(*at)),
-            self.rollouts.first().map(|(at, _)| now.max(*at)),
-            self.next_lost,
-            self.gathering.as_ref().map(|gathering| gathering.until),
-            self.earmarks.renew_at,
-            self.hosts_changed.then_some(now),
+            self.services.rollouts.first().map(|(at, _)| now.max(*at)),
+            self.hosts.next_lost,
+            self.needs_round().then_some(now),
+            (self.hosts.are_known && self.hosts.have_changed).then_some(now),
         ];
         let next = times.into_iter().flatten().min();
         next.filter(|_| self.disabled.is_none())
@@ -292,9 +271,11 @@ impl Jobs {
         self.end_step();
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
-        self.request_offers();
-        let calls = std::mem::take(&mut self.calls);
-        Effects { records, calls }
+        Effects {
+            records,
+            claims: std::mem::take(&mut self.claims),
+            calls: std::mem::take(&mut self.calls),
+        }
     }
 
     fn record(&self, key: &Key) -> Record {
@@ -307,7 +288,7 @@ impl Jobs {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));
                 version.map(Stored::encode)
             }
-            Key::Routes(id) => self.routes.get(id).map(Stored::encode),
+            Key::Routes(id) => self.services.routes.get(id).map(Stored::encode),
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
@@ -362,8 +343,10 @@ impl Jobs {
             self.finished_runs += job.runs.len();
         } else {
             self.unfinished_runs += job.runs.len();
-            self.preemption.note(&job);
-            self.services.extend(job.is_service().then_some(id));
+            self.evictions.note(&job);
+            self.services
+                .unfinished
+                .extend(job.is_service().then_some(id));
             self.children
                 .extend(job.started_by.map(|parent| (parent, id)));
         }
@@ -382,7 +365,8 @@ impl Jobs {
             }
             match run.not_before {
                 Some(at) => {
-                    self.delayed.insert((at, id, index));
+                    self.queue.delayed.insert((at, id, index));
+                    ready.extend(job.spec.gang.then_some(index));
                 }
                 None => ready.push(index),
             }
@@ -396,7 +380,7 @@ impl Jobs {
     fn dequeue(&mut self, id: JobId, index: Index) {
         self.remove_ready(id, index);
         if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
-            self.delayed.remove(&(at, id, index));
+            self.queue.delayed.remove(&(at, id, index));
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The job runner behind `caprock job`: a queue for batch jobs, and a supervisor for services.
 //!
-//! It is an ordinary Mesos scheduler written as a pure state machine. Time, offers and status
-//! updates are inputs, and each step produces [`Effects`]: records for the replicated log, then
-//! calls to the master. `master/src/jobs` runs it in the leader.
+//! It is a part of the leader, written as a pure state machine. Time, status updates and the
+//! allocator's [`Supply`](caprock_leader::Supply) are inputs, and each step produces [`Effects`]:
+//! records for the replicated log, then claims and calls. `master/src/jobs` adds the I/O. To
+//! operators its tasks belong to the framework `jobs`, which receives no offers.
 //!
 //! ```text
 //!   submit, cancel ──┐                 ┌──► records ──► the log, on all members
-//!   offers, updates ─┼──► Jobs ────────┤
-//!   time ────────────┘   jobs, runs    └──► calls, once the records are written
+//!   supply, updates ─┼──► Jobs ────────┤
+//!   time ────────────┘   jobs, runs    └──► claims and calls, once the records are written
 //! ```
 //!
 //! State that must survive a failover is written before the runner acts on it. Launches are not
@@ -16,10 +17,10 @@
 //! its record is written, so every task is always in the registry or in a record.
 //!
 //! Reading order: [`spec`] and `check` (what users submit), [`job`] (its state), `record` (the
-//! stored format), [`queue`] (order and placement), `jobs` (the state machine), [`session`] (its
-//! steps in a leader), [`view`] (API responses). [`simulation`] replays a workload through the
-//! queue to compare its policies.
+//! stored format), `jobs` (the state machine), `jobs/round` (placement and eviction), [`session`]
+//! (its steps in a leader), [`view`] (API responses).
 
+pub mod bare;
 pub mod changes;
 mod check;
 pub mod cluster;
@@ -37,7 +38,6 @@ mod revision;
 pub mod routes;
 mod schema;
 pub mod session;
-pub mod simulation;
 pub mod spec;
 mod synonyms;
 mod task;

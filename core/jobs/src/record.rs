@@ -501,6 +501,9 @@ struct EvictionRecord {
     reason: String,
     #[serde(default, skip_serializing_if = "is_default")]
     for_job: Option<u64>,
+    /// Older leaders ignore this field, which only changes how the eviction is described.
+    #[serde(default, skip_serializing_if = "is_default")]
+    for_role: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     by_agent: bool,
 }
@@ -533,6 +536,7 @@ impl Stored for Run {
                 number: eviction.number,
                 reason: eviction.reason.clone(),
                 for_job: eviction.for_job,
+                for_role: eviction.for_role.clone(),
                 by_agent: eviction.by_agent,
             }),
         }
@@ -555,6 +559,7 @@ impl Stored for Run {
                 number: eviction.number,
                 reason: eviction.reason,
                 for_job: eviction.for_job,
+                for_role: eviction.for_role,
                 by_agent: eviction.by_agent,
             }),
             ..Self::default()

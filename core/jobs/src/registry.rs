@@ -1,17 +1,16 @@
-//! The runner as a framework: its description, and its tasks, agents and quota in the registry.
+//! The runner as a framework: its description, its tasks, and the leader's contact with agents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_leader::LeaderView;
-use caprock_model::role::ancestors;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources};
+use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 use caprock_registry::{Agent, Map, PackedStatus, Registry, Task};
 
-use crate::cluster::{self, Guarantee, Host, HostState, Quota};
+use crate::cluster::Silence;
 use crate::{Jobs, KnownTask};
 
 /// The runner's failover timeout. A new leader subscribes immediately, so it expires only if the
@@ -83,123 +82,73 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
     live.chain(unreachable).chain(completed).collect()
 }
 
-/// Tracks the agent data that was last passed to the runner, so that only changes are passed again.
+/// Tracks since when the leader has had no contact with each agent.
 #[derive(Debug, Default)]
 pub struct AgentTracker {
-    known: BTreeMap<AgentId, (Arc<Agent>, Option<Millis>)>,
-    /// The cluster at the last refresh.
-    seen: Option<(Registry, LeaderView)>,
+    silence: Silence,
+    /// When the silent agents had last attached, and which ping they had missed.
+    contacts: BTreeMap<AgentId, Contact>,
 }
 
+type Contact = (Option<Millis>, Option<Millis>);
+
 impl AgentTracker {
-    /// Passes the changed agents and the quotas to the runner.
+    /// Passes the supply and the silent agents to the runner.
     pub fn refresh(
         &mut self,
         jobs: &mut Jobs,
         (registry, view): (&Registry, &LeaderView),
         now: Millis,
     ) {
-        let framework = FrameworkId::from(jobs.framework_id());
         let now = jobs.running_time(now);
-        let ids = self.changed(registry, view).unwrap_or_else(|| {
-            let removed = self.known.keys().filter(|id| registry.agent(id).is_none());
-            let present = registry.agents().map(|agent| &agent.id);
-            present.chain(removed).cloned().collect()
-        });
-        let mut changes = Vec::new();
-        for id in ids {
-            let Some(agent) = registry.agent(&id) else {
-                changes.extend(self.known.remove(&id).map(|_| (id.to_string(), None)));
+        let (mut silence, mut contacts) = (Silence::new(), BTreeMap::new());
+        let absent = not_among(&view.supply.agents, &view.connected_agents);
+        for id in absent.chain(view.silent_agents.keys()) {
+            let agent = registry.agent(id);
+            let Some((agent, since)) = agent.zip(agent.and_then(|it| silent_since(it, view, now)))
+            else {
                 continue;
             };
-            let known = self.known.get(&id);
-            let earlier = known.and_then(|(_, since)| *since);
-            let earlier = earlier.filter(|_| !self.had_contact(agent, view));
-            let silent_since = silent_since(agent, view, now).map(|since| earlier.unwrap_or(since));
-            let seen = self.seen.as_ref();
-            if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since)
-                && seen.is_some_and(|(_, before)| {
-                    before.agent_health.get(&id) == view.agent_health.get(&id)
-                })
-            {
-                continue;
-            }
-            let host = Host {
-                conditions: condition_kinds(view, &id),
-                lending: view.lending(&id).unwrap_or_default(),
-                ..host(agent, &framework, jobs.default_role(), silent_since)
-            };
-            changes.push((id.to_string(), Some(host)));
-            self.known.insert(id, (Arc::clone(agent), silent_since));
+            let times = [&view.attached_at, &view.silent_agents].map(|it| it.get(id).copied());
+            let contact = (times[0], times[1]);
+            let before = self.contacts.get(id);
+            let earlier = self.silence.get(id).copied();
+            let earlier =
+                earlier.filter(|_| !before.is_some_and(|it| had_contact(agent, *it, contact)));
+            silence.insert(id.clone(), earlier.unwrap_or(since));
+            contacts.insert(id.clone(), contact);
         }
-        self.seen = Some((registry.clone(), view.clone()));
-        jobs.update_hosts(changes);
-        refresh_quotas(jobs, registry, &framework);
-    }
-
-    /// Returns whether the agent has attached, or answered an overdue ping, since the last refresh.
-    /// That restarts `lost_after`, even if the contact has been lost again.
-    fn had_contact(&self, agent: &Agent, view: &LeaderView) -> bool {
-        let Some((_, before)) = &self.seen else {
-            return false;
-        };
-        let id = &agent.id;
-        let attached_at = view.attached_at.get(id);
-        let has_attached = attached_at.is_some() && attached_at != before.attached_at.get(id);
-        let missed_at = before.silent_agents.get(id);
-        let has_answered = missed_at.is_some() && missed_at != view.silent_agents.get(id);
-        // The leader also drops the missed pings of an agent that it marks unreachable.
-        has_attached || has_answered && agent.is_reachable()
-    }
-
-    /// Returns the agents that have changed since the last refresh, or `None` if any may have.
-    fn changed(&self, registry: &Registry, view: &LeaderView) -> Option<BTreeSet<AgentId>> {
-        let (earlier, before) = self.seen.as_ref()?;
-        if view.mass_loss.is_some() != before.mass_loss.is_some() {
-            return None;
-        }
-        let mut changed = registry.agent_changes_since(earlier)?;
-        add_differences(
-            &before.connected_agents,
-            &view.connected_agents,
-            &mut changed,
-        );
-        add_differences(&before.waiting_agents, &view.waiting_agents, &mut changed);
-        add_differences(&before.attached_at, &view.attached_at, &mut changed);
-        add_differences(&before.agent_health, &view.agent_health, &mut changed);
-        add_differences(&before.silent_agents, &view.silent_agents, &mut changed);
-        Some(changed)
+        (self.silence, self.contacts) = (silence.clone(), contacts);
+        jobs.set_supply(Arc::clone(&view.supply));
+        jobs.set_silence(silence);
     }
 }
 
-/// Adds the agents that are in only one of two versions of a map, or have different values.
-fn add_differences<V: PartialEq>(
-    old: &Map<AgentId, V>,
-    new: &Map<AgentId, V>,
-    changed: &mut BTreeSet<AgentId>,
-) {
-    if old.ptr_eq(new) {
-        return;
-    }
-    let mut old = old.iter().peekable();
-    for (id, value) in new {
-        // The versions share most entries, whose IDs need not be read.
-        if old.next_if(|(other, _)| std::ptr::eq(*other, id)).is_some() {
-            continue;
-        }
-        while let Some((removed, _)) = old.next_if(|(other, _)| *other < id) {
-            changed.insert(removed.clone());
-        }
-        if old.next_if(|(other, _)| *other == id) != Some((id, value)) {
-            changed.insert(id.clone());
-        }
-    }
-    changed.extend(old.map(|(removed, _)| removed.clone()));
+/// Returns whether an agent has attached, or answered an overdue ping, between two refreshes. That
+/// restarts `lost_after`, even if the contact has been lost again.
+fn had_contact(agent: &Agent, before: Contact, (attached_at, missed_at): Contact) -> bool {
+    let has_attached = attached_at.is_some() && attached_at != before.0;
+    let has_answered = before.1.is_some() && before.1 != missed_at;
+    // The leader also drops the missed pings of an agent that it marks unreachable.
+    has_attached || has_answered && agent.is_reachable()
 }
 
-fn condition_kinds(view: &LeaderView, agent: &AgentId) -> Vec<String> {
-    let conditions = view.conditions(agent).iter();
-    conditions.map(|condition| condition.kind.clone()).collect()
+/// Returns the agents that are not connected, in one pass over both maps.
+fn not_among<'a, V>(
+    all: &'a Map<AgentId, V>,
+    connected: &'a Map<AgentId, ()>,
+) -> impl Iterator<Item = &'a AgentId> {
+    // Usually every agent is connected. If the sizes are equal by chance, the next refresh differs.
+    let count = if all.size() == connected.size() {
+        0
+    } else {
+        all.size()
+    };
+    let mut connected = connected.keys().peekable();
+    all.keys().take(count).filter(move |id| {
+        while connected.next_if(|other| other < id).is_some() {}
+        connected.next_if_eq(id).is_none()
+    })
 }
 
 /// Returns when contact with an agent was lost, or `now` if the leader does not know the time.
@@ -223,85 +172,17 @@ fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis>
     }
 }
 
-fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option<Millis>) -> Host {
-    let (volumes, total) = agent
-        .total
-        .non_revocable()
-        .partition(Resource::is_persistent_volume);
-    let others = agent.used_by.iter().filter(|(id, _)| *id != framework);
-    let foreign: Resources = others.map(|(_, used)| used).sum();
-    let lent_to_others = foreign.revocable().quantities();
-    let foreign = foreign
-        .non_revocable()
-        .unallocated()
-        .filter(|it| !it.is_persistent_volume());
-    let mut host = Host {
-        attributes: cluster::attributes(&agent.info.hostname, &agent.info.attributes),
-        state: match (agent.drain.is_some(), agent.may_be_offered()) {
-            (true, _) => HostState::Draining,
-            (_, false) => HostState::Inactive,
-            (_, true) => HostState::Active,
-        },
-        silent_since,
-        volumes,
-        lent_to_others,
-        ..Host::default()
-    };
-    let has_reservations = !total.iter().all(Resource::is_unreserved);
-    let resources = (total, foreign);
-    host.set_share(role, &resources);
-    host.reservations = has_reservations.then_some(resources);
-    host
-}
-
-/// Passes on the quotas of all roles, because a plan may be for a role that has no jobs yet.
-fn refresh_quotas(jobs: &mut Jobs, registry: &Registry, framework: &FrameworkId) {
-    let roles = registry
-        .quotas()
-        .map(|(role, _)| (role.as_str(), Quantities::new()));
-    let mut foreign: BTreeMap<&str, Quantities> = roles.collect();
-    if !foreign.is_empty() {
-        let others = registry.frameworks().filter(|other| other.id != *framework);
-        for (role, amounts) in others.flat_map(|other| &other.charged) {
-            for role in ancestors(role).chain([role.as_str()]) {
-                foreign.entry(role).and_modify(|sum| *sum += amounts);
-            }
-        }
-    }
-    let (mut quotas, mut guarantees) = (Vec::new(), BTreeMap::new());
-    for (role, quota) in registry.quotas() {
-        let foreign = foreign.remove(role.as_str()).unwrap_or_default();
-        // The allocator honours only the guarantees of top-level roles.
-        if !quota.guarantees.is_empty() && !role.contains('/') {
-            let (amounts, foreign) = (quota.guarantees.clone(), foreign.clone());
-            guarantees.insert(role.to_string(), Guarantee { amounts, foreign });
-        }
-        let (role, limits) = (role.to_string(), quota.limits.clone());
-        quotas.push(Quota {
-            role,
-            limits,
-            foreign,
-        });
-    }
-    jobs.set_quotas(quotas);
-    jobs.set_guarantees(guarantees);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_added_removed_and_changed_entries_differ() {
-        let entries = ["b", "c", "e", "f", "g", "h"].map(|id| (AgentId::from(id), 1));
-        let old: Map<AgentId, i32> = entries.into_iter().collect();
-        let mut new = old.remove("b").remove("e").remove("h");
-        for (id, value) in [("a", 1), ("d", 1), ("f", 2), ("g", 1)] {
-            new.insert_mut(id.into(), value);
-        }
-        let mut changed = BTreeSet::new();
-        add_differences(&old, &new, &mut changed);
-        let changed: String = changed.iter().map(AgentId::as_str).collect();
-        assert_eq!(changed, "abdefh");
+    fn only_unconnected_agents_are_examined() {
+        let map = |ids: &str| -> Map<AgentId, ()> {
+            ids.chars().map(|id| (id.to_string().into(), ())).collect()
+        };
+        let (all, connected) = (map("bcefgh"), map("acdg"));
+        let absent: String = not_among(&all, &connected).map(AgentId::as_str).collect();
+        assert_eq!(absent, "befh");
     }
 }

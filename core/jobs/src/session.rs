@@ -11,9 +11,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use caprock_leader::LeaderView;
-use caprock_model::{DurationMs, FrameworkId, Millis};
-use caprock_proto::mesos::v1::OfferId;
+use caprock_leader::{JobCall, LeaderView, Reply};
+use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
+use caprock_proto::mesos::v1::TaskStatus;
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};
 use caprock_registry::Registry;
 
@@ -49,6 +49,13 @@ impl Default for Intervals {
             subscribe: DurationMs::from_secs(5),
         }
     }
+}
+
+/// Returns the IDs of the tasks that a claim launches, for [`Session::answered`].
+pub fn task_ids(call: &JobCall) -> Vec<String> {
+    call.tasks()
+        .map(|task| task.task_id.value.clone())
+        .collect()
 }
 
 /// The jobs, and the state of their framework's subscription.
@@ -95,8 +102,10 @@ impl Session {
             return None;
         }
         self.subscribe_at = now + self.intervals.subscribe;
+        let framework_info = self.jobs.subscription();
         Some(call::Subscribe {
-            framework_info: self.jobs.subscription(),
+            suppressed_roles: framework_info.roles.clone(),
+            framework_info,
             ..call::Subscribe::default()
         })
     }
@@ -112,17 +121,19 @@ impl Session {
     pub fn framework_removed(&mut self, now: Millis) {
         self.subscribe_at = now;
         self.jobs.framework_removed(now);
+        self.jobs.unsubscribed();
     }
 
     /// Records that the event stream has closed.
     pub fn disconnected(&mut self) {
         self.is_subscribed = false;
-        self.jobs.forget_offers();
+        self.jobs.unsubscribed();
     }
 
     /// Returns when the next step is due if no request or event arrives.
     pub fn next_step(&self, now: Millis, cluster: &impl Cluster) -> Millis {
         let next = match self.is_subscribed {
+            true if self.jobs.waits_for(&cluster.view().supply) => now,
             true => self.reconcile_at.min(self.refresh_at),
             false if self.needs_subscription(cluster) => self.subscribe_at,
             false => now + self.intervals.agents,
@@ -140,11 +151,11 @@ impl Session {
         events: impl IntoIterator<Item = Arc<Event>>,
     ) -> Vec<T> {
         self.adopt_after_restore(now, cluster);
-        let mut requests = requests.into_iter().peekable();
-        // A cluster without jobs does not pay for a second copy of its agents.
-        let is_due = now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy());
-        if requests.peek().is_some() || is_due {
+        if now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy()) {
             self.refresh(now, cluster);
+        } else {
+            self.jobs.set_common_revision(cluster.common_revision());
+            self.jobs.set_supply(Arc::clone(&cluster.view().supply));
         }
         let mut results = Vec::new();
         for request in requests {
@@ -166,14 +177,19 @@ impl Session {
         if !self.is_subscribed {
             // Reconciliation after the next subscription repeats the calls that matter.
             effects.calls.clear();
+            effects.claims.clear();
         }
         effects
     }
 
-    /// Records that the leader rejected a call, which accepted these offers if it was an ACCEPT.
-    pub fn call_rejected(&mut self, now: Millis, offer_ids: Vec<OfferId>) {
-        self.jobs.decline(offer_ids);
-        self.reconcile_at = now;
+    /// Records the leader's reply to a claim of these tasks, or to any other call, which has none.
+    pub fn answered(&mut self, now: Millis, tasks: &[String], reply: &Reply) {
+        match reply {
+            Reply::Accepted | Reply::Ok => {}
+            Reply::Conflict(_) if !tasks.is_empty() => self.jobs.claim_refused(tasks),
+            // The registry shows what the call has achieved.
+            _ => self.reconcile_at = now,
+        }
     }
 
     /// Reconciles the jobs with the registry's tasks if that is due, and returns whether it was. No
@@ -194,21 +210,32 @@ impl Session {
     }
 
     fn event(&mut self, now: Millis, cluster: &impl Cluster, event: &Event) {
-        match (event.r#type(), &event.offers, &event.update) {
+        match (event.r#type(), &event.update) {
             _ if !self.is_subscribed => {}
-            (event::Type::Offers, Some(offers), _) => {
-                self.refresh(now, cluster);
-                self.jobs.offers(now, offers.offers.clone());
+            (event::Type::Update, Some(update)) => {
+                self.look_for_cause(now, cluster, &update.status);
+                self.jobs.update(now, &update.status);
             }
-            (event::Type::Update, _, Some(update)) => self.jobs.update(now, &update.status),
-            (event::Type::Error, ..) => self.disconnected(),
-            (event::Type::Rescind, ..) => {
-                if let Some(rescind) = &event.rescind {
-                    self.jobs.rescind(&rescind.offer_id);
-                }
-            }
-            // Status updates cover the remaining events.
+            (event::Type::Error, _) => self.disconnected(),
+            // An OFFERS event only causes this step. Status updates cover the remaining events.
             _ => {}
+        }
+    }
+
+    /// Finds out what is happening to the peers of a gang's task that has failed. Tasks fail when
+    /// they lose a peer, often before the end of that peer is reported.
+    fn look_for_cause(&mut self, now: Millis, cluster: &impl Cluster, status: &TaskStatus) {
+        let peers = self.jobs.peers_of_failure(status);
+        if peers.is_empty() {
+            return;
+        }
+        self.refresh(now, cluster);
+        let (registry, framework) = (cluster.registry(), self.jobs.framework_id().into());
+        for peer in peers {
+            let task = registry.task(&framework, &TaskId::from(peer.as_str()));
+            if task.is_some_and(|task| task.kill.is_some()) {
+                self.jobs.note_kill(&peer);
+            }
         }
     }
 
@@ -224,15 +251,12 @@ impl Session {
         }
     }
 
-    /// Notifies the jobs of changed agents, the quota, and the releases of the other masters.
+    /// Notifies the jobs of the supply, the silent agents, and the releases of the other masters.
     fn refresh(&mut self, now: Millis, cluster: &impl Cluster) {
         self.refresh_at = now + self.intervals.agents;
         self.jobs.set_common_revision(cluster.common_revision());
-        // Without a subscription the runner launches nothing and has no tasks to watch.
-        if self.is_subscribed {
-            let (registry, view) = (cluster.registry(), cluster.view());
-            self.agents.refresh(&mut self.jobs, (&registry, &view), now);
-        }
+        let (registry, view) = (cluster.registry(), cluster.view());
+        self.agents.refresh(&mut self.jobs, (&registry, &view), now);
     }
 
     fn reconcile(&mut self, now: Millis, cluster: &impl Cluster) {

@@ -1,4 +1,4 @@
-//! The Mesos task of a run: its ID, its description, and its share of an offer.
+//! The Mesos task of a run: its ID, its description, and its share of an agent.
 
 mod container;
 pub(crate) mod group;
@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use caprock_leader::STOP_DELAY_LABEL;
 use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
-use caprock_model::{AgentId, Amount, Millis, Name, Quantities, Ranges, Resources, Scalar};
+use caprock_model::{
+    AgentId, Amount, Millis, Name, Quantities, Ranges, Resource, Resources, Scalar,
+};
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
 use caprock_proto::mesos::v1::{
     CommandInfo, DiscoveryInfo, Environment, HealthCheck, KillPolicy, Label, Labels, Port, Ports,
@@ -80,7 +82,7 @@ fn scalars(spec: &Spec) -> Quantities {
     amounts.into_iter().collect::<Quantities>() + &group::overhead(spec)
 }
 
-/// Returns the part of an offer that can be divided among tasks: no volumes and no whole disks.
+/// Returns the resources that can be divided among tasks: no volumes and no whole disks.
 pub(crate) fn divisible(offered: &Resources) -> Resources {
     offered.filter(|entry| !entry.is_indivisible() && !entry.is_shared())
 }
@@ -192,33 +194,22 @@ pub(crate) fn add_variables(info: &mut TaskInfo, added: &[(&str, String)]) {
     }
 }
 
-/// Builds the state of a task that has just been launched.
-pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) -> Live {
-    // The resources came from an offer, or the master has validated them.
-    let resources = Resources::from_protos(&info.resources).unwrap_or_default();
-    let of_executor = info.executor.iter().flat_map(|it| &it.resources);
-    let mut disks = info
-        .resources
-        .iter()
-        .chain(of_executor)
-        .flat_map(|it| &it.disk);
-    let total = label_of(info, group::RESOURCES).and_then(|it| Quantities::parse(it).ok());
-    let resources = resources.filter(|it| !it.is_persistent_volume());
-    let own = resources.counts();
-    let total = total.unwrap_or_else(|| own.clone());
-    // Sidecars are served first, so they have the same kind of a resource if the main task has any.
-    let part = |of_main: Resources| -> Quantities {
-        let of_main = of_main.counts();
-        let amounts = of_main.iter();
-        amounts
-            .map(|(name, it)| {
-                (
-                    name.clone(),
-                    it + total.of(name).minus_clamped(own.of(name)),
-                )
-            })
-            .collect()
-    };
+/// Returns the resources of a task and of its executor.
+pub(crate) fn resources_of(info: &TaskInfo) -> Resources {
+    let of_executor = info.executor.iter().map(|it| &it.resources);
+    // The runner has built these resources, or the master has validated them.
+    let parse = |protos: &Vec<_>| Resources::from_protos(protos).unwrap_or_default();
+    of_executor.fold(parse(&info.resources), |sum, it| sum + &parse(it))
+}
+
+/// Builds the state of a task that has just been launched. `sidecars` are their resources.
+pub(crate) fn live(
+    (info, sidecars): (&TaskInfo, &Resources),
+    place: &Place,
+    agent: Agent,
+    now: Millis,
+) -> Live {
+    let resources = resources_of(info) + sidecars;
     let published = info.discovery.as_ref().and_then(|info| info.ports.as_ref());
     let published = published.map_or(&[][..], |ports| &ports.ports);
     let named = |port: &Port| Some((port.name.clone()?, u64::from(port.number)));
@@ -231,10 +222,8 @@ pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) ->
             ports => ports.iter().map(|port| port.number.into()).collect(),
         },
         named_ports: published.iter().filter_map(named).collect(),
-        borrowed: part(resources.revocable()),
-        reserved: part(resources.reserved()),
-        resources: total,
-        has_volumes: disks.any(|disk| disk.persistence.is_some()),
+        has_volumes: resources.iter().any(Resource::is_persistent_volume),
+        resources,
         has_sidecars: info.executor.is_some(),
         state: TaskState::TaskStaging,
         launched_at: now,

@@ -417,7 +417,7 @@ fn eviction_reason(job: &Job) -> Option<String> {
     evictions.find_map(|eviction| match eviction.for_job {
         Some(id) => Some(format!("tasks were evicted for job {id}")),
         None => eviction
-            .by_agent
+            .is_preemption()
             .then(|| format!("tasks were {}", eviction.reason)),
     })
 }
@@ -634,7 +634,7 @@ fn last_message(run: &Run, live: &Live) -> String {
         .filter(|_| run.failures > 0 || run.eviction.is_some());
     let before = before.filter(|_| live.number > 1);
     let before = before.map(|last| format!("previous attempt: {}", last.message));
-    let borrows = (!live.borrowed.is_empty()).then(|| "uses revocable resources".to_owned());
+    let borrows = (live.borrows()).then(|| "uses revocable resources".to_owned());
     Vec::from_iter(borrows.into_iter().chain(before)).join("; ")
 }
 

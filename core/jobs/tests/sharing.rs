@@ -5,6 +5,7 @@
 use caprock_core_testing::ClusterRig;
 use caprock_core_testing::agent::{task, with_capabilities};
 use caprock_core_testing::leader::Scheduler;
+use caprock_jobs::spec::Span;
 use caprock_jobs::view::{Detail, State};
 use caprock_jobs::{JobId, Order, Rules, Spec};
 use caprock_model::lending::Lending;
@@ -390,6 +391,233 @@ fn revocable_offer_is_rescinded_when_the_owner_uses_the_resources() {
     start(&mut rig, firm("a", 1, 1.0));
     let mut rescinded = rig.events.iter().flat_map(|it| &it.rescind);
     assert!(cpus(&rig, "a") == 1.0 && rescinded.any(|it| it.offer_id == offer.id));
+}
+
+fn gang(role: &str, count: u32, cpus: f64) -> Spec {
+    Spec {
+        gang: true,
+        ..firm(role, count, cpus)
+    }
+}
+
+#[test]
+fn gang_that_fits_its_quota_or_guarantee_starts_as_planned() {
+    type Case = (
+        &'static [(&'static str, &'static str, &'static str)],
+        u32,
+        f64,
+    );
+    let cases: [Case; 3] = [
+        (&[("a", "cpus:8", "cpus:8")], 2, 4.0),
+        (&[("a", "", "cpus:10")], 2, 5.0),
+        (&[("a", "cpus:16", ""), ("b", "cpus:16", "")], 3, 5.0),
+    ];
+    for (quotas, count, each) in cases {
+        let mut rig = ClusterRig::new(&["cpus:8;mem:4096"; 4], &Lending::default());
+        for (role, guarantees, limits) in quotas {
+            rig.set_quota(role, guarantees, limits);
+        }
+        start(&mut rig, firm("c", 1, 99.0));
+        let job = Spec {
+            one_per_agent: true,
+            ..gang("a", count, each)
+        };
+        let plan = rig.runner.jobs.clone().plan(rig.now(), vec![job.clone()]);
+        start(&mut rig, job);
+        assert_eq!(plan.unwrap()[0].unplaced, 0);
+        assert_eq!(cpus(&rig, "a"), f64::from(count) * each);
+    }
+}
+
+#[test]
+fn gang_takes_back_a_guarantee_of_gpus_that_was_lent() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:4096;gpus:4"; 2], &idle());
+    rig.guarantee("a", "gpus:6");
+    start(
+        &mut rig,
+        Spec {
+            gpus: 1,
+            ..spot("b", 16, 0.5)
+        },
+    );
+    start(
+        &mut rig,
+        Spec {
+            gpus: 3,
+            ..gang("a", 2, 1.0)
+        },
+    );
+    rig.run(30.0);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (2.0, 6));
+}
+
+#[test]
+fn urgent_gang_within_its_limit_evicts_once() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:4096"; 2], &Lending::default());
+    rig.set_quota("a", "", "cpus:10");
+    start(&mut rig, spot("b", 2, 8.0));
+    start(
+        &mut rig,
+        Spec {
+            priority: 10,
+            ..gang("a", 2, 5.0)
+        },
+    );
+    rig.run(60.0);
+    assert_eq!((cpus(&rig, "a"), rig.processes.len()), (10.0, 4));
+}
+
+#[test]
+fn role_keeps_the_gpus_of_its_guarantee_although_it_exceeds_its_cpus() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:8192;gpus:6"], &idle());
+    rig.guarantee("a", "gpus:2;cpus:2");
+    rig.guarantee("b", "gpus:2;cpus:2");
+    start(
+        &mut rig,
+        Spec {
+            gpus: 1,
+            ..spot("c", 4, 0.5)
+        },
+    );
+    start(&mut rig, spot("a", 1, 2.0));
+    start(
+        &mut rig,
+        Spec {
+            gpus: 1,
+            ..spot("a", 2, 0.5)
+        },
+    );
+    start(
+        &mut rig,
+        Spec {
+            gpus: 1,
+            ..firm("b", 2, 0.5)
+        },
+    );
+    rig.run(20.0);
+    assert_eq!(cpus(&rig, "b"), 1.0);
+    assert!(
+        stopped(&rig).iter().all(|task| !task.starts_with("a.3.")),
+        "{:?}",
+        stopped(&rig)
+    );
+}
+
+#[test]
+fn job_in_a_subrole_has_the_guarantee_and_the_limit_of_its_parent() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    start(&mut rig, spot("b", 4, 1.0));
+    rig.set_quota("a", "cpus:3", "cpus:3");
+    let role = Some("a/team".to_owned());
+    let id = start(
+        &mut rig,
+        Spec {
+            role,
+            ..firm("a", 4, 1.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "a"), cpus(&rig, "b")), (3.0, 1.0));
+    let reason = detail(&rig, id).summary.reason;
+    assert!(
+        reason.contains("quota of role 'a' limits cpus to 3"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn preemptible_tasks_yield_to_the_guarantee_of_a_framework() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    let id = start(&mut rig, spot("b", 4, 1.0));
+    rig.guarantee("a", "cpus:2");
+    rig.run(10.0);
+    assert_eq!(
+        stopped(&rig).len(),
+        0,
+        "no framework wants the guarantee yet"
+    );
+    let info = with_capabilities(&[Type::MultiRole]);
+    let roles = vec!["a".to_owned()];
+    rig.leader.subscribe(FrameworkInfo {
+        id: None,
+        roles,
+        ..info
+    });
+    rig.run(30.0);
+    let offers = rig
+        .events
+        .iter()
+        .flat_map(|it| &it.offers)
+        .flat_map(|it| &it.offers);
+    let cpus_offered: f64 = offers.map(|it| offered(it).0).sum();
+    assert_eq!(cpus_offered, 2.0, "{:#?}", rig.processes);
+    assert_eq!(rig.leader.metric("caprock/jobs/claims_refused"), 0.0);
+    assert_eq!((cpus(&rig, "b"), stopped(&rig).len()), (2.0, 2));
+    assert!(
+        detail(&rig, id)
+            .summary
+            .reason
+            .contains("guarantee of role 'a'")
+    );
+}
+
+#[test]
+fn framework_that_keeps_an_offer_does_not_get_what_was_freed_for_a_job() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    start(&mut rig, spot("b", 3, 1.0));
+    framework(&mut rig, "keeper", &[]);
+    let role = Some("b".to_owned());
+    start(
+        &mut rig,
+        Spec {
+            priority: 10,
+            role,
+            ..firm("urgent", 1, 2.0)
+        },
+    );
+    rig.run(30.0);
+    assert_eq!(cpus(&rig, "urgent"), 2.0);
+    assert_eq!(rig.processes.len(), 4, "{:#?}", rig.processes);
+}
+
+#[test]
+fn framework_keeps_its_fair_share_of_offers_against_a_busy_queue() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:1024"], &Lending::default());
+    framework(&mut rig, "a", &[]);
+    start(
+        &mut rig,
+        Spec {
+            command: "3".to_owned(),
+            ..firm("b", 100, 1.0)
+        },
+    );
+    for _ in 0..20 {
+        rig.run(1.5);
+        assert_eq!(cpus(&rig, "b"), 4.0);
+    }
+    let view = rig.leader.leader.view();
+    let held: f64 = view
+        .offers
+        .values()
+        .map(|it| it.resources.cpus().to_f64())
+        .sum();
+    assert_eq!(held, 4.0);
+}
+
+#[test]
+fn preemptible_task_cannot_outlast_the_grace_period_of_evictions() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    let stop_grace = Some(Span::secs(3_600_000));
+    start(
+        &mut rig,
+        Spec {
+            stop_grace,
+            ..spot("b", 4, 1.0)
+        },
+    );
+    rig.guarantee("a", "cpus:2");
+    start(&mut rig, firm("a", 2, 1.0));
+    rig.run(30.0);
+    assert_eq!(cpus(&rig, "a"), 2.0);
 }
 
 proptest! {

@@ -96,7 +96,6 @@ impl Proposals {
             self.admit_to_queue(cx, size)
         };
         match call.r#type() {
-            Type::Accept if caller.is_job_runner => Ok(()),
             Type::Accept => self.admit_to_queue(cx, size_of(call.accept.as_ref())),
             Type::Kill => ids(size_of(call.kill.as_ref())),
             Type::Shutdown => ids(size_of(call.shutdown.as_ref())),

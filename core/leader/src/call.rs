@@ -23,8 +23,8 @@ pub(crate) struct Admitted<'a> {
     pub framework: &'a Arc<Framework>,
     /// The authenticated principal; empty without authentication.
     pub principal: String,
-    /// See [`Caller::is_job_runner`].
-    pub is_job_runner: bool,
+    /// Whether this is a claim of the job runner, which applies the quota of the state itself.
+    pub is_claim: bool,
     /// Set for an ACCEPT that may be sent more than once.
     pub key: Option<CallKey>,
     /// Offers from previous leaders, as reported by a gateway.
@@ -89,7 +89,7 @@ impl LeaderState {
         }
         let principal = caller.principal.clone().unwrap_or_default();
         let admitted = Admitted {
-            is_job_runner: caller.is_job_runner,
+            is_claim: false,
             request,
             framework,
             principal,
@@ -115,7 +115,7 @@ impl LeaderState {
     }
 
     /// Checks that the call comes from the scheduler that owns the framework's stream.
-    fn check_stream(&self, framework: &Framework, caller: &Caller) -> Result<(), Reply> {
+    pub(crate) fn check_stream(&self, framework: &Framework, caller: &Caller) -> Result<(), Reply> {
         let Some(session) = self.sessions.of(&framework.id) else {
             return Err(Reply::Forbidden("Framework is not subscribed".to_owned()));
         };
@@ -192,10 +192,8 @@ impl LeaderState {
                 self.task_handler()
                     .message(cx, admitted, call.message.unwrap_or_default());
             }
-            Type::Request => {
-                let request = call.request.unwrap_or_default();
-                self.offer_handler().request(cx, admitted, &request);
-            }
+            // Mesos' built-in allocator ignores this call too.
+            Type::Request => cx.accepted(admitted.request),
             Type::UpdateFramework => {
                 let update = call.update_framework.unwrap_or_default();
                 self.update_framework(cx, admitted, update);

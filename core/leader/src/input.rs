@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_model::{Millis, TaskId};
+use caprock_model::{FrameworkId, Millis, TaskId};
 use caprock_proto::call::OperatorChange;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{Entry, Import, RequestKill};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{MasterInfo, Offer, scheduler};
 use caprock_registry::{LogIndex, Outcome};
+
+use crate::claims::JobCall;
 
 /// A Raft term. Every election starts a new one.
 pub type Term = u64;
@@ -78,7 +80,8 @@ pub struct Caller {
     pub idempotency_key: Option<String>,
     /// Whether this master generated the key, so that no different call can have it.
     pub has_unique_key: bool,
-    /// Whether the call is from the job runner, which applies the quota of the state itself.
+    /// Whether the call is from the job runner. No call from the network can set this, and only the
+    /// runner may use its framework IDs.
     pub is_job_runner: bool,
     /// Whether a gateway sent the call on behalf of the scheduler.
     pub through_gateway: bool,
@@ -130,6 +133,14 @@ pub enum Input {
         request: RequestId,
         caller: Caller,
         call: scheduler::Call,
+    },
+    /// The job runner claims resources, or says what it waits for. A claim is answered with
+    /// [`crate::Reply::Conflict`] if nothing was launched because the cluster has changed.
+    Jobs {
+        request: RequestId,
+        caller: Caller,
+        framework: FrameworkId,
+        call: JobCall,
     },
     /// The scheduler closed its stream or was disconnected.
     SessionClosed(SessionId),

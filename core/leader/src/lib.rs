@@ -25,6 +25,7 @@
 //! | `tasks` | kills, reconciliation, status updates, acknowledgements and executors |
 //! | `operations` | reservations and volumes: orders to agents, status and reconciliation |
 //! | `allocate` | scheduling of allocation runs, the allocator's view and quota accounting |
+//! | `claims` | the supply that the job runner sees, its claims, and its turns on agents |
 //! | `operator` | the operator API calls that modify state |
 //! | `standby` | the state that a follower keeps ready for its election |
 //! | `migration` | imports from a Mesos cluster, and the wait for its agents |
@@ -37,6 +38,7 @@ mod admission;
 mod agents;
 mod allocate;
 mod call;
+mod claims;
 pub mod config;
 mod context;
 mod effect;
@@ -68,6 +70,9 @@ use caprock_registry::Registry;
 
 pub use allocate::explain::{cluster_view_of, task_facts};
 pub use caprock_model::scheduler_view::MOVED;
+pub use claims::{
+    AgentState, ClaimRefusal, Demand, JobCall, Offered, ResourceClaim, Share, Stock, Supply,
+};
 pub use config::Config;
 pub use effect::{Effect, Effects, Reply, SubscribeError};
 pub use frameworks::sessions::driver_key;
@@ -77,7 +82,6 @@ pub use input::{
 };
 pub use log_line::{LogLevel, LogLine};
 pub use migration::imported_report;
-pub use offers::request::EARMARK_LEASE;
 pub use operator::caller::was_carried_out;
 pub use shared_order::SharedOrder;
 pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};
@@ -165,11 +169,12 @@ impl Leader {
         }
     }
 
-    /// Proposes the queued status updates.
+    /// Proposes the queued status updates, and tells the job runner if the supply has changed.
     pub fn flush(&mut self, registry: &Registry, now: Millis, out: &mut Effects) {
         let (leadership, _, mut cx) = self.begin(registry, now, out);
         if let Some(state) = leadership {
             state.task_handler().flush_updates(&mut cx);
+            state.publish_supply(&mut cx);
         }
     }
 
@@ -262,6 +267,12 @@ impl LeaderState {
                 caller,
                 call,
             } => self.call(cx, request, &caller, call),
+            Input::Jobs {
+                request,
+                caller,
+                framework,
+                call,
+            } => self.job_call(cx, request, &caller, &framework, call),
             Input::SessionClosed(session) => self.session_closed(cx, session),
             Input::Operator {
                 request,
@@ -334,6 +345,7 @@ fn refuse(cx: &mut StepContext<'_>, input: &Input) {
     match input {
         Input::Subscribe { request, .. }
         | Input::Call { request, .. }
+        | Input::Jobs { request, .. }
         | Input::KillTask { request, .. }
         | Input::Migrate { request, .. }
         | Input::Operator { request, .. } => cx.reply(*request, unavailable),

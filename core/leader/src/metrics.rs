@@ -96,6 +96,8 @@ pub(crate) const FENCED_CALLS: &str = "caprock/fenced_calls";
 pub(crate) const REPEATED_CALLS: &str = "caprock/repeated_calls";
 /// Offers from previous leaders that were supplied with a call.
 pub(crate) const FORMER_OFFERS: &str = "caprock/vouched_offers";
+/// Claims of the job runner that were refused because the cluster had changed.
+pub(crate) const CLAIMS_REFUSED: &str = "caprock/jobs/claims_refused";
 pub(crate) const PROPOSALS: &str = "caprock/proposals";
 pub(crate) const PROPOSALS_FAILED: &str = "caprock/proposals_failed";
 /// Requests, tasks and messages that exceeded a size limit.

@@ -125,6 +125,7 @@ impl LeaderState {
             announced_by: self.announced_by,
             master: Arc::clone(&self.master),
             offers: self.offers.view().clone(),
+            supply: Arc::clone(self.allocation.supply()),
             connected_frameworks: self.sessions.connected().clone(),
             connected_agents: self.agents.connected().clone(),
             waiting_agents: self.agents.waiting().clone(),

@@ -13,6 +13,7 @@ use caprock_proto::mesos::v1::{InverseOffer, MasterInfo, Offer, OperationState, 
 use caprock_registry::Agent;
 use rpds::RedBlackTreeMapSync;
 
+use crate::claims::Supply;
 use crate::input::{AgentSessionId, Term};
 
 /// The state that only the leader has.
@@ -29,6 +30,8 @@ pub struct LeaderView {
     pub master: Arc<MasterInfo>,
     /// Outstanding offers.
     pub offers: RedBlackTreeMapSync<OfferId, Arc<OfferView>>,
+    /// The resources that jobs can claim.
+    pub supply: Arc<Supply>,
     /// Frameworks with an open stream.
     pub connected_frameworks: RedBlackTreeMapSync<FrameworkId, ()>,
     /// The agents that are attached, or that were in sync with the log at the election and wait for

@@ -88,8 +88,18 @@ faults! {
     RollBackEarly,
     /// The surplus instances of a service keep running.
     KeepSurplus,
-    /// The job runner does not decline the offers that it has no use for.
-    KeepOffers,
+    /// The job runner does not tell the leader that it no longer needs the agents that it kept.
+    KeepAgents,
+    /// The quota of a gang has to cover all that is unused on its agents.
+    ChargeWholeAgents,
+    /// Jobs in a subrole cannot use the guarantee of their top-level role.
+    IgnoreParentGuarantee,
+    /// No offer is rescinded for a job.
+    NeverRescind,
+    /// A gang runs again although all of its tasks have succeeded.
+    RepeatGangs,
+    /// The job runner waits for the tasks of a claim that the leader has refused.
+    IgnoreRefusedClaims,
     /// The usage of a user is not written to the log.
     ForgetUsage,
     /// The fair policy starts jobs in the order of their submission.

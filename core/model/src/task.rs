@@ -123,7 +123,8 @@ pub fn label_of<'a>(info: &'a TaskInfo, key: &str) -> Option<&'a str> {
     Some(labels.find(|label| label.key == key)?.value())
 }
 
-/// Returns whether a framework ID is one of those that the job runner uses.
+/// Returns whether a framework ID is one of those that the job runner uses. The leader lets no
+/// other scheduler subscribe with one.
 pub fn is_job_runner(framework: &str) -> bool {
     framework.starts_with("caprock-jobs-")
 }

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use caprock_agent_core::{self as agent, Signal};
 use caprock_jobs::session::{self, Intervals, Session};
 use caprock_jobs::{JobId, Jobs, Spec, Submission};
-use caprock_leader::{AgentSessionId, Caller, Config, Effect, Input, LeaderView, Reply, SessionId};
+use caprock_leader::{
+    AgentSessionId, Caller, Config, Effect, Input, LeaderView, Reply, RequestId, SessionId,
+};
 use caprock_model::lending::Lending;
 use caprock_model::{ContainerId, DurationMs, Millis, Quantities, Resources};
 use caprock_proto::caprock::session::from_agent;
@@ -278,14 +280,33 @@ impl ClusterRig {
         let effects = self.runner.take_effects();
         self.records
             .extend(effects.records.into_iter().map(|it| (it.key, it.value)));
+        let stream = self.stream;
+        let runner = || Caller {
+            is_job_runner: true,
+            ..caller(stream.unwrap())
+        };
         for call in effects.calls {
-            let runner = Caller {
-                is_job_runner: true,
-                ..caller(self.stream.unwrap())
-            };
-            let request = self.leader.send_call(runner, call);
+            let request = self.leader.send_call(runner(), call);
             let reply = self.leader.reply_to(request);
             assert!(matches!(reply, Reply::Accepted | Reply::Ok), "{reply:?}");
+        }
+        for call in effects.claims {
+            let (request, tasks) = (RequestId(self.leader.fresh()), session::task_ids(&call));
+            self.leader.step(Input::Jobs {
+                request,
+                caller: runner(),
+                framework: self.runner.jobs.framework_id().into(),
+                call,
+            });
+            let reply = self.leader.reply_to(request);
+            assert!(
+                matches!(reply, Reply::Accepted | Reply::Conflict(_)),
+                "{reply:?}"
+            );
+            self.runner.answered(self.leader.now, &tasks, &reply);
+        }
+        if self.leader.is_checked {
+            assert_eq!(self.runner.jobs.check_invariants(), Ok(()));
         }
     }
 

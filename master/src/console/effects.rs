@@ -97,7 +97,7 @@ fn of_eviction(
     let snapshot = &reader.snapshot();
     let agent = snapshot.registry.agent(id);
     let agent = agent.ok_or_else(|| not_found("agent", id.as_str()))?;
-    // Refresh the agents, because an idle runner does not track them.
+    // An idle runner does not track which agents are silent.
     AgentTracker::default().refresh(&mut jobs, (&*snapshot.registry, &*snapshot.view), now);
     let (acls, principal) = (&reader.console.acls.common, reader.principal.as_deref());
     let mut displaced = jobs.plan_drain(now, id.as_str());

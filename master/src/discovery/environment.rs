@@ -1,7 +1,7 @@
 //! Passes the addresses for service lookups to the tasks of jobs.
 
+use caprock_leader::JobCall;
 use caprock_proto::mesos::v1::environment::Variable;
-use caprock_proto::mesos::v1::scheduler::Call;
 use caprock_tls::{Mode, Tls};
 
 use crate::machine::RegistryStore;
@@ -10,8 +10,8 @@ use crate::machine::RegistryStore;
 const VARIABLE: &str = "CAPROCK_DISCOVERY";
 
 /// Sets the variable in the tasks that a call launches, unless their job sets it.
-pub fn add_to_launches(store: &RegistryStore, tls: &Tls, call: &mut Call) {
-    let Some(accept) = &mut call.accept else {
+pub fn add_to_launches(store: &RegistryStore, tls: &Tls, call: &mut JobCall) {
+    let JobCall::Claim(claim) = call else {
         return;
     };
     let scheme = match tls.mode() {
@@ -21,7 +21,8 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, call: &mut Call) {
     let addresses = store.member_addresses().borrow().clone();
     let url = |address: &String| format!("{scheme}://{address}/services");
     let urls = addresses.iter().map(url).collect::<Vec<_>>().join(" ");
-    let tasks = accept.operations.iter_mut().flat_map(|operation| {
+    let operations = claim.shares.values_mut().flat_map(|it| &mut it.operations);
+    let tasks = operations.flat_map(|operation| {
         let single = operation
             .launch
             .iter_mut()

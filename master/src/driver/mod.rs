@@ -21,8 +21,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use caprock_explain::ClusterView;
 use caprock_http::backlog::Backlog;
 use caprock_http::server::LastRead;
-use caprock_leader::{AgentSessionId, Caller, Reply};
+use caprock_leader::{AgentSessionId, Caller, JobCall, Reply};
 use caprock_master_api::NO_LEADER;
+use caprock_model::FrameworkId;
 use caprock_proto::call::OperatorChange;
 use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::caprock::session::{Hello, from_agent};
@@ -54,6 +55,12 @@ pub(crate) enum Command {
         caller: Caller,
         call: Box<scheduler::Call>,
         requester: Arc<Requester>,
+        answer: oneshot::Sender<Answer>,
+    },
+    Jobs {
+        caller: Caller,
+        framework: FrameworkId,
+        call: JobCall,
         answer: oneshot::Sender<Answer>,
     },
     Operator {
@@ -148,6 +155,17 @@ impl DriverHandle {
             caller,
             call,
             requester: Requester::current(),
+            answer,
+        })
+        .await
+    }
+
+    /// Sends a claim or the demand of the job runner, and returns its reply.
+    pub async fn job_call(&self, caller: Caller, framework: FrameworkId, call: JobCall) -> Answer {
+        self.ask(|answer| Command::Jobs {
+            caller,
+            framework,
+            call,
             answer,
         })
         .await

@@ -71,8 +71,8 @@ fn describe(id: JobId, name: &str, change: &Change) -> Notice {
             tasks,
             reason,
             for_job,
-            by_agent,
-        } if for_job.is_some() || *by_agent => {
+            is_preemption: true,
+        } => {
             let noun = if *tasks == 1 { "task" } else { "tasks" };
             let message = format!("{tasks} {noun} of job {id} ({name}) {reason}");
             let notice = Notice::new("job", "evicted", message).with("cause", reason);

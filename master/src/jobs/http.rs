@@ -145,7 +145,7 @@ impl Request<'_> {
         let (registry, view) = (published.registry_to_keep(), published.view());
         let submitted = specs.clone();
         let planned = tokio::task::spawn_blocking(move || {
-            // Refresh the agents, because an idle runner does not track them.
+            // An idle runner does not track which agents are silent.
             AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
             jobs.plan(now, specs)
         });

@@ -1,5 +1,5 @@
-//! Runs the job runner (`caprock-jobs`) in the leader. It talks to the driver like any scheduler,
-//! but without a socket, and keeps its state in the Raft log.
+//! Runs the job runner (`caprock-jobs`) in the leader. It reads the supply that the driver
+//! publishes, sends claims and calls to the driver, and keeps its state in the Raft log.
 //!
 //! A panic or a corrupt record stops only the runner. Until its next restart, and permanently with
 //! `--job-runner=false`, a disabled session lets operators list jobs and cancel the offending one.

@@ -1,5 +1,5 @@
 //! The I/O around [`caprock_jobs::session`]. Each step takes requests and events, writes records,
-//! and then makes calls.
+//! and then makes calls and claims.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJob
 use caprock_proto::mesos::v1::scheduler::{Event, call};
 use caprock_raft_store::{Leadership, ProposeError};
 use caprock_registry::{Outcome, RECEIPTS_REVISION, Registry};
+use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
@@ -257,31 +258,35 @@ impl<'a> Session<'a> {
         let Some(stream_id) = self.stream.as_ref().map(|stream| stream.stream_id.clone()) else {
             return Ok(());
         };
-        let (driver, term) = (&self.master.driver, self.term);
-        let calls = effects.calls.into_iter().map(|mut call| {
-            crate::discovery::environment::add_to_launches(
-                &self.master.store,
-                &self.master.tls,
-                &mut call,
-            );
-            let caller = Caller {
-                stream_id: Some(stream_id.clone()),
-                term: Some(term),
-                is_job_runner: true,
-                ..Caller::default()
-            };
-            let kind = call.r#type();
-            self.master.framework_metrics.count_call(&call);
-            let offer_ids = call.accept.as_ref().map(|accept| accept.offer_ids.clone());
-            async move { (kind, offer_ids, driver.call(caller, call).await) }
+        let (master, framework) = (self.master, self.core.jobs.framework_id());
+        let caller = Caller {
+            stream_id: Some(stream_id),
+            term: Some(self.term),
+            is_job_runner: true,
+            ..Caller::default()
+        };
+        let claims = effects.claims.into_iter().map(|mut call| {
+            crate::discovery::environment::add_to_launches(&master.store, &master.tls, &mut call);
+            let tasks = session::task_ids(&call);
+            let answer = (master.driver).job_call(caller.clone(), framework.as_str().into(), call);
+            async move { (tasks, answer.await) }.left_future()
+        });
+        let calls = effects.calls.into_iter().map(|call| {
+            master.framework_metrics.count_call(&call);
+            let answer = master.driver.call(caller.clone(), call);
+            async move { (Vec::new(), answer.await) }.right_future()
         });
         // The calls arrive in this order and are answered once they are committed.
-        for (kind, offer_ids, answer) in join_all(calls).await {
-            if !matches!(answer, CallAnswer::Reply(Reply::Accepted | Reply::Ok)) {
-                tracing::info!(?kind, ?answer, "job runner call was rejected");
-                let offer_ids = offer_ids.unwrap_or_default();
-                self.core.call_rejected(clock::now(), offer_ids);
+        for (tasks, answer) in join_all(calls.chain(claims)).await {
+            let CallAnswer::Reply(reply) = answer else {
+                continue;
+            };
+            match &reply {
+                Reply::Accepted | Reply::Ok => {}
+                Reply::Conflict(cause) => tracing::debug!(cause, "a claim was refused"),
+                _ => tracing::info!(?reply, "job runner call was rejected"),
             }
+            self.core.answered(clock::now(), &tasks, &reply);
         }
         Ok(())
     }
@@ -300,7 +305,7 @@ impl<'a> Session<'a> {
         let trouble = match answer {
             CallAnswer::Stream(stream) if stream.error.is_none() => {
                 self.stream = Some(stream);
-                // The runner reads all agents now, which must not delay the other frameworks.
+                // The runner reads all of its tasks now, which must not delay the other frameworks.
                 let (now, cluster) = (self.read_clock(), Cluster(self.master));
                 return threads::compute(true, || self.core.subscribed(now, &cluster));
             }

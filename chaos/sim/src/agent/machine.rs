@@ -57,6 +57,7 @@ impl World {
         self.reboot_agent(agent, back);
         let host = &mut self.agents[agent];
         host.config.info.resources = resources.to_protos();
+        host.config.info.resources.extend(self.case.gpus());
         host.may_be_too_small = size + 1 < SIZES.len();
     }
 

@@ -53,7 +53,7 @@ fn job(case: &Case, rng: &mut Rng, number: usize) -> Spec {
         _ => (1 + rng.below(4) as u32, 5 + 5 * rng.below(2) as u32),
     };
     if number > 1 && rng.chance(50) {
-        // The spread divides a gang between agents, so that its launch takes several calls.
+        // The spread divides a gang between agents, so that its launch takes several entries.
         (spec.gang, spec.spread) = (true, Some("hostname".to_owned()));
         spec.count = 2 + rng.below(2) as u32;
         spec.ports = 10 / spec.count;

@@ -2,11 +2,13 @@
 //! a user who submits dependency graphs, updates services and cancels jobs.
 
 mod contention;
+mod gangs;
 mod receipts;
 mod runner;
 mod user;
 
 pub use contention::TOO_MANY_PORTS;
+pub use gangs::{GPU_ROLE, plan_gangs};
 pub use runner::Runner;
 pub use user::{
     CANARY, LOST_AFTER_TICKS, PROGRESS_DEADLINE_TICKS, Program, Request, SERVICES, User, plan,

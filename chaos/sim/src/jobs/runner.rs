@@ -1,5 +1,5 @@
 //! The simulated I/O around the runner's real [`Session`]. Each step writes its records, then
-//! answers the user, then makes its calls, and the next step waits until the calls are answered.
+//! answers the user, then makes its calls and claims, and the next step waits for their answers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use caprock_jobs::session::{self, Intervals, Session};
 use caprock_jobs::{JobId, Jobs, Refusal};
-use caprock_leader::{Caller, Effect, Input, Leader, LeaderView, Reply, RequestId, SessionId};
+use caprock_leader::{
+    Caller, Effect, Input, JobCall, Leader, LeaderView, Reply, RequestId, SessionId,
+};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
-use caprock_proto::mesos::v1::OfferId;
 use caprock_proto::mesos::v1::scheduler::{self, Call, call};
 use caprock_registry::{REVISION, Registry};
 
@@ -30,8 +31,8 @@ pub struct Runner {
     events: VecDeque<Arc<scheduler::Event>>,
     request: Option<Planned<Request>>,
     write: Option<Write>,
-    /// The calls that the leader has not answered yet, with the offers that they accept.
-    calls: BTreeMap<RequestId, Vec<OfferId>>,
+    /// The calls that the leader has not answered yet, with the tasks that they claim.
+    calls: BTreeMap<RequestId, Vec<String>>,
     /// Whether the last effects were those of a step, which a reconciliation may follow.
     has_stepped: bool,
     wake_at: Option<i64>,
@@ -63,6 +64,7 @@ impl session::Cluster for Cluster<'_> {
 struct Write {
     log_length: usize,
     answer: Option<(usize, Result<Vec<JobId>, Refusal>)>,
+    claims: Vec<JobCall>,
     calls: Vec<Call>,
 }
 
@@ -121,18 +123,19 @@ impl World {
             return;
         };
         let now = state.process.clock.read(self.now);
-        let mut has_news = false;
+        let (mut has_news, mut refused) = (false, Vec::new());
         for effect in effects {
             match effect {
                 Effect::Reply { request, reply } => {
-                    let Some(offer_ids) = runner.calls.remove(request) else {
+                    let Some(tasks) = runner.calls.remove(request) else {
                         continue;
                     };
                     match reply {
                         Reply::Accepted | Reply::Ok => {}
                         reply if reply.session().is_some() => {}
                         _ if runner.core.is_subscribed() => {
-                            runner.core.call_rejected(now, offer_ids);
+                            runner.core.answered(now, &tasks, reply);
+                            refused.extend(matches!(reply, Reply::Conflict(_)).then_some(tasks));
                         }
                         _ => runner.session = None,
                     }
@@ -149,6 +152,7 @@ impl World {
             }
             has_news = true;
         }
+        self.judge_refused_claims(member, &refused.concat());
         if has_news {
             let delay = self.rngs.jobs.between(0, 3);
             self.wake_runner(member, self.now + delay);
@@ -250,12 +254,17 @@ impl World {
             return;
         };
         let effects = runner.core.take_effects();
+        let invariants = runner.core.jobs.check_invariants();
         runner.write = Some(Write {
             log_length,
             answer,
-            calls: effects.calls.clone(),
+            claims: effects.claims.clone(),
+            calls: effects.calls,
         });
-        self.note_borrowers(&effects.calls);
+        if let Err(broken) = invariants {
+            self.fail(property::JOBS, broken.join("; "));
+        }
+        self.note_borrowers(&effects.claims);
         if effects.records.is_empty() {
             return self.finish_step(member);
         }
@@ -300,24 +309,35 @@ impl World {
             true => self.now,
             false => state.process.clock.when(next).max(self.now + 1),
         };
-        let session = runner.session;
+        let (session, framework) = (runner.session, runner.core.jobs.framework_id());
         self.wake_runner(member, next);
         if let Some((number, answer)) = write.answer {
             self.user_answered(number, answer);
         }
         let Some(session) = session else { return };
-        self.judge_gangs(member, &write.calls);
+        let caller = Caller {
+            is_job_runner: true,
+            stream_id: Some(format!("stream-{}", session.0)),
+            term: self.members[member].office,
+            ..Caller::default()
+        };
+        if !write.claims.is_empty() || !write.calls.is_empty() {
+            self.judge_gangs(member, &write.claims);
+        }
         for call in write.calls {
             self.observe_job_call(member, &call);
-            let caller = Caller {
-                is_job_runner: true,
-                stream_id: Some(format!("stream-{}", session.0)),
-                term: self.members[member].office,
-                ..Caller::default()
-            };
             self.runner_calls(member, |request| Input::Call {
                 request,
-                caller,
+                caller: caller.clone(),
+                call,
+            });
+        }
+        for call in write.claims {
+            self.observe_claim(member, &call);
+            self.runner_calls(member, |request| Input::Jobs {
+                request,
+                caller: caller.clone(),
+                framework: framework.as_str().into(),
                 call,
             });
         }
@@ -350,12 +370,11 @@ impl World {
         let request = RequestId(self.fresh());
         if let Some(runner) = &mut self.members[member].runner {
             let input = input(request);
-            let accept = match &input {
-                Input::Call { call, .. } => call.accept.as_ref(),
-                _ => None,
+            let tasks = match &input {
+                Input::Jobs { call, .. } => session::task_ids(call),
+                _ => Vec::new(),
             };
-            let offer_ids = accept.map(|accept| accept.offer_ids.clone());
-            runner.calls.insert(request, offer_ids.unwrap_or_default());
+            runner.calls.insert(request, tasks);
             self.step_member(member, input);
         }
     }

@@ -1,9 +1,10 @@
 //! Promises of the job runner: an accepted job is neither lost nor duplicated, a job starts only
 //! after its dependencies, finished work is not repeated, a rolling update keeps the old instance
 //! until its replacement runs, and services converge once the faults stop. `services` has the
-//! promises about canaries and persistent volumes, `sharing` has those about a full cluster, and
-//! `rollbacks` decides whether an update may be rolled back.
+//! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
+//! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back.
 
+mod gangs;
 mod rollbacks;
 mod services;
 mod sharing;
@@ -12,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::view::{Detail, RolloutState, State};
 use caprock_jobs::{JobId, Refusal, Spec};
+use caprock_leader::JobCall;
 use caprock_model::task::label_of;
-use caprock_model::{FrameworkId, Scalar};
+use caprock_model::{FrameworkId, Resources, Scalar};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Call;
 
@@ -58,6 +60,8 @@ pub struct JobHistory {
     launched: BTreeMap<String, Vec<String>>,
     /// The tasks whose agent has had no contact with a leader for `lost_after` since their launch.
     overdue: BTreeSet<String>,
+    /// The killed tasks whose agent has been silent for so long that their gang need not wait.
+    given_up: BTreeSet<String>,
     updates: rollbacks::Updates,
 }
 
@@ -156,6 +160,11 @@ impl World {
             if self.now - at >= LOST_AFTER_TICKS * self.case.pace.tick() {
                 let tasks = history.launched.remove(&self.agents[*machine].id);
                 history.overdue.extend(tasks.into_iter().flatten());
+            } else if self.now - at >= gangs::STOPPED_LOST_AFTER_MS {
+                let tasks = history.launched.get(&self.agents[*machine].id);
+                let stopped = tasks.into_iter().flatten();
+                let stopped = stopped.filter(|it| history.killed.contains(*it));
+                history.given_up.extend(stopped.cloned());
             }
         }
     }
@@ -181,14 +190,58 @@ impl World {
             let text = format!("{task} starts although {} has not succeeded", open.name);
             return self.fail(JOBS, text);
         }
-        if let Some((earlier, agent)) = history.undisturbed.get(&slot)
-            && !self.oracles.harm.may_lose(agent, true)
-            && !history.overdue.contains(earlier)
-            && !self.planned_job(name).is_some_and(|job| job.gang)
+        let is_repeated = match self.planned_job(name).filter(|job| job.gang) {
+            Some(gang) => self.has_gang_succeeded(slot.0, gang.count),
+            None => self.certain_success(slot).is_some(),
+        };
+        if is_repeated {
+            self.fail(JOBS, format!("{task} repeats work that succeeded"));
+        }
+    }
+
+    /// Returns the task with which a slot has succeeded, if the runner must have learned that.
+    fn certain_success(&self, slot: Slot) -> Option<&String> {
+        let history = &self.oracles.jobs;
+        let (task, agent) = history.undisturbed.get(&slot)?;
+        let may_be_unknown =
+            self.oracles.harm.may_lose(agent, true) || history.overdue.contains(task);
+        (!may_be_unknown).then_some(task)
+    }
+
+    /// Checks a claim or a demand of the runner.
+    pub fn observe_claim(&mut self, member: usize, call: &JobCall) {
+        self.judge_launched_versions(call);
+        self.judge_fairness(member, call);
+        if let JobCall::Demand(demand) = call
+            && let Some(agent) = demand.kept.first().filter(|_| demand.roles.is_empty())
         {
             self.fail(
                 JOBS,
-                format!("{task} repeats work that succeeded on {agent}"),
+                format!("no job waits, but the runner keeps agent {agent}"),
+            );
+        }
+        let history = &mut self.oracles.jobs;
+        for task in call.tasks() {
+            history.updates.note_launch(task);
+            let launched = history.launched.entry(task.agent_id.value.clone());
+            launched.or_default().push(task.task_id.value.clone());
+        }
+    }
+
+    /// Checks that the runner does not wait for tasks whose claim was refused.
+    pub fn judge_refused_claims(&mut self, member: usize, tasks: &[String]) {
+        let Some(runner) = &self.members[member].runner else {
+            return;
+        };
+        let is_awaited = |task: &&String| {
+            let job = parse(task).and_then(|it| runner.core.jobs.detail(&it.1.0.to_string()).ok());
+            let mut runs = job.into_iter().flat_map(|job| job.runs);
+            runs.any(|run| run.id.as_ref() == Some(*task) && run.state == "starting")
+        };
+        if let Some(task) = tasks.iter().find(is_awaited) {
+            self.fail(
+                JOBS,
+                format!("{task} is awaited after its claim was refused"),
             );
         }
     }
@@ -196,21 +249,6 @@ impl World {
     /// Checks a call of the runner. It may kill the last running task of an instance only if the
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
-        self.judge_launched_versions(call);
-        self.judge_fairness(member, call);
-        let operations = call.accept.iter().flat_map(|accept| &accept.operations);
-        for task in operations
-            .flat_map(|it| &it.launch)
-            .flat_map(|it| &it.task_infos)
-        {
-            self.oracles.jobs.updates.note_launch(task);
-            let launched = self
-                .oracles
-                .jobs
-                .launched
-                .entry(task.agent_id.value.clone());
-            launched.or_default().push(task.task_id.value.clone());
-        }
         // A deposed leader cannot commit a kill, and its runner no longer receives updates.
         if !self.is_in_office(member) {
             return;
@@ -284,7 +322,8 @@ impl World {
             10 * self.case.pace.tick(),
             self.now + 5 * self.case.pace.quiet(),
         );
-        self.user.needs_offers = true;
+        // Gangs with GPUs have the lowest share, so they must start although offers are kept.
+        self.user.needs_offers = !self.case.has_gpus;
         while self.violation.is_none() {
             self.run_until(self.now + step);
             match self.check_jobs() {
@@ -317,18 +356,22 @@ impl World {
         if !stored.iter().eq(expected.keys()) {
             return Err(format!("the runner has the jobs {stored:?}: {history:?}"));
         }
-        // The runner holds an offer only briefly, so one that stays has leaked.
         let view = leader.leader.view();
-        let mut offers = view.offers.values().map(|offer| offer.to_proto());
-        if let Some(offer) = offers.find(|it| it.framework_id.value == jobs.framework_id()) {
-            return Err(format!("the runner holds the offer {}", offer.id.value));
+        if view
+            .offers
+            .values()
+            .any(|it| it.outline.framework_id.value == jobs.framework_id())
+        {
+            return Err("the runner has an offer".to_owned());
         }
         // Reservations and drained agents can leave the jobs without capacity.
         let usable = leader.registry.agents().filter(|agent| {
             let free = agent.total.available_to("jobs").quantities();
             agent.may_be_offered() && free.get("cpus") >= Scalar::from_f64(0.3)
         });
-        let usable: BTreeSet<&str> = usable.map(|agent| agent.id.as_str()).collect();
+        let usable: Vec<_> = usable.collect();
+        let gpus = usable.iter().map(|it| &it.total).sum::<Resources>().gpus();
+        let usable: BTreeSet<&str> = usable.into_iter().map(|agent| agent.id.as_str()).collect();
         let has_capacity = !usable.is_empty();
         for (id, spec) in &expected {
             let job = jobs
@@ -336,15 +379,18 @@ impl World {
                 .map_err(|error| error.to_string())?;
             let state = job.summary.state;
             if history.cancelled.contains(id) || spec.service.is_none() {
-                let can_run = has_capacity && spec.ports < TOO_MANY_PORTS;
+                let at_once = spec.gpus * if spec.gang { spec.count } else { 1 };
+                let can_run = has_capacity
+                    && spec.ports < TOO_MANY_PORTS
+                    && Scalar::from_f64(at_once.into()) <= gpus;
                 if !state.is_finished() && (can_run || history.cancelled.contains(id)) {
-                    return Err(format!("a job has not finished: {job:?}"));
+                    return Err(format!("a job that fits has not finished: {job:?}"));
                 }
                 if state == State::Succeeded && !history.has_succeeded(spec) {
                     return Err(format!("a job did not really succeed: {job:?}"));
                 }
                 if state == State::Succeeded && spec.gang {
-                    sharing::check_attempt(&job, &history.finished)?;
+                    gangs::check_attempt(&job, &history.finished)?;
                 }
             } else if has_capacity {
                 self.check_service(&job, spec, &usable)?;

@@ -3,13 +3,15 @@
 //! `docs/images/policies.svg`.
 
 mod chart;
+mod replay;
 
 use std::error::Error;
 use std::path::Path;
 
-use caprock_jobs::simulation::{Report, Work, run};
 use caprock_jobs::{Order, Rules};
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis, Resources};
+
+use replay::{Report, Work};
 
 /// The number of machines, each with as many CPUs as most of the recorded ones.
 const AGENTS: usize = 80;
@@ -56,8 +58,13 @@ impl Line {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let workload = workload(include_str!("gaia.txt"))?;
-    let agents = vec![Quantities::parse(AGENT)?; AGENTS];
-    let lines = POLICIES.map(|(name, rules)| Line::new(name, &run(rules, &agents, &workload)));
+    // The workload has no figures for memory, so there is plenty.
+    let each = Resources::parse(&format!("{AGENT};mem:1000000"), "*")?;
+    let mut lines = Vec::new();
+    for (name, rules) in POLICIES {
+        let report = replay::run(rules, (AGENTS, &each), &workload)?;
+        lines.push(Line::new(name, &report));
+    }
     println!("{} jobs on {AGENTS} agents with {AGENT}\n", workload.len());
     println!("| Policy | Mean wait | Median | 95th percentile | Makespan |");
     println!("|---|---|---|---|---|");
@@ -88,8 +95,8 @@ fn workload(text: &str) -> Result<Vec<Work>, Box<dyn Error>> {
         Ok(Work {
             submitted: Millis(submitted * 1000),
             takes: DurationMs::from_secs(takes),
-            declared: Some(DurationMs::from_secs(declared)),
-            demand: Quantities::parse(&format!("cpus:{cpus}"))?,
+            declared: DurationMs::from_secs(declared),
+            cpus: cpus as f64,
         })
     };
     jobs.map(read).collect()

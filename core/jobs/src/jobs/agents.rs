@@ -3,13 +3,13 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::Jobs;
 use super::end::End;
 use crate::check::COUNT_MAX;
-use crate::cluster::{Host, HostState, Quota};
+use crate::cluster::Host;
 use crate::constraint::Constraints;
 use crate::job::{Index, Job, JobId, Live, Outcome, Phase};
 use crate::record::Key;
@@ -17,50 +17,20 @@ use crate::record::Key;
 /// The default values of `lost_after`.
 const LOST_AFTER: DurationMs = DurationMs::from_secs(10 * 60);
 const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
+/// The same for a task of a gang that was stopped. It can achieve nothing without its peers, and
+/// the next attempt waits for it.
+const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
 
 impl Jobs {
-    /// Replaces all agents with active ones that have these resources and no attributes.
-    pub fn set_agents(&mut self, agents: BTreeMap<String, Quantities>) {
-        let removed = self.hosts.keys().filter(|id| !agents.contains_key(*id));
-        let removed: Vec<_> = removed.map(|id| (id.clone(), None)).collect();
-        let present = agents.into_iter();
-        let present = present.map(|(id, total)| (id, Some(Host::with_resources(total))));
-        self.update_hosts(present.chain(removed));
-    }
-
-    /// Adds, changes or removes agents. The first call has to list all of them.
-    pub fn update_hosts(&mut self, changes: impl IntoIterator<Item = (String, Option<Host>)>) {
-        self.hosts_changed |= !std::mem::replace(&mut self.hosts_known, true);
-        for (id, host) in changes {
-            self.hosts_changed |= match (self.hosts.get(&id), &host) {
-                (Some(old), Some(new)) => {
-                    (old.state, old.silent_since) != (new.state, new.silent_since)
-                        || old.conditions != new.conditions
-                        || old.attributes != new.attributes
-                        || old.volumes != new.volumes
-                        || (new.state == HostState::Draining && old.is_shared() != new.is_shared())
-                }
-                (old, new) => old.is_some() != new.is_some(),
-            };
-            match host {
-                Some(host) => self.hosts.insert(id, host),
-                None => self.hosts.remove(&id),
-            };
-        }
-    }
-
-    /// Sets the quotas of all roles.
-    pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = Quota>) {
-        let quotas = quotas.into_iter();
-        self.quotas = quotas.map(|quota| (quota.role.clone(), quota)).collect();
-    }
-
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(super) fn review_agents(&mut self, now: Millis) {
-        (self.hosts_changed, self.next_lost) = (false, None);
+        (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
+        self.queue.is_due = true;
         self.review_claims(false);
         let with_tasks = self.live.iter().map(|(id, _)| *id);
-        let ids: BTreeSet<JobId> = with_tasks.chain(self.services.iter().copied()).collect();
+        let ids: BTreeSet<JobId> = with_tasks
+            .chain(self.services.unfinished.iter().copied())
+            .collect();
         for id in ids {
             for index in self.indexes(id) {
                 self.review_run(now, id, index);
@@ -74,7 +44,11 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let timeout = lost_after(job);
+        let run = job.runs.get(index as usize).filter(|_| job.spec.gang);
+        let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
+            Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
+            None => lost_after(job),
+        };
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
         let waits_for_agent = keeps_lost && job.target(index).0.is_stateful();
         let Some(run) = job.runs.get_mut(index as usize) else {
@@ -83,11 +57,11 @@ impl Jobs {
         for task in run.tasks_mut() {
             let host = self.hosts.get(&task.agent.id);
             task.silent_since = host.and_then(|host| host.silent_since);
-            task.draining = host.is_some_and(|host| host.state == HostState::Draining);
+            task.draining = host.is_some_and(Host::is_draining);
             let deadline = task.lost_since().map(|since| since + timeout + self.paused);
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);
             let next = deadline.filter(|_| !task.overdue).into_iter();
-            self.next_lost = next.chain(self.next_lost).min();
+            self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
         }
         // A killed task on a lost agent is killed again if the agent returns.
         let is_lost = |task: &mut Live| task.lost_since().is_some();
@@ -121,18 +95,18 @@ impl Jobs {
         let Some(job) = self.jobs.get(&id) else {
             return;
         };
-        if !job.spec.every_agent || !self.hosts_known {
+        if !job.spec.every_agent || !self.hosts.are_known {
             return;
         }
         let constraints = Constraints::of(&job.spec.constraints);
         let mut pins = job.pins.clone();
         let busy = OnceCell::new();
-        let is_needed = |live: &Live, host: &Host| {
+        let is_needed = |live: &Live, host: Host<'_>| {
             let busy = busy.get_or_init(|| self.busy_draining_agents());
             // A task without the label postpones the kills of batch tasks and other frameworks.
             match (busy.get(live.agent.id.as_str()), live.drains_last) {
                 (has_services, false) => has_services == Some(&true),
-                (has_services, true) => has_services.is_some() || host.is_shared(),
+                (has_services, true) => has_services.is_some() || host.stock.is_shared,
             }
         };
         for (agent, run) in pins.iter_mut().zip(&job.runs) {
@@ -140,17 +114,17 @@ impl Jobs {
                 let keeps_task = run
                     .live
                     .as_ref()
-                    .is_some_and(|live| host.state != HostState::Draining || is_needed(live, host));
-                constraints.matches(&host.attributes) && (host.accepts_tasks() || keeps_task)
+                    .is_some_and(|live| !host.is_draining() || is_needed(live, host));
+                constraints.matches(&host.stock.info) && (host.accepts_tasks() || keeps_task)
             });
             if !keeps {
                 agent.clear();
             }
         }
         let pinned: BTreeSet<String> = pins.iter().cloned().collect();
-        let mut unpinned = self.hosts.iter().filter_map(|(agent, host)| {
-            let is_wanted = host.accepts_tasks() && constraints.matches(&host.attributes);
-            (is_wanted && !pinned.contains(agent)).then(|| agent.clone())
+        let mut unpinned = self.hosts.iter().filter_map(|host| {
+            let is_wanted = host.accepts_tasks() && constraints.matches(&host.stock.info);
+            (is_wanted && !pinned.contains(host.id.as_str())).then(|| host.id.to_string())
         });
         for pin in pins.iter_mut().filter(|pin| pin.is_empty()) {
             *pin = unpinned.next().unwrap_or_default();
@@ -166,7 +140,7 @@ impl Jobs {
     /// any of those belongs to a service.
     fn busy_draining_agents(&self) -> BTreeMap<&str, bool> {
         let with_tasks = self.live.iter().map(|(id, _)| id);
-        let ids: BTreeSet<&JobId> = with_tasks.chain(&self.services).collect();
+        let ids: BTreeSet<&JobId> = with_tasks.chain(&self.services.unfinished).collect();
         let jobs = ids.into_iter().filter_map(|id| self.jobs.get(id));
         let mut busy = BTreeMap::new();
         for job in jobs.filter(|job| !job.spec.every_agent) {

@@ -33,21 +33,23 @@ pub(crate) struct Claim {
 impl Claim {
     fn volumes_on<'a>(
         &'a self,
-        host: &'a Host,
+        host: Host<'a>,
         (name, index): &(String, Index),
     ) -> impl Iterator<Item = (&'a str, &'a Resource)> + use<'a> {
-        volumes::of_instance(&host.volumes, &self.role, name, *index)
+        volumes::of_instance(&host.stock.total, &self.role, name, *index)
     }
 }
 
 impl Jobs {
     pub(super) fn claim(&self, name: &str, index: Index) -> Option<&Claim> {
-        self.claims.get(&(name.to_owned(), index))
+        self.services.claims.get(&(name.to_owned(), index))
     }
 
     pub(super) fn claims_of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> {
         let name = name.to_owned();
-        self.claims.range((name.clone(), 0)..=(name, Index::MAX))
+        self.services
+            .claims
+            .range((name.clone(), 0)..=(name, Index::MAX))
     }
 
     /// Returns the volume claim that determines the agent of a run.
@@ -93,11 +95,11 @@ impl Jobs {
     }
 
     fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
-        if self.claims.get(&key) != claim.as_ref() {
+        if self.services.claims.get(&key) != claim.as_ref() {
             self.changed.insert(Key::Claim(key.0.clone(), key.1));
             match claim {
-                Some(claim) => self.claims.insert(key, claim),
-                None => self.claims.remove(&key),
+                Some(claim) => self.services.claims.insert(key, claim),
+                None => self.services.claims.remove(&key),
             };
         }
     }
@@ -105,25 +107,25 @@ impl Jobs {
     /// Compares the claims with the volumes that the agents have. `settled` means that no launch is
     /// in flight, so volumes that do not exist by now will not be created.
     pub(super) fn review_claims(&mut self, settled: bool) {
-        if !self.hosts_known {
+        if !self.hosts.are_known {
             return;
         }
         let mut changes = Vec::new();
-        for (key, claim) in &self.claims {
+        for (key, claim) in &self.services.claims {
             let has_volumes = |host| claim.volumes_on(host, key).next().is_some();
-            let holder = match self.hosts.get_key_value(&claim.agent) {
-                Some((agent, host)) => has_volumes(host).then_some(agent),
+            let home = self.hosts.get(&claim.agent);
+            let holder = match home {
+                Some(host) => has_volumes(host).then_some(host),
                 // An agent that registers with a new ID may bring its volumes along.
-                None => self.hosts.iter().find_map(|(agent, host)| {
-                    (host.hostname() == claim.hostname && has_volumes(host)).then_some(agent)
-                }),
+                None => (self.hosts.iter())
+                    .find(|it| it.hostname() == claim.hostname && has_volumes(*it)),
             };
-            let is_known = self.hosts.contains_key(&claim.agent);
+            let (holder, is_known) = (holder.map(|host| host.id.as_str()), home.is_some());
             match holder {
-                Some(agent) if claim.created && *agent == claim.agent => {}
+                Some(agent) if claim.created && agent == claim.agent => {}
                 Some(agent) => {
                     let mut claim = claim.clone();
-                    (claim.agent, claim.created) = (agent.clone(), true);
+                    (claim.agent, claim.created) = (agent.to_owned(), true);
                     changes.push((key.clone(), Some(claim)));
                 }
                 None if is_known && (claim.created || settled) => changes.push((key.clone(), None)),
@@ -132,7 +134,7 @@ impl Jobs {
         }
         for (key, claim) in changes {
             self.set_claim(key, claim);
-            self.revive = true;
+            self.queue.is_due = true;
         }
     }
 
@@ -209,7 +211,7 @@ impl Jobs {
                 "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"
             )));
         };
-        if !self.hosts_known
+        if !self.hosts.are_known
             || self
                 .hosts
                 .get(&claim.agent)
@@ -222,7 +224,7 @@ impl Jobs {
             )));
         }
         self.set_claim((name, index), None);
-        self.revive = true;
+        self.queue.is_due = true;
         let run = self.run_mut(id, index);
         match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {
             Some(live) => {

@@ -1,8 +1,7 @@
 //! Groups the ready batch jobs that the queue cannot tell apart.
 //!
 //! Within a class, every policy places jobs in the order of their IDs, and once a run does not fit,
-//! no later one does. An offer therefore needs only the first few runs of each class, however long
-//! the queue is.
+//! no later one does. A round therefore skips the rest of the class, however long the queue is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +18,6 @@ pub(super) enum Class {
     Shared {
         priority: i32,
         owner: String,
-        role: Option<String>,
         demand: Quantities,
         constraints: Vec<String>,
         preemptible: bool,
@@ -46,7 +44,6 @@ impl Class {
         Self::Shared {
             priority: spec.priority,
             owner: job.owner().to_owned(),
-            role: spec.role.clone(),
             demand: task::demand(spec),
             constraints: spec.constraints.clone(),
             preemptible: spec.preemptible,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use caprock_leader::{AgentState, Stock, Supply};
 use caprock_model::Millis;
 
 use super::plan::{STEPS_MIN, Tally, WORK_MAX};
 use super::{Explainer, Jobs};
-use crate::cluster::HostState;
 use crate::job::{Index, JobId};
 
 /// Tasks of one job that have to leave an agent, and share a fate.
@@ -59,7 +59,7 @@ impl Jobs {
                 () if has_volumes => Fate::Tied,
                 () if !job.is_service() => Fate::Repeated,
                 () if job.spec.every_agent => Fate::Dropped,
-                () if self.ready.contains(&(id, index)) => {
+                () if self.queue.ready.contains(&(id, index)) => {
                     Fate::Unplaced(explainer.why_waiting(job).unwrap_or_default())
                 }
                 () => Fate::Moved,
@@ -77,15 +77,18 @@ impl Jobs {
     }
 
     fn simulate_drain(&mut self, now: Millis, agent: &str, ids: &[JobId]) {
-        self.planning = true;
-        self.forget_offers();
-        self.calls.clear();
-        let mut host = self.hosts.get(agent).cloned();
-        if let Some(host) = &mut host {
-            host.state = HostState::Draining;
+        self.begin_planning(now);
+        if let Some(host) = self.hosts.get(agent) {
+            let stock = Stock {
+                state: AgentState::Draining,
+                is_offerable: false,
+                ..host.stock.clone()
+            };
+            let mut supply = Supply::clone(&self.hosts.supply);
+            supply.set_stock(host.id, Some(stock));
+            self.set_supply(supply.into());
         }
-        self.update_hosts([(agent.to_owned(), host)]);
-        let size = self.hosts.len() + self.unfinished_runs + 1;
+        let size = self.hosts.supply.agents.size() + self.unfinished_runs + 1;
         for _ in 0..(WORK_MAX / size).max(STEPS_MIN) {
             if !self.step(now, ids, &mut Tally::new(), &mut Tally::new()) {
                 break;

@@ -19,8 +19,6 @@ const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
 const PAUSE: DurationMs = DurationMs::from_secs(1);
 /// The failure count of an instance is reset after it has run this long.
 const STEADY: DurationMs = DurationMs::from_secs(60);
-/// Freed resources that are not offered within this time count as withheld from the runner.
-const OFFERED_WITHIN: DurationMs = DurationMs::from_secs(2);
 /// The window of the moving average of durations.
 const RUNS_LEARNT: u32 = 10;
 /// The number of earlier attempts that a run remembers, and also the number of agents on which its
@@ -45,11 +43,6 @@ impl Jobs {
         end: &End,
     ) {
         self.charge(now, id, task);
-        if !self.services.contains(&id) {
-            let (until, freed) = self.freed.entry(task.agent.id.clone()).or_default();
-            *until = now + OFFERED_WITHIN;
-            *freed += &task.resources;
-        }
         let excused = self.end_by_eviction(id, index, task, end);
         let excused = excused.or_else(|| self.end_by_peer(id, task, end));
         let end = excused.as_ref().unwrap_or(end);
@@ -181,12 +174,14 @@ impl Jobs {
         let Some(run) = job.and_then(|job| job.runs.get_mut(index as usize)) else {
             return;
         };
-        run.not_before = (at > now).then_some(at);
-        match at > now {
-            true => {
-                self.delayed.insert((at, id, index));
-            }
-            false => self.make_ready(id, index),
+        if let Some(earlier) = std::mem::replace(&mut run.not_before, (at > now).then_some(at)) {
+            self.queue.delayed.remove(&(earlier, id, index));
+        }
+        if at > now {
+            self.queue.delayed.insert((at, id, index));
+        }
+        if at <= now || self.jobs.get(&id).is_some_and(|job| job.spec.gang) {
+            self.make_ready(id, index);
         }
     }
 

@@ -3,14 +3,69 @@
 //! The decision is stored in the run's record before the task is killed. A new leader therefore
 //! repeats a kill that was lost, and knows why the task has ended.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use caprock_model::Millis;
+use caprock_model::faults::{self, Fault};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::Jobs;
 use super::end::End;
-use crate::job::{Eviction, Index, JobId, Killed, Live};
+use crate::job::{Eviction, Index, Job, JobId, Killed, Live};
 use crate::record::Key;
 use crate::task::Place;
+
+/// What a leader knows about evictions beyond the records.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Evictions {
+    /// The unfinished preemptible jobs, by priority.
+    jobs: BTreeSet<(i32, JobId)>,
+    /// The unfinished jobs that have had a task on revocable resources.
+    borrowers: BTreeSet<JobId>,
+    /// The waiting jobs for which tasks were evicted, and the gangs that restart.
+    pub claimants: BTreeSet<JobId>,
+    /// When this leader first knew the tasks.
+    pub since: Option<Millis>,
+}
+
+impl Evictions {
+    /// Returns the lowest priority of any unfinished preemptible job.
+    pub fn lowest_priority(&self) -> Option<i32> {
+        self.jobs.first().map(|(priority, _)| *priority)
+    }
+
+    pub fn preemptible(&self) -> BTreeSet<JobId> {
+        self.jobs.iter().map(|(_, id)| *id).collect()
+    }
+
+    pub fn has_borrowers(&self) -> bool {
+        !self.borrowers.is_empty()
+    }
+
+    pub fn note(&mut self, job: &Job) {
+        if job.can_be_victim() {
+            self.jobs.insert((job.spec.priority, job.id));
+        }
+    }
+
+    pub fn note_task(&mut self, id: JobId, task: &Live) {
+        self.borrowers.extend(task.borrows().then_some(id));
+    }
+
+    pub fn forget(&mut self, job: &Job) {
+        self.jobs.remove(&(job.spec.priority, job.id));
+        self.borrowers.remove(&job.id);
+        self.claimants.remove(&job.id);
+    }
+}
+
+impl Job {
+    /// Returns whether the job has tasks of its own that may be evicted.
+    pub(super) fn can_be_victim(&self) -> bool {
+        let consents = self.spec.preemptible || faults::is(Fault::EvictAnyone);
+        consents && !self.is_service() && !self.is_scheduled()
+    }
+}
 
 impl Jobs {
     /// Evicts a task of a run, unless that was already decided.
@@ -55,6 +110,7 @@ impl Jobs {
             number: place.number,
             reason: format!("evicted by the agent ({message})"),
             for_job: None,
+            for_role: None,
             by_agent: true,
         };
         self.evict_with_gang(now, (place.job, place.index), &eviction);
@@ -70,12 +126,30 @@ impl Jobs {
         }
     }
 
-    /// Kills the tasks whose eviction an earlier leader has stored but not carried out.
-    pub(super) fn resume_evictions(&mut self) {
-        let evicted = self.evicted_tasks().map(|(id, index, _)| (id, index));
-        for (id, index) in evicted.collect::<Vec<_>>() {
+    /// Continues the evictions that an earlier leader has stored, and kills the tasks that it has
+    /// not.
+    pub(super) fn resume_evictions(&mut self, now: Millis) {
+        self.evictions.since.get_or_insert(now);
+        let evicted = self
+            .evicted_tasks()
+            .map(|(id, index, it)| (id, index, it.for_job));
+        for (id, index, for_job) in evicted.collect::<Vec<_>>() {
+            self.evictions.claimants.extend(for_job);
             self.kill_evicted(id, index);
         }
+    }
+
+    /// Counts the evicted tasks that have not exited, by the job that waits and by their own job.
+    pub(super) fn victims(&self) -> BTreeMap<JobId, BTreeMap<JobId, usize>> {
+        let mut victims: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        if self.evictions.lowest_priority().is_some() {
+            for (id, _, eviction) in self.evicted_tasks() {
+                if let Some(for_job) = eviction.for_job {
+                    *victims.entry(for_job).or_default().entry(id).or_default() += 1;
+                }
+            }
+        }
+        victims
     }
 
     /// Returns the runs whose evicted tasks have not exited yet.
@@ -101,7 +175,7 @@ impl Jobs {
         let eviction = self.run(id, index)?.eviction_of(task)?;
         let message = match end.state {
             // The task has finished before it received the signal.
-            TaskState::TaskFinished if !self.jobs.get(&id)?.spec.gang => return None,
+            TaskState::TaskFinished if !self.is_in_broken_gang(id, index) => return None,
             TaskState::TaskFailed => format!("{} ({})", eviction.reason, end.message),
             _ => eviction.reason.clone(),
         };

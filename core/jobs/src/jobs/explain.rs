@@ -1,34 +1,31 @@
 //! Explains why a queued run does not start.
 
-use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::{Quantities, Ranges};
+use caprock_allocator::{Accounts, Holder};
+use caprock_leader::AgentState;
+use caprock_model::{Quantities, Ranges, Resources, Role};
 
-use super::guarantees::Ledger;
-use super::placement::Pass;
-use super::usage::{Usage, Used};
+use super::need::{Form, Need, used_by_batch};
 use super::{Jobs, runs_of};
-use crate::cluster::{Host, HostState};
-use crate::constraint::Constraints;
+use crate::cluster::Host;
 use crate::job::{Job, JobId};
-use crate::queue::{Item, Order};
-use crate::task;
+use crate::queue::Order;
 
 /// Jobs with equal values here wait for the same reason.
-type Shape = (Quantities, Ranges, Vec<String>, String);
+type Shape = (Quantities, Ranges, Vec<String>, Role, bool);
 /// Why no agent suits a run, as an error, or else what the suitable agents lack at present.
 type Finding = Result<String, String>;
-type Hosts<'a> = Vec<(&'a String, Cow<'a, Host>)>;
 /// The usage of the users who wait in each role and at each priority.
 type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<&'a str, f64>>;
 
 /// Explains any number of jobs, and examines the agents once for each shape of job.
 pub(crate) struct Explainer<'a> {
     jobs: &'a Jobs,
-    usage: OnceCell<Usage<'a>>,
-    known: RefCell<BTreeMap<(Shape, bool), Finding>>,
+    accounts: OnceCell<Accounts>,
+    services: OnceCell<BTreeMap<&'a str, Resources>>,
+    known: RefCell<BTreeMap<Shape, Finding>>,
     rivals: OnceCell<Rivals<'a>>,
     victims: OnceCell<BTreeMap<JobId, BTreeMap<JobId, usize>>>,
 }
@@ -37,7 +34,8 @@ impl<'a> Explainer<'a> {
     pub fn new(jobs: &'a Jobs) -> Self {
         Self {
             jobs,
-            usage: OnceCell::new(),
+            accounts: OnceCell::new(),
+            services: OnceCell::new(),
             known: RefCell::default(),
             rivals: OnceCell::new(),
             victims: OnceCell::new(),
@@ -51,14 +49,14 @@ impl<'a> Explainer<'a> {
 
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
-        let (_, index) = self.jobs.ready.range(runs_of(job.id)).next()?;
+        let (_, index) = self.jobs.queue.ready.range(runs_of(job.id)).next()?;
         if let Some(trouble) = self.trouble() {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
         if spec.gang && !self.jobs.is_assembled(job) {
-            let mut runs = job.runs.iter();
-            let eviction = runs.find_map(|run| run.eviction_of(run.live.as_ref()?))?;
+            let attempt = job.attempt();
+            let eviction = attempt.cause.filter(|_| !attempt.placement.is_empty())?;
             return Some(format!(
                 "{}; waiting for its tasks to exit",
                 eviction.reason
@@ -87,17 +85,10 @@ impl<'a> Explainer<'a> {
         if let Some(problem) = self.jobs.role_problem(spec) {
             return Some(problem);
         }
-        let shape = (
-            self.jobs.demand(spec, *index),
-            task::fixed_ports(spec),
-            spec.constraints.clone(),
-            self.jobs.role_of(spec).to_owned(),
-        );
+        let need = Need::new(self.jobs, job, *index);
         if let Some(claim) = self.jobs.binding_claim(spec, *index) {
             let cause = match self.jobs.hosts.get(&claim.agent) {
-                Some(host) if host.accepts_tasks() => {
-                    self.describe(job, self.examine(job, Some(&claim.agent), &shape))
-                }
+                Some(host) if host.accepts_tasks() => self.describe(job, self.examine(&need)),
                 Some(host) if host.silent_since.is_none() => why_unavailable(host),
                 None => format!(
                     "that agent was removed; if it has joined again and 'caprock volume list' \
@@ -118,12 +109,17 @@ impl<'a> Explainer<'a> {
             ));
         }
         if spec.gang || spec.one_per_agent || spec.every_agent || spec.resource_pool.is_some() {
-            let pin = job.pins.get(*index as usize);
-            return Some(self.describe(job, self.examine(job, pin, &shape)));
+            return Some(self.describe(job, self.examine(&need)));
         }
+        let shape = (
+            need.demand.clone(),
+            need.fixed_ports.clone(),
+            spec.constraints.clone(),
+            need.role.clone(),
+            spec.preemptible,
+        );
         let mut known = self.known.borrow_mut();
-        let reason = known.entry((shape, job.may_borrow()));
-        let reason = reason.or_insert_with_key(|(shape, _)| self.examine(job, None, shape));
+        let reason = known.entry(shape).or_insert_with(|| self.examine(&need));
         Some(self.describe(job, reason.clone()))
     }
 
@@ -144,7 +140,8 @@ impl<'a> Explainer<'a> {
         }
         let rivals = self.rivals.get_or_init(|| {
             let (usage, mut rivals) = (jobs.usage(), Rivals::new());
-            for job in jobs.lanes.all().filter_map(|id| jobs.jobs.get(&id)) {
+            let waiting = jobs.queue.batch.values().flat_map(|it| it.lanes.all());
+            for job in waiting.filter_map(|id| jobs.jobs.get(&id)) {
                 let users = rivals.entry((jobs.role_of(&job.spec), job.spec.priority));
                 let share = usage.get(job.owner()).copied().unwrap_or(0.0);
                 users.or_default().insert(job.owner(), share);
@@ -158,118 +155,94 @@ impl<'a> Explainer<'a> {
         })
     }
 
-    fn examine(&self, job: &Job, pin: Option<&String>, shape: &Shape) -> Finding {
-        let hosts = self.suitable_hosts(job, pin, shape)?;
-        match job.spec.gang {
-            true => self.lack_of_gang(job, &hosts, shape),
-            false => Ok(self.lack(job, &hosts, shape)),
+    fn examine(&self, need: &Need<'_>) -> Finding {
+        let hosts = self.suitable_hosts(need)?;
+        match need.spec.gang {
+            true => self.lack_of_gang(need, &hosts),
+            false => Ok(self.lack(need, &hosts)),
         }
     }
 
+    fn accounts(&self) -> &Accounts {
+        self.accounts
+            .get_or_init(|| self.jobs.hosts.supply.accounts())
+    }
+
     /// Names what keeps a gang from starting on agents that suit its tasks.
-    fn lack_of_gang(
-        &self,
-        job: &Job,
-        hosts: &Hosts<'_>,
-        (demand, ports, _, role): &Shape,
-    ) -> Finding {
-        let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
-        let item = Item {
-            demand: demand.clone(),
-            gang: job.runs.len(),
-            exclusive: job.spec.one_per_agent || !ports.is_empty(),
-            ..Item::default()
-        };
+    fn lack_of_gang(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Finding {
+        let services = self.services.get_or_init(|| self.jobs.used_by_services());
         let (mut unused, mut attainable) = (0, 0);
-        for (agent, host) in hosts {
-            let free = usage.free_on(agent, host);
-            let lent = |used: &Used| match job.may_borrow() {
-                true => item.slots(&used.room_on(host, Pass::Revocable)),
-                false => 0,
-            };
-            unused += item.slots(&free.0).max(lent(usage.on(agent)));
-            attainable += item.slots(&free.1).max(lent(&usage.on(agent).lasting()));
+        for host in hosts {
+            let mut vacancy = host.unused();
+            unused += need.slots_on(&vacancy);
+            vacancy.give(&used_by_batch(*host, services), Holder::Jobs);
+            attainable += need.slots_on(&vacancy);
         }
-        let needs = format!("the gang needs room for {} tasks at once", item.gang);
-        if attainable < item.gang {
+        let needs = format!("the gang needs room for {} tasks at once", need.tasks);
+        if attainable < need.tasks {
             return Err(format!(
                 "{needs}, but the agents have room for {attainable} even without other batch tasks"
             ));
         }
-        if let Some(quota) = self.exceeded_quota(role, &item.total()) {
-            return Ok(quota);
-        }
-        Ok(match unused < item.gang {
+        let (limit, headroom) = self.shortage(need, hosts);
+        Ok(limit.unwrap_or_else(|| match unused < need.tasks {
             true => format!("{needs}, and the agents have room for {unused}"),
-            false => self.withheld(role, &item.total()).unwrap_or_else(|| {
-                "waiting for earlier jobs in the queue, or for offers for the whole gang".to_owned()
-            }),
-        })
+            false => headroom.unwrap_or_else(|| self.rival(need, hosts)),
+        }))
     }
 
     /// Applies one condition after the other, and names the first that leaves no agent.
-    fn suitable_hosts(
-        &self,
-        job: &Job,
-        pin: Option<&String>,
-        shape: &Shape,
-    ) -> Result<Hosts<'a>, String> {
-        let (demand, ports, constraints, role) = shape;
-        let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
-        let mut hosts = self.jobs.hosts_for(role);
-        let mut leaves_none = |keep: &dyn Fn(&String, &Host) -> bool| {
-            hosts.retain(|(agent, host)| keep(agent, host));
+    fn suitable_hosts(&self, need: &Need<'_>) -> Result<Vec<Host<'a>>, String> {
+        let (spec, demand, role) = (need.spec, &need.demand, &need.role);
+        let mut hosts: Vec<Host<'a>> = self.jobs.hosts.iter().collect();
+        let mut leaves_none = |keep: &dyn Fn(Host<'_>) -> bool| {
+            hosts.retain(|host| keep(*host));
             hosts.is_empty()
         };
-        if leaves_none(&|agent, _| pin.is_none_or(|pin| pin == agent)) {
+        if leaves_none(&|host| need.only.is_none_or(|only| only == host.id.as_str())) {
             return Err("there is no agent".to_owned());
         }
-        let parsed = Constraints::of(constraints);
-        if leaves_none(&|_, host| parsed.matches(&host.attributes)) {
-            let constraints = constraints.join("' and '");
+        if leaves_none(&|host| need.constraints.matches(&host.stock.info)) {
+            let constraints = spec.constraints.join("' and '");
             return Err(format!("no agent matches the constraints '{constraints}'"));
         }
-        let lends = |host: &Host| {
-            Used::default()
-                .room_on(host, Pass::Revocable)
-                .contains(demand)
-        };
-        if leaves_none(&|_, host| host.total.contains(demand) || (job.may_borrow() && lends(host)))
-        {
+        let is_large =
+            |host: Host<'_>, form| need.room(&host.empty(), form).counts().contains(demand);
+        if leaves_none(&|host| need.job.forms().iter().any(|form| is_large(host, *form))) {
             return Err(format!("no agent is large enough for {demand}"));
         }
-        if let Some(pool) = job.spec.resource_pool
-            && leaves_none(&|_, host| host.pool(role, pool).contains(demand))
+        if let Some(pool) = spec.resource_pool
+            && leaves_none(&|host| {
+                pool.select(&host.empty().regular(role))
+                    .counts()
+                    .contains(demand)
+            })
         {
             return Err(format!(
                 "no agent has {demand} in the job's resource_pool for role '{role}'"
             ));
         }
         let unhealthy = OnceCell::new();
-        if leaves_none(&|_, host| {
-            if !host.conditions.is_empty() {
+        if leaves_none(&|host| {
+            if let conditions @ [_, ..] = &host.stock.conditions[..] {
                 unhealthy.get_or_init(|| {
-                    format!(
-                        "; {} has {}",
-                        host.hostname(),
-                        host.conditions.join(" and ")
-                    )
+                    format!("; {} has {}", host.hostname(), conditions.join(" and "))
                 });
             }
-            host.accepts_tasks()
+            host.is_usable()
         }) {
             let example = unhealthy.into_inner().unwrap_or_default();
             return Err(format!(
                 "every suitable agent is draining, deactivated, unhealthy or unreachable{example}"
             ));
         }
-        if job.spec.one_per_agent {
-            let occupied: BTreeSet<&String> = job.live().map(|live| &live.agent.id).collect();
-            if leaves_none(&|agent, _| !occupied.contains(agent)) {
-                return Err("every suitable agent already runs one task (one_per_agent)".to_owned());
-            }
+        if spec.one_per_agent && leaves_none(&|host| need.is_apart(host)) {
+            return Err("every suitable agent already runs one task (one_per_agent)".to_owned());
         }
-        if leaves_none(&|agent, host| usage.has_ports(agent, host, ports)) {
+        let ports = &need.fixed_ports;
+        if !ports.is_empty()
+            && leaves_none(&|host| host.unused().regular(role).ports().contains(ports))
+        {
             return Err(format!(
                 "no agent has the ports {ports} free; they must be within an agent's 'ports' \
                  resource"
@@ -278,71 +251,101 @@ impl<'a> Explainer<'a> {
         Ok(hosts)
     }
 
-    fn exceeded_quota(&self, role: &str, demand: &Quantities) -> Option<String> {
-        let quota = self.jobs.quotas.get(role)?;
-        let used = self
-            .usage
-            .get_or_init(|| Usage::of(self.jobs))
-            .total(role)
-            .all;
-        let (name, limit) = quota.exceeded(&used, demand)?;
-        let used = used.of(name) + quota.foreign.of(name);
-        Some(format!(
-            "the quota of role '{}' limits {name} to {limit}: {used} in use, {} needed",
-            quota.role,
-            demand.of(name)
-        ))
+    /// Describes the limit that a run exceeds, and the guarantee that keeps resources from it.
+    fn shortage(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> (Option<String>, Option<String>) {
+        let (accounts, role) = (self.accounts(), &need.role);
+        // The role's reservations are charged already.
+        let reserved = hosts
+            .iter()
+            .map(|host| host.unused().regular(role).reserved().counts());
+        let total = need.total();
+        let wanted = reserved.fold(total.clone(), |wanted, it| wanted - &it);
+        let shortages = accounts.shortages(role, &wanted, &accounts.yielding(role, &total));
+        let limit = shortages.iter().filter(|it| it.is_limit).find_map(|it| {
+            let (name, limit) = accounts.quota(role)?.limits.get_key_value(&it.name)?;
+            Some(format!(
+                "the quota of role '{}' limits {name} to {limit}: {} in use, {} needed",
+                role.top_level(),
+                accounts.consumed(role).of(name),
+                total.of(name)
+            ))
+        });
+        let headroom = shortages.iter().find_map(|it| {
+            let others = accounts.guaranteed().map(|(other, _)| other);
+            let mut others = others.filter(|other| other.as_str() != role.top_level());
+            let owner = others.find(|other| !accounts.missing(other).of(&it.name).is_zero())?;
+            Some(format!(
+                "the guarantee of role '{owner}' keeps the free {} unused",
+                it.name
+            ))
+        });
+        (limit, headroom)
     }
 
-    fn withheld(&self, role: &str, demand: &Quantities) -> Option<String> {
-        let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
-        let (name, owner) = Ledger::new(self.jobs, usage, role).withheld(demand)?;
-        Some(format!(
-            "the guarantee of role '{owner}' keeps the free {name} unused"
-        ))
+    /// Names who comes first, for a run that fits into what no task uses.
+    fn rival(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> String {
+        let yielding = self.accounts().yielding(&need.role, &need.demand);
+        let (mut slots, mut holder) = (0, None);
+        for host in hosts {
+            let mut vacancy = host.stock.vacancy.clone();
+            for offer in &host.stock.offers {
+                match yielding.contains(&offer.role) {
+                    true => vacancy.give(&offer.resources.unallocated(), Holder::Offer),
+                    false => holder = Some(&offer.role),
+                }
+            }
+            slots += need.slots_on(&vacancy);
+        }
+        match holder.filter(|_| slots < need.tasks) {
+            Some(role) => format!(
+                "the unused resources are offered to a framework in role '{role}', which is within \
+                 its fair share"
+            ),
+            None => "waiting for earlier jobs in the queue".to_owned(),
+        }
     }
 
     /// Names what keeps a run from starting on agents that suit it.
-    fn lack(&self, job: &Job, hosts: &Hosts<'_>, (demand, _, _, role): &Shape) -> String {
-        let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
-        let other = "waiting for earlier jobs in the queue, or for an offer";
-        let mut lent = hosts
-            .iter()
-            .map(|(agent, host)| usage.on(agent).room_on(host, Pass::Revocable));
-        if job.may_borrow() && lent.any(|room| room.contains(demand)) {
-            return other.to_owned();
+    fn lack(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> String {
+        let lacks = |form| {
+            hosts
+                .iter()
+                .map(move |it| need.lack(&need.room(&it.unused(), form)))
+        };
+        if need.job.forms().contains(&Form::Borrowed)
+            && lacks(Form::Borrowed).any(|it| it.is_empty())
+        {
+            return self.rival(need, hosts);
         }
-        if let Some(quota) = self.exceeded_quota(role, demand) {
-            return quota;
+        let (limit, headroom) = self.shortage(need, hosts);
+        if let Some(limit) = limit {
+            return limit;
         }
         let mut lacking = BTreeSet::new();
-        for (agent, host) in hosts {
-            let (free, _) = usage.free_on(agent, host);
-            if free.contains(demand) {
-                return self
-                    .withheld(role, demand)
-                    .unwrap_or_else(|| other.to_owned());
+        for lack in lacks(Form::Regular) {
+            if lack.is_empty() {
+                return headroom.unwrap_or_else(|| self.rival(need, hosts));
             }
-            let short = demand
-                .iter()
-                .filter(|(name, amount)| free.of(name) < *amount);
-            lacking.extend(short.map(|(name, _)| name.as_str()));
+            lacking.extend(lack.iter().map(|(name, _)| name.to_string()));
         }
         let lacking = Vec::from_iter(lacking).join(", ");
-        format!("no agent has room for {demand}: not enough free {lacking}")
+        format!(
+            "no agent has room for {}: not enough free {lacking}",
+            need.demand
+        )
     }
 }
 
 /// Explains why a connected agent does not start the instance whose volumes it holds.
-fn why_unavailable(host: &Host) -> String {
+fn why_unavailable(host: Host<'_>) -> String {
     let hostname = host.hostname();
-    match host.state {
-        HostState::Active => format!(
+    match host.stock.state {
+        AgentState::Active => format!(
             "that agent has {}; the instance starts when the agent is healthy again (see 'caprock \
              agent status {hostname}')",
-            host.conditions.join(" and ")
+            host.stock.conditions.join(" and ")
         ),
-        HostState::Inactive | HostState::Draining => format!(
+        AgentState::Inactive | AgentState::Draining => format!(
             "that agent is drained or deactivated; 'caprock agent reactivate {hostname}' starts \
              the instance again with its data"
         ),

@@ -66,10 +66,10 @@ impl<'a> Shares<'a> {
         if jobs.common.rules.order != Order::Fair {
             return None;
         }
-        let mut shares = Self::default();
-        for host in jobs.hosts.values() {
-            add(&mut shares.cluster, amounts(&host.total), 1.0);
-        }
+        let mut shares = Self {
+            cluster: amounts(&jobs.hosts.supply.total),
+            ..Self::default()
+        };
         for (owner, average) in &jobs.fairness.averages {
             let owner = shares.owner(owner);
             add(
@@ -83,7 +83,11 @@ impl<'a> Shares<'a> {
                 shares.owner(job.owner()),
                 2.0 - decay(live.launched_at, now),
             );
-            add(&mut shares.used[owner], amounts(&live.resources), weight);
+            add(
+                &mut shares.used[owner],
+                amounts(&live.resources.quantities()),
+                weight,
+            );
         }
         Some(shares)
     }
@@ -127,7 +131,11 @@ impl Jobs {
         average.at = now;
         add(&mut average.amounts, before.amounts, decay(before.at, now));
         let weight = 1.0 - decay(task.launched_at, now);
-        add(&mut average.amounts, amounts(&task.resources), weight);
+        add(
+            &mut average.amounts,
+            amounts(&task.resources.quantities()),
+            weight,
+        );
         if !faults::is(Fault::ForgetUsage) {
             self.changed.insert(Key::Usage(job.owner().to_owned()));
         }

@@ -1,86 +1,113 @@
-//! Launches, stops and retries the tasks of a gang together.
+//! Stops and retries the tasks of a gang together.
 //!
 //! All tasks of one attempt have the same number. If any of them ends without success, or was never
-//! launched because the leader failed between two calls, the others are evicted. The next attempt
+//! launched because the leader failed between two entries, the others are evicted. The next attempt
 //! starts when all runs are ready again.
-
-use std::collections::BTreeMap;
 
 use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
-use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::end::End;
-use super::offers::Room;
 use super::{Jobs, runs_of};
-use crate::job::{Eviction, Job, JobId, Live, Outcome, Phase, Run};
+use crate::job::{Eviction, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::task;
 
+/// The latest attempt of a gang, as the records of its runs describe it.
+#[derive(Debug)]
+pub(super) struct Attempt<'a> {
+    /// The number of all of its tasks; 0 before the first attempt.
+    pub number: u32,
+    /// Its tasks that have not exited, with their agents.
+    pub placement: Vec<&'a Live>,
+    /// The agents on which a task of any attempt has failed.
+    pub avoided: Vec<&'a str>,
+    /// The first cause of its end, once that has been decided.
+    pub cause: Option<&'a Eviction>,
+}
+
 impl Job {
-    /// Returns the number of a gang's latest attempt.
-    pub(super) fn attempt(&self) -> u32 {
-        let number = |run: &Run| {
-            let evicted = run.eviction.as_ref().map_or(0, |it| it.number);
-            evicted.max(run.next_number() - 1)
-        };
-        self.runs.iter().map(number).max().unwrap_or(0)
+    pub(super) fn attempt(&self) -> Attempt<'_> {
+        let evictions = self.runs.iter().filter_map(|run| run.eviction.as_ref());
+        let numbers = self.runs.iter().map(|run| run.next_number() - 1);
+        let number = evictions.clone().map(|it| it.number).chain(numbers).max();
+        let failed_on = self.runs.iter().flat_map(|run| &run.failed_on);
+        Attempt {
+            number: number.unwrap_or(0),
+            placement: self.live().collect(),
+            avoided: failed_on.map(String::as_str).collect(),
+            cause: evictions.into_iter().find(|it| Some(it.number) == number),
+        }
     }
+}
+
+/// Returns whether a run has neither a task nor a success, so that its attempt cannot succeed.
+fn is_broken(run: &Run) -> bool {
+    run.live.is_none() && run.outcome != Some(Outcome::Succeeded)
 }
 
 impl Jobs {
     /// Returns whether no task of a gang is running or waiting for a retry.
     pub(super) fn is_assembled(&self, job: &Job) -> bool {
-        self.ready.range(runs_of(job.id)).count() == job.runs.len()
-    }
-
-    /// Launches all tasks of a gang or none. `places` has the room of each task.
-    pub(super) fn launch_gang(
-        &mut self,
-        now: Millis,
-        id: JobId,
-        places: &[usize],
-        rooms: &mut [Room],
-    ) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
+        let is_delayed = |(index, run): (Index, &Run)| {
+            (run.not_before).is_some_and(|at| self.queue.delayed.contains(&(at, job.id, index)))
         };
-        // Every task has to know the ports of all others, so the resources are divided first.
-        let (mut free, mut hosts, mut ports) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for (run, place) in job.runs.iter().zip(places) {
-            let free = free
-                .entry(place)
-                .or_insert_with(|| rooms[*place].free.clone());
-            let Some(resources) = task::take(free, &job.spec, run.failures) else {
-                return;
-            };
-            hosts.push(rooms[*place].host());
-            ports.extend(task::first_port(&job.spec, &resources).map(|it| it.to_string()));
-        }
-        let variables = [
-            ("CAPROCK_GANG_HOSTS", hosts.join(",")),
-            ("CAPROCK_GANG_PORTS", ports.join(",")),
-        ];
-        let attempt = job.attempt();
-        for run in &mut job.runs {
-            run.ended = attempt;
-        }
-        let launches = places.len() - usize::from(faults::is(Fault::SplitGangs));
-        for (index, place) in (0..).zip(places).take(launches) {
-            self.launch(now, (id, index), &mut rooms[*place], &variables);
+        self.queue.ready.range(runs_of(job.id)).count() == job.runs.len()
+            && !(0..).zip(&job.runs).any(is_delayed)
+    }
+
+    /// Returns whether the attempt of a gang cannot succeed because of a run other than this one.
+    pub(super) fn is_in_broken_gang(&self, id: JobId, index: Index) -> bool {
+        let gang = self.jobs.get(&id).filter(|job| job.spec.gang);
+        let mut runs = gang.into_iter().flat_map(|job| (0..).zip(&job.runs));
+        runs.any(|(other, run)| {
+            faults::is(Fault::RepeatGangs) || (other != index && is_broken(run))
+        })
+    }
+
+    /// Returns the other tasks of a gang, if a status reports the failure that would end it.
+    pub(crate) fn peers_of_failure(&self, status: &TaskStatus) -> Vec<String> {
+        let place = task::place(&status.task_id.value);
+        let place = place.filter(|_| status.state() == TaskState::TaskFailed);
+        let gang = place.and_then(|it| self.jobs.get(&it.job).filter(|job| job.spec.gang));
+        let attempt = gang.map(Job::attempt).filter(|it| it.cause.is_none());
+        let peers = attempt.into_iter().flat_map(|it| it.placement);
+        peers
+            .map(|it| it.task.clone())
+            .filter(|it| *it != status.task_id.value)
+            .collect()
+    }
+
+    /// Records that an operator has asked to kill a task.
+    pub(crate) fn note_kill(&mut self, id: &str) {
+        let run = task::place(id).and_then(|place| self.run_mut(place.job, place.index));
+        if let Some(live) = run.and_then(|run| run.live.as_mut().filter(|it| it.task == id)) {
+            live.killed.get_or_insert(Killed::Replaced);
         }
     }
 
-    /// Returns how a failed task of a gang counts as having ended if one of its peers is on an
-    /// agent that is draining or lost. That is the likely cause, although it may be reported later.
+    /// Returns how a failed task of a gang counts as having ended if one of its peers is being
+    /// killed, or is on an agent that is draining or lost. That is the likely cause, although it is
+    /// reported later.
     pub(super) fn end_by_peer(&self, id: JobId, task: &Live, end: &End) -> Option<End> {
         let job = self.jobs.get(&id).filter(|job| job.spec.gang)?;
-        let is_leaving = |peer: &Live| peer.draining || peer.lost_since().is_some();
-        let is_excused =
-            end.state == TaskState::TaskFailed && job.live().chain([task]).any(is_leaving);
-        is_excused.then(|| End {
+        let is_leaving = |peer: &Live| {
+            let host = self.hosts.get(&peer.agent.id);
+            peer.lost_since().is_some()
+                || host.is_some_and(|it| it.is_draining() || it.silent_since.is_some())
+        };
+        let cause = match () {
+            () if end.state != TaskState::TaskFailed => return None,
+            () if job.live().chain([task]).any(is_leaving) => {
+                "an agent of the gang is draining or lost"
+            }
+            () if job.live().any(|peer| peer.killed.is_some()) => "a task of the gang was killed",
+            () => return None,
+        };
+        Some(End {
             state: TaskState::TaskLost,
-            message: format!("an agent of the gang is draining or lost ({})", end.message),
+            message: format!("{cause} ({})", end.message),
         })
     }
 
@@ -93,13 +120,21 @@ impl Jobs {
             .runs
             .iter()
             .any(|run| run.outcome == Some(Outcome::Failed));
+        // If the remaining tasks finish before their signal, the attempt has succeeded after all.
+        let is_lost = job.runs.iter().any(is_broken) || faults::is(Fault::RepeatGangs);
+        let is_preempted = job.attempt().cause.unwrap_or(eviction).is_preemption();
+        if !is_preempted {
+            self.evictions.claimants.insert(id);
+        }
+        // Its tasks on silent agents are now given up sooner.
+        self.hosts.have_changed = true;
         for index in self.indexes(id) {
             self.evict(id, index, eviction);
             let Some(run) = self.run_mut(id, index).filter(|run| run.live.is_none()) else {
                 continue;
             };
             match (run.outcome, has_failed) {
-                (Some(Outcome::Succeeded), false) => {
+                (Some(Outcome::Succeeded), false) if is_lost => {
                     run.outcome = None;
                     self.make_ready(id, index);
                 }
@@ -127,7 +162,7 @@ impl Jobs {
         let partial = self.jobs.values().filter(|job| {
             job.spec.gang && job.runs.iter().any(is_missing) && job.runs.iter().any(has_started)
         });
-        let partial: Vec<_> = partial.map(|job| (job.id, job.attempt())).collect();
+        let partial: Vec<_> = partial.map(|job| (job.id, job.attempt().number)).collect();
         for (id, number) in partial {
             self.stop_gang(
                 now,
@@ -138,12 +173,20 @@ impl Jobs {
     }
 }
 
+impl Eviction {
+    /// Returns whether something else needs the resources, as opposed to a gang that stops itself.
+    pub(crate) fn is_preemption(&self) -> bool {
+        self.for_job.is_some() || self.by_agent || self.for_role.is_some()
+    }
+}
+
 /// Describes the eviction of the tasks that remain of an attempt.
 pub(super) fn stopped(number: u32, cause: &str) -> Eviction {
     Eviction {
         number,
         reason: format!("the gang was stopped: {cause}"),
         for_job: None,
+        for_role: None,
         by_agent: false,
     }
 }

@@ -58,8 +58,8 @@ impl Jobs {
         };
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         self.changed.insert(Key::Job(id));
-        self.services.remove(&id);
-        self.preemption.forget(job);
+        self.services.unfinished.remove(&id);
+        self.evictions.forget(job);
         self.finished.insert((job.ended_at, id));
         self.finished_runs += job.runs.len();
         self.unfinished_runs -= job.runs.len();

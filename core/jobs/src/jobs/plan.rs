@@ -1,18 +1,19 @@
-//! Predicts a submission by applying it to a copy of the runner. The copy receives offers of all
-//! unused resources, its tasks become ready immediately, and its kills succeed immediately.
+//! Predicts a submission by applying it to a copy of the runner. Its claims are granted on a copy
+//! of the supply, its tasks become ready immediately, and its kills succeed immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use caprock_model::lending::as_revocable;
-use caprock_model::{Amount, Millis, Resource, Resources};
-use caprock_proto::mesos::v1::resource::AllocationInfo;
-use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
+use caprock_allocator::Holder;
+use caprock_leader::{JobCall, Stock};
+use caprock_model::Millis;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
-use super::usage::Usage;
 use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{JobId, Phase, Run};
 use crate::plan::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
+use crate::session::task_ids;
 use crate::spec::Spec;
 use crate::task;
 
@@ -30,9 +31,7 @@ impl Jobs {
     /// # Errors
     /// The submission would be rejected.
     pub fn plan(mut self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
-        self.planning = true;
-        self.forget_offers();
-        self.calls.clear();
+        self.begin_planning(now);
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
         let submission = Submission {
             specs,
@@ -48,7 +47,7 @@ impl Jobs {
             eviction.for_job = None;
         }
         let (mut starts, mut stops) = (Tally::new(), Tally::new());
-        let size = self.hosts.len() + self.unfinished_runs + 1;
+        let size = self.hosts.supply.agents.size() + self.unfinished_runs + 1;
         let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
         let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
         let mut evicted = self.evicted_by_job();
@@ -64,14 +63,14 @@ impl Jobs {
                 plan.notes
                     .push("only the first steps of the update were simulated".to_owned());
             } else if self.free_slots(job) > 0 {
-                plan.unplaced = self.ready.range(runs_of(*id)).count();
+                plan.unplaced = self.queue.ready.range(runs_of(*id)).count();
                 plan.reason = explainer.why_waiting(job).unwrap_or_default();
                 if plan.unplaced == 0 && job.fallback.is_some() {
                     plan.notes
                         .push("the update waits for instances that are not healthy".to_owned());
                 }
             }
-            let borrowers = job.live().filter(|task| !task.borrowed.is_empty()).count();
+            let borrowers = job.live().filter(|task| task.borrows()).count();
             if borrowers > 0 {
                 plan.notes.push(format!(
                     "{borrowers} of its tasks would use revocable resources"
@@ -88,6 +87,30 @@ impl Jobs {
             plan.notes.extend(note);
         }
         Ok(plans)
+    }
+
+    /// Turns this runner into one that only simulates.
+    pub(super) fn begin_planning(&mut self, now: Millis) {
+        (self.planning, self.hosts.are_known, self.queue.is_open) = (true, true, true);
+        self.evictions.since.get_or_insert(now);
+        self.calls.clear();
+        self.claims.clear();
+        // A framework's turn on an agent lasts only a moment.
+        let supply = Arc::make_mut(&mut self.hosts.supply);
+        for (id, stock) in supply
+            .agents
+            .clone()
+            .iter()
+            .filter(|it| it.1.turn.is_some())
+        {
+            supply.set_stock(
+                id,
+                Some(Stock {
+                    turn: None,
+                    ..stock.clone()
+                }),
+            );
+        }
     }
 
     /// Counts the runs that were evicted for each job.
@@ -160,7 +183,7 @@ impl Jobs {
         notes
     }
 
-    /// Simulates one round of offers and status updates. Returns whether anything happened.
+    /// Simulates one round and the status updates that follow. Returns whether anything happened.
     pub(super) fn step(
         &mut self,
         now: Millis,
@@ -181,83 +204,68 @@ impl Jobs {
             self.wake_service(*id);
             changed |= self.promote(*id).is_ok();
         }
+        self.queue.is_due = true;
         self.tick(now);
-        for role in self.waiting_roles() {
-            let offers = self.unused_resources(&role);
-            self.offers(now, offers);
-        }
-        let mut seen = BTreeSet::new();
-        for call in std::mem::take(&mut self.calls) {
-            let operations = call.accept.into_iter().flat_map(|it| it.operations);
-            let launched = operations.flat_map(|it| {
-                let grouped = it.launch_group.unwrap_or_default().task_group.tasks;
-                it.launch
-                    .unwrap_or_default()
-                    .task_infos
-                    .into_iter()
-                    .chain(grouped)
-            });
-            let launched = launched.map(|it| (it.task_id, it.agent_id, TaskState::TaskRunning));
-            let killed = call.kill.map(|it| {
-                (
-                    it.task_id,
-                    it.agent_id.unwrap_or_default(),
-                    TaskState::TaskKilled,
-                )
-            });
-            for (task_id, agent_id, state) in launched.chain(killed) {
-                let is_new = seen.insert((task_id.value.clone(), state));
-                let Some(place) = task::place(&task_id.value).filter(|_| is_new) else {
-                    continue;
-                };
-                let tally = match state {
-                    TaskState::TaskRunning => &mut *starts,
-                    _ => &mut *stops,
-                };
-                *tally
-                    .entry(place.job)
-                    .or_default()
-                    .entry(agent_id.value)
-                    .or_default() += 1;
-                let status = TaskStatus {
-                    task_id,
-                    state: state as i32,
-                    healthy: Some(true),
-                    ..TaskStatus::default()
-                };
-                self.update(now, &status);
-                changed = true;
-            }
+        let mut updates = self.grant_claims();
+        let kills = std::mem::take(&mut self.calls)
+            .into_iter()
+            .filter_map(|call| call.kill);
+        let killed: BTreeSet<String> = kills.map(|kill| kill.task_id.value).collect();
+        updates.extend(killed.into_iter().map(|id| (id, TaskState::TaskKilled)));
+        for (id, state) in updates {
+            let place = task::place(&id);
+            let run = place.as_ref().and_then(|it| self.run(it.job, it.index));
+            let task = run
+                .and_then(|run| run.tasks().find(|it| it.task == id))
+                .cloned();
+            let Some((place, task)) = place.zip(task) else {
+                continue;
+            };
+            let tally = match state {
+                TaskState::TaskRunning => &mut *starts,
+                _ => {
+                    let supply = Arc::make_mut(&mut self.hosts.supply);
+                    supply.change(&task.agent.id, &task.resources, Holder::Jobs, false);
+                    &mut *stops
+                }
+            };
+            *tally
+                .entry(place.job)
+                .or_default()
+                .entry(task.agent.id)
+                .or_default() += 1;
+            let status = TaskStatus {
+                task_id: id.into(),
+                state: state as i32,
+                healthy: Some(true),
+                ..TaskStatus::default()
+            };
+            self.update(now, &status);
+            changed = true;
         }
         changed
     }
 
-    fn unused_resources(&self, role: &str) -> Vec<Offer> {
-        let (usage, hosts) = (Usage::of(self), self.hosts_for(role));
-        let active = hosts.iter().filter(|(_, host)| host.accepts_tasks());
-        let offers = active.map(|(agent, host)| {
-            let (free, _) = usage.free_on(agent, host);
-            let scalars = free.iter().filter(|(name, _)| name.as_str() != "ports");
-            let scalars =
-                scalars.map(|(name, it)| Resource::plain(name.clone(), Amount::Scalar(it)));
-            let ports = Resource::plain("ports", Amount::Ranges(usage.free_ports(agent, host)));
-            let resources: Resources = scalars.chain([ports]).collect();
-            let resources = host.with_reservations_of(role, resources)
-                + &as_revocable(&usage.on(agent).revocable_on(host));
-            Offer {
-                agent_id: agent.as_str().into(),
-                allocation_info: Some(AllocationInfo {
-                    role: Some(role.to_owned()),
-                }),
-                resources: (resources + &host.volumes).to_protos(),
-                ..Offer::default()
+    /// Judges the pending claims as the leader would, and returns the tasks that then run.
+    fn grant_claims(&mut self) -> Vec<(String, TaskState)> {
+        let mut running = Vec::new();
+        for call in std::mem::take(&mut self.claims) {
+            let JobCall::Claim(claim) = &call else {
+                continue;
+            };
+            match Arc::make_mut(&mut self.hosts.supply).grant(claim) {
+                Ok(()) => running.extend(task_ids(&call)),
+                Err(_) => self.claim_refused(&task_ids(&call)),
             }
-        });
-        offers.collect()
+        }
+        running
+            .into_iter()
+            .map(|id| (id, TaskState::TaskRunning))
+            .collect()
     }
 
     fn by_agent(&self, tally: Option<BTreeMap<String, usize>>) -> Vec<AgentTasks> {
-        let row = |(agent_id, tasks)| AgentTasks {
+        let row = |(agent_id, tasks): (String, usize)| AgentTasks {
             hostname: self
                 .hosts
                 .get(&agent_id)

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
+use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::Jobs;
@@ -29,7 +29,7 @@ pub struct KnownTask {
 }
 
 impl KnownTask {
-    fn live(&self, place: &Place, running: Millis) -> Live {
+    fn live(&self, place: &Place, sidecars: &Resources, running: Millis) -> Live {
         Live {
             state: self.state,
             running_since: self.running_since,
@@ -37,7 +37,12 @@ impl KnownTask {
             unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(running),
             killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),
             seen_whole: false,
-            ..task::live(&self.info, place, self.agent.clone(), self.launched_at)
+            ..task::live(
+                (&self.info, sidecars),
+                place,
+                self.agent.clone(),
+                self.launched_at,
+            )
         }
     }
 
@@ -49,12 +54,27 @@ impl KnownTask {
     }
 }
 
+/// Returns what the running sidecars of each main task use.
+fn sidecar_resources(tasks: &[KnownTask]) -> BTreeMap<String, Resources> {
+    let mut by_main: BTreeMap<String, Resources> = BTreeMap::new();
+    for task in tasks.iter().filter(|task| !is_terminal(task.state)) {
+        if let Some(main) = task::group::main_task(&task.info.task_id.value) {
+            // The executor's resources count with the main task.
+            let own = Resources::from_protos(&task.info.resources).unwrap_or_default();
+            *by_main.entry(main.to_owned()).or_default() += own;
+        }
+    }
+    by_main
+}
+
 impl Jobs {
     /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
     pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
-        // An earlier REVIVE may have failed, which would leave waiting runs without offers.
-        self.revive = true;
+        // The last demand may not have reached the leader.
+        (self.queue.is_open, self.queue.is_due, self.queue.demand) = (true, true, None);
+        self.hosts.are_known = true;
         self.kill_stray_sidecars(&tasks);
+        let sidecars = sidecar_resources(&tasks);
         let mut seen = BTreeSet::new();
         let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
         let mut placed: Vec<(Place, KnownTask)> = tasks
@@ -70,7 +90,8 @@ impl Jobs {
                 terminal.entry(run).or_insert((place, task));
             } else {
                 seen.insert(task.info.task_id.value.clone());
-                self.adopt(now, &place, &task);
+                let sidecars = sidecars.get(&task.info.task_id.value).cloned();
+                self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
             }
         }
         for (id, index, task) in self.missing(&seen) {
@@ -87,8 +108,7 @@ impl Jobs {
             self.record_missed_end(now, &place, &task);
         }
         self.repeat_kills(now);
-        self.resume_evictions();
-        self.resume_preemption(now);
+        self.resume_evictions(now);
         self.stop_partial_gangs(now);
         self.review_claims(true);
         self.review_agents(now);
@@ -121,7 +141,7 @@ impl Jobs {
         }
     }
 
-    fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask) {
+    fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask, sidecars: &Resources) {
         if faults::is(Fault::LaunchAgain) {
             return;
         }
@@ -148,8 +168,9 @@ impl Jobs {
             }
             return;
         }
-        let live = task.live(place, running);
-        let claim = self.claims.get(&(spec.name.clone(), index));
+        let live = task.live(place, sidecars, running);
+        self.evictions.note_task(id, &live);
+        let claim = self.services.claims.get(&(spec.name.clone(), index));
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =
@@ -207,7 +228,7 @@ impl Jobs {
             self.changed.insert(crate::record::Key::Run(id, index));
             return;
         }
-        let live = task.live(place, running);
+        let live = task.live(place, &Resources::new(), running);
         self.dequeue(id, index);
         self.task_ended(now, id, index, &live, &task.end());
         self.instance_ended(id, index, live.version);

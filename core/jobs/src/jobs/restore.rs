@@ -127,11 +127,12 @@ impl Jobs {
                 None => self.delete_orphan(key),
             },
             Key::Claim(name, index) => {
-                self.claims
+                self.services
+                    .claims
                     .insert((name.clone(), *index), Claim::decode(value)?);
             }
             Key::Routes(id) => {
-                self.routes.insert(*id, Stored::decode(value)?);
+                self.services.routes.insert(*id, Stored::decode(value)?);
             }
             Key::Usage(owner) => {
                 let mut average = Average::decode(value)?;

@@ -1,7 +1,8 @@
-//! The roles of the runner's framework, and for which of them it requests offers.
+//! The roles of the runner's framework. All are suppressed, because jobs need no offers.
 
 use std::collections::BTreeSet;
 
+use caprock_model::Role;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::call;
 
@@ -13,7 +14,7 @@ use crate::spec::Spec;
 
 /// The role of jobs that specify no role.
 const DEFAULT_ROLE: &str = "jobs";
-/// Maximum number of roles that unfinished jobs name. Each role is offered every agent in turn.
+/// Maximum number of roles that unfinished jobs name. A round compares all of them for each run.
 const ROLES_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default)]
@@ -26,10 +27,6 @@ pub(super) struct Roles {
     named: BTreeSet<String>,
     /// The roles of the framework.
     held: BTreeSet<String>,
-    /// The roles that are not suppressed; `None` if that is not known.
-    active: Option<BTreeSet<String>>,
-    /// Whether runs have left the queue, in which case a role may no longer need offers.
-    pub launched: bool,
 }
 
 impl Roles {
@@ -38,15 +35,6 @@ impl Roles {
             self.named
                 .extend(job.specs().filter_map(|it| it.role.clone()));
         }
-    }
-
-    pub fn subscribed(&mut self) {
-        self.active = None;
-    }
-
-    /// Returns the number of roles that take turns in receiving offers.
-    pub fn competing(&self) -> usize {
-        self.active.as_ref().map_or(1, BTreeSet::len).max(1)
     }
 
     fn allows(&self, role: &str) -> bool {
@@ -101,7 +89,7 @@ impl Jobs {
         specs.filter_map(|spec| spec.role.clone()).collect()
     }
 
-    /// Returns why the tasks of a job can get no offers in their role.
+    /// Returns why the tasks of a job cannot start in their role.
     pub(super) fn role_problem(&self, spec: &Spec) -> Option<String> {
         let role = self.role_of(spec);
         let is_allowed = self.roles.allows(role);
@@ -124,61 +112,41 @@ impl Jobs {
         Ok(())
     }
 
-    /// Returns the allowed roles of the runs that can start now.
-    pub(super) fn waiting_roles(&self) -> BTreeSet<String> {
-        if self.roles.named.is_empty() {
-            let role = self.ready.first().map(|_| self.default_role().to_owned());
-            return role.into_iter().collect();
-        }
-        let mut roles = BTreeSet::new();
-        for id in self.representatives() {
-            let specs = self.jobs.get(&id).into_iter().flat_map(Job::specs);
-            roles.extend(specs.map(|spec| self.role_of(spec)));
-        }
-        let allowed = roles.into_iter().filter(|role| self.roles.allows(role));
-        allowed.map(str::to_owned).collect()
+    /// Returns the allowed roles of the ready runs.
+    pub(super) fn waiting_roles(&self) -> BTreeSet<Role> {
+        let batch = self.queue.batch.keys().map(Option::as_deref);
+        let services = self.ready_services().flat_map(Job::specs);
+        let named = batch.chain(services.map(|spec| spec.role.as_deref()));
+        let roles = named.map(|role| role.unwrap_or(self.default_role()));
+        roles
+            .filter(|role| self.roles.allows(role))
+            .map(Role::from)
+            .collect()
     }
 
-    /// Adds the calls that make the runner receive offers for exactly those roles that have waiting
-    /// runs.
-    pub(super) fn request_offers(&mut self) {
-        let revive = std::mem::take(&mut self.revive);
-        if !(std::mem::take(&mut self.roles.launched) || revive || self.ready.is_empty()) {
-            return;
-        }
-        let waiting = self.waiting_roles();
-        let is_new = |role: &String| role != self.default_role() && !self.roles.held.contains(role);
-        if waiting.iter().any(is_new) {
-            return self.update_roles(waiting);
-        }
-        let active = self.roles.active.take();
-        let active = active.unwrap_or_else(|| {
-            let held = self.roles.held.iter().cloned();
-            held.chain([self.default_role().to_owned()]).collect()
-        });
-        let idle: Vec<String> = active.difference(&waiting).cloned().collect();
-        if !idle.is_empty() {
-            let mut call = self.call(call::Type::Suppress);
-            call.suppress = Some(call::Suppress { roles: idle });
-            self.calls.push(call);
-        }
-        if !waiting.is_empty() && (revive || !waiting.is_subset(&active)) {
-            let mut call = self.call(call::Type::Revive);
-            let roles = waiting.iter().cloned().collect();
-            call.revive = Some(call::Revive { roles });
-            self.calls.push(call);
-        }
-        self.roles.active = Some(waiting);
+    /// Returns the waiting roles in which the framework can launch tasks now.
+    pub(super) fn claimable_roles(&self) -> BTreeSet<Role> {
+        let mut roles = self.waiting_roles();
+        roles.retain(|role| self.planning || self.has_role(role));
+        roles
     }
 
-    fn update_roles(&mut self, waiting: BTreeSet<String>) {
-        let mut call = self.call(call::Type::UpdateFramework);
+    fn has_role(&self, role: &str) -> bool {
+        role == self.default_role() || self.roles.held.contains(role)
+    }
+
+    /// Gives the framework the waiting roles that it lacks. Returns whether there are any.
+    pub(super) fn add_roles(&mut self) -> bool {
+        if self.waiting_roles().iter().all(|role| self.has_role(role)) {
+            return false;
+        }
+        let (mut call, info) = (self.call(call::Type::UpdateFramework), self.subscription());
         call.update_framework = Some(call::UpdateFramework {
-            framework_info: self.subscription(),
-            suppressed_roles: self.roles.held.difference(&waiting).cloned().collect(),
+            suppressed_roles: info.roles.clone(),
+            framework_info: info,
             ..call::UpdateFramework::default()
         });
         self.calls.push(call);
-        self.roles.active = Some(waiting);
+        true
     }
 }

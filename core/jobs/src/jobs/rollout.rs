@@ -30,19 +30,19 @@ impl Jobs {
         let planned = job.progress.wake_at;
         if planned.is_none_or(|planned| at < planned) {
             if let Some(planned) = planned {
-                self.rollouts.remove(&(planned, id));
+                self.services.rollouts.remove(&(planned, id));
             }
             job.progress.wake_at = Some(at);
-            self.rollouts.insert((at, id));
+            self.services.rollouts.insert((at, id));
         }
     }
 
     /// Evaluates the services that are due. A service that becomes due again during its evaluation
     /// is evaluated at the next tick.
     pub(super) fn advance_rollouts(&mut self, now: Millis) {
-        let due = self.rollouts.range(..=(now, JobId::MAX));
+        let due = self.services.rollouts.range(..=(now, JobId::MAX));
         let due: Vec<JobId> = due.map(|(_, id)| *id).collect();
-        self.rollouts = self.rollouts.split_off(&(now + DurationMs(1), 0));
+        self.services.rollouts = self.services.rollouts.split_off(&(now + DurationMs(1), 0));
         for id in due {
             let Some(job) = self.jobs.get_mut(&id) else {
                 continue;
@@ -233,7 +233,7 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        if job.spec.every_agent && !self.hosts_known {
+        if job.spec.every_agent && !self.hosts.are_known {
             return;
         }
         let runs = job.used_runs();

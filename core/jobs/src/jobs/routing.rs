@@ -23,7 +23,11 @@ impl Jobs {
                 .filter(|_| job.fallback.is_none());
             new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
         };
-        let services = self.services.iter().filter_map(|id| self.jobs.get(id));
+        let services = self
+            .services
+            .unfinished
+            .iter()
+            .filter_map(|id| self.jobs.get(id));
         let services = services.filter(|job| job.is_updatable() && !is_released(job));
         let existing = services.flat_map(Job::specs).map(|spec| (&**spec, false));
         let mut held: BTreeMap<_, Vec<(&Route, &Spec)>> = BTreeMap::new();
@@ -50,10 +54,10 @@ impl Jobs {
         });
         for id in ids.collect::<Vec<_>>() {
             let routes = self.jobs.get(&id).and_then(Published::of);
-            if routes.as_ref() != self.routes.get(&id) {
+            if routes.as_ref() != self.services.routes.get(&id) {
                 match routes {
-                    Some(routes) => self.routes.insert(id, routes),
-                    None => self.routes.remove(&id),
+                    Some(routes) => self.services.routes.insert(id, routes),
+                    None => self.services.routes.remove(&id),
                 };
                 self.changed.insert(Key::Routes(id));
             }

@@ -16,7 +16,7 @@ const SUBMISSION_BYTES_MAX: usize = 24 << 20;
 /// A step takes no further requests once it has accepted this much.
 const STEP_BYTES: usize = 2 << 20;
 /// A step launches no further tasks once it has launched this much. The others wait for the next
-/// offer.
+/// step.
 const LAUNCH_BYTES: usize = 16 << 20;
 /// A larger write is divided. It is above what submissions can add to a step, so they stay atomic.
 const WRITE_BYTES_MAX: usize = 64 << 20;

@@ -1,6 +1,7 @@
 //! Moves instances of a service until its `spread` holds again, for example after scaling down or
 //! when a drained rack returns. One instance moves at a time, in the same way as in an update.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
@@ -8,6 +9,7 @@ use caprock_model::{DurationMs, Millis};
 
 use super::Jobs;
 use super::capacity::Capacity;
+use crate::cluster::attribute;
 use crate::job::{Index, Job, JobId, Run};
 
 /// A move is abandoned if its new instance has not been launched after this long.
@@ -73,24 +75,24 @@ impl Jobs {
 
     /// Returns a run whose move would improve the spread, and the present numbers of instances.
     fn find_move(&self, job: &Job) -> Option<(Index, Vec<usize>)> {
-        let attribute = job.spec.spread.as_ref()?;
-        let mut by_value: BTreeMap<&String, Vec<Index>> = BTreeMap::new();
+        let name = job.spec.spread.as_ref()?;
+        let mut by_value: BTreeMap<Cow<'_, str>, Vec<Index>> = BTreeMap::new();
         for (index, run) in job.used_runs() {
             let host = self.hosts.get(&run.live.as_ref()?.agent.id)?;
-            if let Some(value) = host.attributes.get(attribute) {
+            if let Some(value) = attribute(&host.stock.info, name) {
                 by_value.entry(value).or_default().push(index);
             }
         }
         let crowded = by_value.values().max_by_key(|runs| runs.len())?;
         let index = *crowded.last()?;
         let capacity = OnceCell::new();
-        let mut hosts = self.hosts.iter().filter(|(_, host)| {
-            let value = host.attributes.get(attribute);
-            value.is_some_and(|it| by_value.get(it).map_or(0, Vec::len) + 2 <= crowded.len())
+        let mut hosts = self.hosts.iter().filter(|host| {
+            let value = attribute(&host.stock.info, name);
+            value.is_some_and(|it| by_value.get(&it).map_or(0, Vec::len) + 2 <= crowded.len())
         });
-        let can_move = hosts.any(|(agent, host)| {
+        let can_move = hosts.any(|host| {
             let capacity = capacity.get_or_init(|| Capacity::new(self, job, index));
-            capacity.has_room(agent, host, &[])
+            capacity.has_room(host, &[])
         });
         can_move.then(|| (index, by_value.values().map(Vec::len).collect()))
     }

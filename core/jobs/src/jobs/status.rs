@@ -63,7 +63,7 @@ impl Jobs {
         if !live.is_healthy() {
             (live.healthy_since, live.stable) = (None, false);
         }
-        self.hosts_changed |= state == TaskState::TaskUnreachable;
+        self.hosts.have_changed |= state == TaskState::TaskUnreachable;
         self.wake_service(job);
         if status.reason == Some(Reason::ContainerPreempted as i32) {
             self.evicted_by_agent(now, &place, &message(status));
@@ -83,9 +83,10 @@ impl Jobs {
         task: &str,
         end: &End,
     ) {
+        self.queue.is_due = true;
         // The instances of `every_agent` services wait for the other tasks of a draining agent.
         let is_draining = |run: &Run| run.tasks().any(|it| it.task == task && it.draining);
-        self.hosts_changed |= self.run(job, index).is_some_and(is_draining);
+        self.hosts.have_changed |= self.run(job, index).is_some_and(is_draining);
         let Some(run) = self.run_mut(job, index) else {
             return;
         };
@@ -130,7 +131,7 @@ impl Jobs {
 
     pub(super) fn stop(&mut self, id: JobId, index: Index, mut task: Live) {
         self.kill(&task.task, &task.agent.id);
-        self.hosts_changed |= task.lost_since().is_some();
+        self.hosts.have_changed |= task.lost_since().is_some();
         (task.killed, task.stable) = (Some(Killed::Replaced), false);
         if let Some(run) = self.run_mut(id, index) {
             run.stopping.push(task);

@@ -339,7 +339,7 @@ impl Jobs {
         if self.common.rules != rules {
             self.common.rules = rules;
             self.changed.insert(Key::Common);
-            self.revive = true;
+            self.queue.is_due = true;
         }
         Ok(())
     }

@@ -18,7 +18,10 @@ use crate::record::Key;
 impl Jobs {
     /// Makes sure that a service has a run with this index, even if it is beyond its count.
     pub(super) fn add_surplus_run(&mut self, id: JobId, index: Index) {
-        let job = self.jobs.get(&id).filter(|_| self.services.contains(&id));
+        let job = self
+            .jobs
+            .get(&id)
+            .filter(|_| self.services.unfinished.contains(&id));
         // Every instance may be a canary with a stand-in.
         if job.is_some_and(|job| !job.spec.every_agent) && index < 2 * COUNT_MAX {
             self.extend_runs(id, index as usize + 1);
@@ -102,6 +105,7 @@ impl Jobs {
             return self.stop_previous(id, index);
         }
         self.stop_live(id, index);
+        self.dequeue(id, index);
         if let Some(run) = self.run_mut(id, index) {
             (run.live, run.not_before) = (run.previous.take(), None);
             self.live.insert((id, index));
@@ -113,10 +117,10 @@ impl Jobs {
         if surplus.is_empty() || job.live().any(Live::is_exiting) {
             return None;
         }
-        let (_, waiting) = self.ready.range(runs_of(job.id)).next()?;
+        let (_, waiting) = self.queue.ready.range(runs_of(job.id)).next()?;
         let capacity = Capacity::new(self, job, *waiting);
         let mut hosts = self.hosts.iter();
-        if hosts.any(|(agent, host)| capacity.has_room(agent, host, &[])) {
+        if hosts.any(|host| capacity.has_room(host, &[])) {
             return None;
         }
         let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
@@ -127,7 +131,7 @@ impl Jobs {
         }
         by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
             capacity
-                .has_room(agent, self.hosts.get(agent)?, &tasks)
+                .has_room(self.hosts.get(agent)?, &tasks)
                 .then_some(highest)
         })
     }

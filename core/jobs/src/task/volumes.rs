@@ -43,22 +43,25 @@ pub(crate) struct Taken {
     pub operations: Vec<Operation>,
 }
 
-/// Takes an instance's volumes from the `offered` ones, and disk space for those that it does not
-/// have yet from `free`. Returns `None` if the offer lacks either; `free` must then be discarded.
+/// Takes an instance's volumes from the `vacant` ones, and disk space for those that it does not
+/// have yet from `free`. Returns `None` if either is lacking; both must then be discarded.
 pub(crate) fn take(
     (spec, index, role): (&Spec, Index, &str),
     existing: &Resources,
-    offered: &Resources,
+    vacant: &mut Resources,
     free: &mut Resources,
 ) -> Option<Taken> {
     let mut taken = Taken::default();
     for (volume, name, size) in spec.persistent_volumes() {
-        let find = |resources| {
+        let find = |resources: &Resources| {
             let mut volumes = of_instance(resources, role, &spec.name, index);
-            volumes.find_map(|(found, entry)| (found == name).then_some(entry))
+            volumes.find_map(|(found, entry)| (found == name).then(|| entry.clone()))
         };
-        let (mut resource, is_new) = match (find(offered), find(existing)) {
-            (Some(entry), _) => (entry.to_proto(), false),
+        let (mut resource, is_new) = match (find(vacant), find(existing)) {
+            (Some(entry), _) => {
+                vacant.remove(&entry);
+                (entry.to_proto(), false)
+            }
             // A task that is still exiting holds the volume.
             (None, Some(_)) => return None,
             (None, None) => {

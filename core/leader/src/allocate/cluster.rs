@@ -2,13 +2,15 @@
 //! Agents, frameworks and roles can be read individually or all at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_allocator::{
     AgentCondition, AgentFacts, AgentSupply, FrameworkDemand, Options, Placement, Request,
-    RoleDemand, Surroundings,
+    RoleDemand, Surroundings, Vacancy,
 };
 use caprock_model::capabilities::region_of;
 use caprock_model::faults::{self, Fault};
+use caprock_model::lending::Lending;
 use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 use caprock_proto::mesos::v1::MasterInfo;
@@ -16,6 +18,7 @@ use caprock_registry::{Agent, Framework, Quota, Registry};
 
 use super::Policy;
 use crate::agents::{Agents, Peer};
+use crate::claims::{AgentState, Offered, Stock};
 use crate::frameworks::sessions::Sessions;
 use crate::offers::{Offers, free_on};
 
@@ -32,7 +35,7 @@ pub(crate) struct Cluster<'a> {
 }
 
 /// An agent's offerable resources, with its capacity if the placement policy needs it.
-pub(crate) type Supply = (AgentSupply, Quantities);
+pub(crate) type Offerable = (AgentSupply, Quantities);
 
 impl<'a> Cluster<'a> {
     pub fn new(
@@ -76,7 +79,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns an agent's offerable resources, or `None` if it may not be offered.
-    pub fn supply(&self, id: &AgentId) -> Option<Supply> {
+    pub fn supply(&self, id: &AgentId) -> Option<Offerable> {
         let agent = self.registry.agent(id)?;
         if !self.condition(agent).may_be_offered() {
             return None;
@@ -93,7 +96,7 @@ impl<'a> Cluster<'a> {
         let available = free_on(self.agents, self.offers, agent);
         AgentSupply {
             id: agent.id.clone(),
-            lent_idle: self.lent_idle(agent, &available),
+            lends_idle: (self.agents.lending(&agent.id)).is_some_and(|it| it.lends_idle),
             available,
             has_gpus: !agent.total.gpus().is_zero(),
             is_remote: self.is_remote(agent),
@@ -101,23 +104,57 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// See [`AgentSupply::lent_idle`].
-    fn lent_idle(&self, agent: &Agent, free: &Resources) -> Option<Quantities> {
-        let lending = self.agents.lending(&agent.id).filter(|it| it.lends_idle)?;
-        let offers = self.offers.of_agent(&agent.id);
-        let offers = offers.iter().filter_map(|id| self.offers.get(id));
-        let taken = offers
-            .map(|it| (&it.framework, &it.resources))
-            .chain(&agent.used_by);
-        let own = taken.filter(|(framework, _)| is_job_runner(framework.as_str()));
-        // A pending launch may be the job runner's.
-        let holds = self
-            .agents
-            .peer(&agent.id)
-            .into_iter()
-            .flat_map(|peer| peer.holds.values());
-        let own: Resources = own.map(|(_, resources)| resources).chain(holds).sum();
-        Some(lending.revocable(free).quantities() - &own.revocable().quantities())
+    /// Describes an agent to the job runner. `free` is what may be offered, if the agent may be.
+    pub fn stock(&self, agent: &Agent, free: Option<&Resources>) -> Stock {
+        let ids = self.offers.of_agent(&agent.id).into_iter();
+        let offers = ids.filter_map(|id| {
+            let offer = self.offers.get(&id)?;
+            let (role, resources) = (offer.role.clone(), offer.resources.clone());
+            Some(Offered {
+                id,
+                role,
+                resources,
+            })
+        });
+        let offers: Vec<Offered> = offers.collect();
+        let used_by = |by_jobs: bool| {
+            let users = agent.used_by.iter();
+            users.filter(move |(framework, _)| is_job_runner(framework) == by_jobs)
+        };
+        let used_by_jobs: Resources = used_by(true).map(|(_, used)| used).sum();
+        let mut vacancy = Vacancy {
+            unused: free.map(Resources::non_revocable).unwrap_or_default(),
+            lending: self.agents.lending(&agent.id).unwrap_or_default(),
+            ..Vacancy::default()
+        };
+        vacancy.lending.oversubscribed += &agent.total.revocable().quantities();
+        if vacancy.lending != Lending::default() {
+            let peer = self.agents.peer(&agent.id).into_iter();
+            let pending: Resources = peer.flat_map(|peer| peer.holds.values()).sum();
+            let offered: Resources = offers.iter().map(|offer| &offer.resources).sum();
+            let borrowed = |resources: Resources| resources.revocable().quantities();
+            vacancy.borrowed = borrowed(offered + &agent.used + &pending);
+            // A pending launch may be a job's.
+            vacancy.borrowed_by_jobs = borrowed(pending + &used_by_jobs);
+        }
+        let conditions = self.agents.conditions(&agent.id).iter();
+        Stock {
+            info: Arc::clone(&agent.info),
+            address: Arc::clone(&agent.address),
+            total: agent.total.clone(),
+            state: match (agent.drain.is_some(), agent.may_be_offered()) {
+                (true, _) => AgentState::Draining,
+                (_, false) => AgentState::Inactive,
+                (_, true) => AgentState::Active,
+            },
+            conditions: conditions.map(|it| it.kind.clone()).collect(),
+            is_offerable: free.is_some(),
+            vacancy,
+            offers,
+            used_by_jobs,
+            is_shared: used_by(false).next().is_some(),
+            turn: None,
+        }
     }
 
     /// Returns whether the agent and the master both have a region and the regions differ.

@@ -39,6 +39,7 @@ impl LeaderState {
             &self.offers,
             &self.allocation.failures,
             &constraints,
+            &self.allocation.jobs,
         );
         let mut options = self.allocation.policy.options.clone();
         options.seed = seed;

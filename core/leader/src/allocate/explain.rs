@@ -105,7 +105,8 @@ impl LeaderState {
             offers: self.offers.iter().map(offer_view).collect(),
             refusals: self.refusals(now),
             turns: turns.collect(),
-            earmarks: self.filters.earmarks.agents.clone(),
+            kept: self.allocation.jobs.demand.kept.clone(),
+            job_roles: self.allocation.jobs.demand.roles.clone(),
             waiting: waiting
                 .map(|(framework, agent)| (framework.clone(), agent.clone()))
                 .collect(),

@@ -67,10 +67,8 @@ impl LeaderState {
                 self.offers.touch(&role, &framework);
                 continue;
             };
-            if self.agents.lending(&agent.id).is_some() {
-                // The allocator does not update `AgentSupply::lent_idle` by itself.
-                self.agents.touch(&agent.id);
-            }
+            // The supply has to show the offer.
+            self.agents.touch(&agent.id);
             self.allocation.policy.grants.count(&role, &framework.id);
             let key = (&framework.id, &role, &agent.id);
             self.filters.turns.note_offer(key, &resources);
@@ -78,6 +76,9 @@ impl LeaderState {
                 .offer_handler()
                 .make(cx, framework, agent, role, resources);
             events.entry(framework.id.clone()).or_default().push(offer);
+        }
+        if !events.is_empty() {
+            self.refresh_allocator(registry);
         }
         for (framework, offers) in events {
             self.sessions.send(cx, &framework, event::offers(offers));

@@ -1,7 +1,9 @@
 //! Runs the allocator, borrowing only the parts of the leader's state that it needs.
 
-use caprock_allocator::{Grant, Placement};
-use caprock_model::DurationMs;
+use std::collections::BTreeSet;
+
+use caprock_allocator::{Grant, JobsTurn, Placement};
+use caprock_model::{AgentId, DurationMs};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::Registry;
 
@@ -10,6 +12,7 @@ use super::pace::Work;
 use super::restrictions::Known;
 use super::{Allocation, Cluster};
 use crate::agents::Agents;
+use crate::claims::Demand;
 use crate::context::StepContext;
 use crate::frameworks::sessions::Sessions;
 use crate::input::TimerKey;
@@ -70,6 +73,9 @@ impl AllocationHandler<'_> {
     fn run(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
         self.refresh(cx.registry);
         let allocation = &mut *self.allocation;
+        if (allocation.jobs.stream).is_some_and(|it| self.sessions.framework_of(it).is_none()) {
+            allocation.set_job_demand(cx, None, Demand::default());
+        }
         let mut dirty = std::mem::take(&mut allocation.dirty);
         let mut everything = std::mem::take(&mut allocation.everything);
         let asked_at = allocation.asked_at.take();
@@ -91,36 +97,16 @@ impl AllocationHandler<'_> {
             allocation.round.defer(most, &mut dirty);
         }
         allocation.round.add_slice(self.agents, most, &mut dirty);
-        if !allocation.mirror.is_wanted() || (dirty.is_empty() && !everything) {
+        if !allocation.mirror.is_wanted() {
+            self.follow_turns(None, Vec::new());
+            return Vec::new();
+        }
+        if dirty.is_empty() && !everything {
             return Vec::new();
         }
         allocation.waited = asked_at.map(|at| cx.now.since(at));
-        allocation.seed = allocation.seed.wrapping_add(1);
-        let seed = allocation.seed;
-        let Mirror {
-            allocator,
-            constraints,
-            ..
-        } = &mut *allocation.mirror;
-        let known = Known::new(
-            cx.registry,
-            cx.now,
-            self.filters,
-            self.offers,
-            &allocation.failures,
-            constraints,
-        );
-        let (grants, agents) = if everything {
-            let agents = self.agents.connected().size();
-            (allocator.cycle_all(seed, &known), agents)
-        } else {
-            (allocator.cycle(seed, &dirty, &known), dirty.len())
-        };
-        let work = Work {
-            agents,
-            questions: known.questions(),
-            offers: grants.len(),
-        };
+        let (grants, work) = self.cycle(cx, (!everything).then_some(&dirty));
+        let allocation = &mut *self.allocation;
         let limits = (cx.config.batch_delay, cx.config.allocation_interval);
         allocation.pace.ran(cx.now, work, everything, limits);
         if !allocation.round.is_finished() {
@@ -128,6 +114,87 @@ impl AllocationHandler<'_> {
         }
         cx.metrics.count(metrics::ALLOCATION_RUNS);
         grants
+    }
+
+    /// Runs the allocator on those of these agents that wait for a run.
+    pub fn run_now<'i>(
+        &mut self,
+        cx: &StepContext<'_>,
+        agents: impl Iterator<Item = &'i AgentId>,
+    ) -> Vec<Grant> {
+        self.refresh(cx.registry);
+        let allocation = &mut *self.allocation;
+        if !allocation.mirror.is_wanted() {
+            return Vec::new();
+        }
+        let dirty: BTreeSet<AgentId> = agents.filter_map(|id| allocation.dirty.take(id)).collect();
+        match dirty.is_empty() {
+            true => Vec::new(),
+            false => self.cycle(cx, Some(&dirty)).0,
+        }
+    }
+
+    /// Runs one cycle over these agents, or over all.
+    fn cycle(
+        &mut self,
+        cx: &StepContext<'_>,
+        agents: Option<&BTreeSet<AgentId>>,
+    ) -> (Vec<Grant>, Work) {
+        let allocation = &mut *self.allocation;
+        allocation.seed = allocation.seed.wrapping_add(1);
+        let seed = allocation.seed;
+        let Mirror {
+            allocator,
+            constraints,
+            supply,
+            ..
+        } = &mut *allocation.mirror;
+        let mut known = Known::new(
+            cx.registry,
+            cx.now,
+            self.filters,
+            self.offers,
+            &allocation.failures,
+            constraints,
+            &allocation.jobs,
+        );
+        let roles = allocation.jobs.demand.roles.iter();
+        known.job_roles.extend(roles.map(|role| {
+            let used = supply
+                .roles
+                .get(role)
+                .map(|it| it.allocated_to_jobs.clone());
+            (role.clone(), used.unwrap_or_default())
+        }));
+        let grants = match agents {
+            Some(agents) => allocator.cycle(seed, agents, &known),
+            None => allocator.cycle_all(seed, &known),
+        };
+        let work = Work {
+            agents: agents.map_or(self.agents.connected().size(), BTreeSet::len),
+            questions: known.questions(),
+            offers: grants.len(),
+        };
+        let turns = allocator.take_turns();
+        self.follow_turns(agents, turns);
+        (grants, work)
+    }
+
+    /// Shows in the supply on which of the `visited` agents, or of all, it is now the jobs' turn.
+    fn follow_turns(&mut self, visited: Option<&BTreeSet<AgentId>>, turns: Vec<JobsTurn>) {
+        let Allocation { mirror, jobs, .. } = &mut *self.allocation;
+        let mut given = BTreeSet::new();
+        for JobsTurn { agent, roles } in turns {
+            // The cycle may have added a role, which the next refresh removes if it is idle.
+            for role in &roles {
+                self.offers.touch_role(role);
+            }
+            mirror.set_turn(&agent, Some(roles));
+            given.insert(agent);
+        }
+        for agent in jobs.follow_cycle(visited, given, mirror.supply.serial) {
+            mirror.set_turn(&agent, None);
+        }
     }
 
     /// Tells the allocator what has changed since its last run.

@@ -1,13 +1,17 @@
-//! Keeps the incremental allocator in sync by sending it only the changes since the last run.
+//! Keeps the incremental allocator and the job runner's supply in sync, by applying only the
+//! changes since the last run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use caprock_allocator::{Allocator, Options};
+use caprock_allocator::{Allocator, Options, RoleUsage};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 use caprock_registry::{Framework, JournalMark, Map, Quota};
 
 use super::cluster::{Cluster, Touched, held_by, quota_of};
 use super::restrictions::Constraints;
+use crate::claims::{Stock, Supply};
 
 /// Amounts by role.
 type ByRole = Vec<(Role, Quantities)>;
@@ -28,6 +32,7 @@ struct FrameworkPart {
     used: Map<Role, Quantities>,
     charged: Map<Role, Quantities>,
     wanted: BTreeSet<Role>,
+    is_job_runner: bool,
 }
 
 /// A role's totals over all agents and frameworks. Offers are excluded; `Offers` keeps their
@@ -39,6 +44,9 @@ struct RoleSums {
     charged: Quantities,
     /// The number of frameworks that want offers for this role.
     wanted: usize,
+    /// The parts of `used` and `charged` that belong to jobs.
+    used_by_jobs: Quantities,
+    charged_to_jobs: Quantities,
 }
 
 /// The incremental allocator for one term, with the state that it was last given.
@@ -46,6 +54,7 @@ struct RoleSums {
 pub(super) struct Mirror {
     pub allocator: Allocator,
     pub constraints: Constraints,
+    pub supply: Arc<Supply>,
     options: Options,
     /// The position up to which registry changes have been processed.
     mark: JournalMark,
@@ -65,6 +74,10 @@ impl Mirror {
         Self {
             allocator: Allocator::new(options.clone()),
             constraints: Constraints::default(),
+            supply: Arc::new(Supply {
+                excluded_from_shares: Arc::new(options.excluded_from_shares.clone()),
+                ..Supply::default()
+            }),
             options,
             mark: JournalMark::default(),
             revivals: 0,
@@ -100,7 +113,9 @@ impl Mirror {
                 touched.frameworks.extend(changes.frameworks);
             }
             None => {
-                *self = Self::new(self.options.clone());
+                let before = std::mem::replace(self, Self::new(self.options.clone())).supply;
+                let supply = Arc::make_mut(&mut self.supply);
+                (supply.serial, supply.revision) = (before.serial + 1, before.revision + 1);
                 let registry = cluster.registry;
                 touched
                     .agents
@@ -132,10 +147,49 @@ impl Mirror {
         for role in std::mem::take(&mut self.changed_roles) {
             self.refresh_role(cluster, &role);
         }
+        if !touched.agents.is_empty() {
+            let free = self.allocator.free();
+            if (&self.supply.total, &self.supply.free) != (&self.total, &free) {
+                let supply = Arc::make_mut(&mut self.supply);
+                (supply.total, supply.free) = (self.total.clone(), free);
+            }
+        }
+    }
+
+    /// Sets the roles whose jobs come before the next framework on an agent.
+    pub fn set_turn(&mut self, id: &AgentId, turn: Option<Vec<Role>>) {
+        if let Some(stock) = self.supply.agents.get(id).filter(|it| it.turn != turn) {
+            let stock = Stock {
+                turn,
+                ..stock.clone()
+            };
+            Arc::make_mut(&mut self.supply).set_stock(id, Some(stock));
+        }
+    }
+
+    fn set_usage(&mut self, role: &Role, usage: Option<RoleUsage>) {
+        if self.supply.roles.get(role) == usage.as_ref() {
+            return;
+        }
+        let supply = Arc::make_mut(&mut self.supply);
+        supply.serial += 1;
+        match usage {
+            Some(usage) => supply.roles.insert_mut(role.clone(), usage),
+            None => drop(supply.roles.remove_mut(role)),
+        }
     }
 
     fn refresh_agent(&mut self, cluster: &Cluster<'_>, id: &AgentId) {
-        match cluster.supply(id) {
+        let offerable = cluster.supply(id);
+        let old = self.supply.agents.get(id);
+        let stock = cluster.registry.agent(id).map(|agent| Stock {
+            turn: old.and_then(|old| old.turn.clone()),
+            ..cluster.stock(agent, offerable.as_ref().map(|(it, _)| &it.available))
+        });
+        if old != stock.as_ref() {
+            Arc::make_mut(&mut self.supply).set_stock(id, stock);
+        }
+        match offerable {
             Some((supply, capacity)) => self.allocator.set_agent(supply, capacity),
             None => self.allocator.remove_agent(id),
         }
@@ -180,6 +234,7 @@ impl Mirror {
             used: known.used.clone(),
             charged: known.charged.clone(),
             wanted: cluster.wanted(known).cloned().collect(),
+            is_job_runner: is_job_runner(id),
         });
         let before = match &part {
             Some(part) => self.frameworks.insert(id.clone(), part.clone()),
@@ -220,11 +275,17 @@ impl Mirror {
         for (role, used) in &part.used {
             let sums = self.roles.entry(role.clone()).or_default();
             change(&mut sums.used, used, is_added);
+            if part.is_job_runner {
+                change(&mut sums.used_by_jobs, used, is_added);
+            }
             self.changed_roles.insert(role.clone());
         }
         for (role, charged) in &part.charged {
             let sums = self.roles.entry(role.clone()).or_default();
             change(&mut sums.charged, charged, is_added);
+            if part.is_job_runner {
+                change(&mut sums.charged_to_jobs, charged, is_added);
+            }
             self.changed_roles.insert(role.clone());
         }
         for role in &part.wanted {
@@ -269,6 +330,7 @@ impl Mirror {
         }
         let is_ruled = self.ruled.contains(role);
         if is_idle && !is_ruled {
+            self.set_usage(role, None);
             return self.allocator.remove_role(role);
         }
         let sums = self.roles.get(role).cloned().unwrap_or_default();
@@ -284,6 +346,17 @@ impl Mirror {
                 .set_weight(role, cluster.registry.weight(role));
             self.allocator.set_quota(role, None);
         }
+        let usage = RoleUsage {
+            weight: cluster.registry.weight(role),
+            quota: cluster.registry.quota(role).map(|it| quota_of(it)),
+            allocated,
+            charged,
+            offered: offered.map(|(_, charged)| charged.clone()),
+            allocated_to_jobs: sums.used_by_jobs,
+            charged_to_jobs: sums.charged_to_jobs,
+            frameworks: sums.wanted,
+        };
+        self.set_usage(role, Some(usage));
     }
 }
 

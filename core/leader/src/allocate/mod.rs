@@ -20,15 +20,18 @@ mod restrictions;
 mod round;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use caprock_allocator::Options;
 use caprock_model::role::is_within;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Quantities, Role};
 use caprock_registry::Registry;
 
+use crate::claims::waiting::WaitingJobs;
+use crate::claims::{Demand, Supply};
 use crate::config::Config;
 use crate::context::StepContext;
-use crate::input::TimerKey;
+use crate::input::{SessionId, TimerKey};
 use crate::state::LeaderState;
 pub(crate) use cluster::{Cluster, Touched};
 use failures::Failures;
@@ -57,6 +60,7 @@ pub(crate) struct Allocation {
     mirror: Box<Mirror>,
     policy: Policy,
     failures: Failures,
+    pub jobs: WaitingJobs,
     /// The seed for the agent order of the next run.
     seed: u64,
 }
@@ -94,6 +98,7 @@ impl Allocation {
                 grants: GrantCounts::default(),
             },
             failures: Failures::default(),
+            jobs: WaitingJobs::default(),
             seed: 0,
         }
     }
@@ -104,6 +109,23 @@ impl Allocation {
 
     pub fn take_wait(&mut self) -> Option<DurationMs> {
         self.waited.take()
+    }
+
+    /// Returns the resources that jobs can claim, as of the last refresh.
+    pub fn supply(&self) -> &Arc<Supply> {
+        &self.mirror.supply
+    }
+
+    /// Replaces the job runner's demand, and requests a run for the agents that it releases.
+    pub fn set_job_demand(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        stream: Option<SessionId>,
+        demand: Demand,
+    ) {
+        for agent in self.jobs.replace(stream, demand) {
+            self.filter_expired(cx, &agent);
+        }
     }
 
     /// Forgets a framework that was removed.
@@ -192,6 +214,16 @@ impl LeaderState {
     /// Runs the allocator if a requested run is due.
     pub(crate) fn allocate_dirty(&mut self, cx: &mut StepContext<'_>) {
         let grants = self.allocation_handler().run_if_due(cx);
+        self.offer(cx, grants);
+    }
+
+    /// Runs the allocator on those of these agents that wait for a run, and refreshes the supply.
+    pub(crate) fn allocate_now<'a>(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        agents: impl Iterator<Item = &'a AgentId>,
+    ) {
+        let grants = self.allocation_handler().run_now(cx, agents);
         self.offer(cx, grants);
     }
 

@@ -1,16 +1,19 @@
-//! The restrictions that can veto an offer: filters, earmarks, offer constraints and crash loop
-//! throttling.
+//! The restrictions that can veto an offer: filters, waiting jobs, offer constraints and crash
+//! loop throttling.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_allocator::Restrictions;
-use caprock_model::{AgentId, AgentTraits, FrameworkId, Millis, OfferConstraints, Resources, Role};
+use caprock_model::{
+    AgentId, AgentTraits, FrameworkId, Millis, OfferConstraints, Quantities, Resources, Role,
+};
 use caprock_proto::mesos::v1::scheduler;
 use caprock_registry::{Framework, Registry};
 
 use super::failures::Failures;
+use crate::claims::waiting::WaitingJobs;
 use crate::offers::Offers;
 use crate::offers::filters::{Filters, FiltersOfAgent};
 use crate::offers::turns::TurnsOnAgent;
@@ -52,6 +55,9 @@ pub(super) struct Known<'a> {
     offers: &'a Offers,
     failures: &'a Failures,
     constraints: &'a Constraints,
+    jobs: &'a WaitingJobs,
+    /// The roles whose jobs get a turn, with the amounts that these jobs use.
+    pub job_roles: Vec<(Role, Quantities)>,
     present: RefCell<Present<'a>>,
     questions: Cell<usize>,
 }
@@ -62,7 +68,6 @@ struct Present<'a> {
     id: Option<AgentId>,
     filters: Option<&'a FiltersOfAgent>,
     turns: Option<&'a TurnsOnAgent>,
-    earmark: Option<&'a (FrameworkId, Role)>,
     /// The frameworks that are throttled on this agent.
     waiting: Option<&'a BTreeSet<FrameworkId>>,
     /// Looked up when a constraint first needs it. Holds `None` if the agent is unknown.
@@ -77,6 +82,7 @@ impl<'a> Known<'a> {
         offers: &'a Offers,
         failures: &'a Failures,
         constraints: &'a Constraints,
+        jobs: &'a WaitingJobs,
     ) -> Self {
         Self {
             registry,
@@ -85,6 +91,8 @@ impl<'a> Known<'a> {
             offers,
             failures,
             constraints,
+            jobs,
+            job_roles: Vec::new(),
             present: RefCell::default(),
             questions: Cell::new(0),
         }
@@ -102,7 +110,6 @@ impl Restrictions for Known<'_> {
             id: Some(agent.clone()),
             filters: self.filters.of_agent(agent),
             turns: self.filters.turns.on(agent),
-            earmark: self.filters.earmarks.on(agent),
             waiting: self.failures.on(agent),
             traits: OnceCell::new(),
         });
@@ -138,9 +145,15 @@ impl Restrictions for Known<'_> {
         filters.is_some_and(|filters| filters.refuse(framework, role, offered, self.now))
     }
 
-    fn is_kept_from(&self, framework: &FrameworkId, role: &Role, _: &AgentId) -> bool {
-        let holder = self.present.borrow().earmark;
-        holder.is_some_and(|holder| (&holder.0, &holder.1) != (framework, role))
+    fn is_kept(&self, agent: &AgentId) -> bool {
+        self.jobs.demand.kept.contains(agent)
+    }
+
+    fn waiting_jobs(&self, agent: &AgentId) -> &[(Role, Quantities)] {
+        match self.jobs.passed.contains(agent) {
+            true => &[],
+            false => &self.job_roles,
+        }
     }
 
     fn has_had_turn(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_model::scheduler_view::{MOVED, SUMMARY_DIFFERS};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Invalid, Role, validate};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{SubscribeFramework, entry::Command};
@@ -30,6 +31,9 @@ use crate::state::LeaderState;
 
 /// Mesos' text for a scheduler whose framework has subscribed elsewhere.
 const FAILED_OVER: &str = "Framework failed over";
+
+const RESERVED_ID: &str =
+    "Framework IDs that start with 'caprock-jobs-' are reserved for the job runner";
 
 /// A subscription that is waiting to be committed.
 #[derive(Debug)]
@@ -68,6 +72,10 @@ impl LeaderState {
         }
         if let Some(text) = &caller.denied_subscription {
             return refuse(cx, request, &session, SubscribeError::Invalid, text);
+        }
+        let id = subscribe.framework_info.id.as_ref();
+        if id.is_some_and(|id| is_job_runner(&id.value)) && !caller.is_job_runner {
+            return refuse(cx, request, &session, SubscribeError::Invalid, RESERVED_ID);
         }
         if subscribe.framework_info.principal.is_none() {
             subscribe

@@ -10,7 +10,6 @@ use caprock_proto::mesos::v1;
 use crate::context::StepContext;
 use crate::input::TimerKey;
 use crate::offers::handler::OfferHandler;
-use crate::offers::request::Earmarks;
 use crate::offers::turns::Turns;
 use crate::view::Refusals;
 
@@ -71,7 +70,6 @@ pub(crate) struct Filters {
     wake_at: Option<Millis>,
     revivals: u64,
     pub turns: Turns,
-    pub earmarks: Earmarks,
 }
 
 /// Returns how long declined resources are filtered, or `None` if they are not.
@@ -282,7 +280,6 @@ impl OfferHandler<'_> {
         for agent in freed {
             self.allocation.filter_expired(cx, &agent);
         }
-        self.expire_earmarks(cx);
     }
 }
 

@@ -6,7 +6,6 @@ mod decline;
 pub(crate) mod filters;
 pub(crate) mod handler;
 pub(crate) mod inverse;
-pub(crate) mod request;
 pub(crate) mod rescinded;
 pub(crate) mod turns;
 
@@ -76,11 +75,16 @@ impl Offers {
 
     /// Marks a framework's offers as changed for the next allocation run.
     pub fn touch(&mut self, role: &Role, framework: &FrameworkId) {
-        if !self.touched.roles.contains(role) {
-            self.touched.roles.insert(role.clone());
-        }
+        self.touch_role(role);
         if !self.touched.frameworks.contains(framework) {
             self.touched.frameworks.insert(framework.clone());
+        }
+    }
+
+    /// Marks a role as changed for the next allocation run.
+    pub fn touch_role(&mut self, role: &Role) {
+        if !self.touched.roles.contains(role) {
+            self.touched.roles.insert(role.clone());
         }
     }
 

@@ -177,6 +177,8 @@ impl LeaderState {
 
     fn agent_call_done(&mut self, cx: &mut StepContext<'_>, pending: &PendingAgentCall) {
         let id = &pending.agent;
+        // The job runner must know of a drain before it receives the failures that follow from it.
+        self.allocation.jobs.is_supply_outdated = true;
         match pending.kind {
             Kind::Deactivate => self.offer_handler().rescind_of_agent(cx, id),
             Kind::Drain => {

@@ -159,6 +159,9 @@ fn drain_rescinds_offers_and_finishes_after_the_last_acknowledgement() {
         Reply::BadRequest(_)
     ));
     assert_eq!(drain(&mut harness, &id, false, 1), Reply::Ok);
+    let supply = harness.leader.view().supply;
+    let state = supply.agents[&id].state;
+    assert_eq!(state, caprock_leader::AgentState::Draining);
     assert!(harness.kinds(scheduler.session).contains(&Type::Rescind));
     let orders = harness.orders(agent);
     assert!(

@@ -65,6 +65,7 @@ impl Driver {
             }
             Command::Subscribe { answer, .. }
             | Command::Call { answer, .. }
+            | Command::Jobs { answer, .. }
             | Command::KillTask { answer, .. }
             | Command::Migrate { answer, .. }
             | Command::Operator { answer, .. }
@@ -94,6 +95,21 @@ impl Driver {
                     request,
                     caller,
                     call: *call,
+                });
+            }
+            Command::Jobs {
+                caller,
+                framework,
+                call,
+                answer,
+            } => {
+                let request = self.request();
+                self.sessions.wait(request, answer);
+                self.step(Input::Jobs {
+                    request,
+                    caller,
+                    framework,
+                    call,
                 });
             }
             Command::KillTask {

@@ -3,20 +3,17 @@
 //! stopped at once.
 
 use caprock_jobs::Spec;
+use caprock_leader::JobCall;
 use caprock_model::FrameworkId;
 use caprock_proto::mesos::v1::TaskInfo;
-use caprock_proto::mesos::v1::scheduler::Call;
 
 use super::{JOBS, Slot, parse};
 use crate::jobs::{CANARY, Request};
 use crate::world::World;
 
 impl World {
-    pub(super) fn judge_launched_versions(&mut self, call: &Call) {
-        let operations = call.accept.iter().flat_map(|accept| &accept.operations);
-        let mut tasks = operations
-            .flat_map(|it| &it.launch)
-            .flat_map(|it| &it.task_infos);
+    pub(super) fn judge_launched_versions(&mut self, call: &JobCall) {
+        let mut tasks = call.tasks();
         if let Some(task) = tasks.find(|task| self.is_unpromoted(task) == Some(true)) {
             let id = &task.task_id.value;
             self.fail(

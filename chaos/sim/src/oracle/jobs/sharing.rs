@@ -1,15 +1,13 @@
 //! Promises about a full cluster: under the fair policy, a user without usage goes before one who
-//! has a running task, and usage is in the log. A gang starts, runs and succeeds only as a whole. A
-//! task is evicted only with consent, and for a waiting job that has precedence and can run.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! has a running task, and usage is in the log. A task is evicted only with consent, and for a
+//! waiting job that has precedence and can run.
 
 use caprock_jobs::changes::{Change, Write};
 use caprock_jobs::view::{Detail, State};
 use caprock_jobs::{Jobs, Order, Record, Spec};
+use caprock_leader::JobCall;
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::TaskInfo;
-use caprock_proto::mesos::v1::scheduler::Call;
 use caprock_registry::Registry;
 
 use super::{JOBS, parse};
@@ -17,17 +15,10 @@ use crate::jobs::TOO_MANY_PORTS;
 use crate::lending::OWNER;
 use crate::world::World;
 
-fn details(jobs: &Jobs) -> Vec<Detail> {
+pub(super) fn details(jobs: &Jobs) -> Vec<Detail> {
     let all = jobs.list(true).into_iter();
     all.filter_map(|job| jobs.detail(&job.id.to_string()).ok())
         .collect()
-}
-
-fn tasks(call: &Call) -> impl Iterator<Item = &TaskInfo> {
-    let operations = call.accept.iter().flat_map(|accept| &accept.operations);
-    operations
-        .flat_map(|it| &it.launch)
-        .flat_map(|it| &it.task_infos)
 }
 
 /// Returns a job that the fair policy should have started before this task.
@@ -51,10 +42,10 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
 }
 
 impl World {
-    /// Records the jobs that a runner's calls launch on revocable resources.
-    pub fn note_borrowers(&mut self, calls: &[Call]) {
+    /// Records the jobs that a runner's claims launch on revocable resources.
+    pub fn note_borrowers(&mut self, claims: &[JobCall]) {
         let borrows = |task: &&TaskInfo| task.resources.iter().any(|it| it.revocable.is_some());
-        let borrowers = calls.iter().flat_map(tasks).filter(borrows);
+        let borrowers = claims.iter().flat_map(JobCall::tasks).filter(borrows);
         let names = borrowers.filter_map(|it| Some(parse(&it.task_id.value)?.0.to_owned()));
         self.oracles.jobs.borrowers.extend(names);
     }
@@ -96,48 +87,16 @@ impl World {
         }
     }
 
-    /// Checks the calls of one step of a runner, and its gangs after that step.
-    pub fn judge_gangs(&mut self, member: usize, calls: &[Call]) {
-        let mut counts = BTreeMap::<&str, u32>::new();
-        for (name, _) in calls
-            .iter()
-            .flat_map(tasks)
-            .filter_map(|it| parse(&it.task_id.value))
-        {
-            *counts.entry(name).or_default() += 1;
-        }
-        for (name, count) in counts {
-            if self
-                .planned_job(name)
-                .is_some_and(|job| job.gang && job.count != count)
-            {
-                return self.fail(
-                    JOBS,
-                    format!("only {count} tasks of the gang {name} are launched"),
-                );
-            }
-        }
-        let runner = self.members[member].runner.as_ref();
-        let runner = runner.filter(|runner| !calls.is_empty() && runner.core.is_subscribed());
-        let jobs = runner
-            .map(|runner| details(&runner.core.jobs))
-            .unwrap_or_default();
-        let is_partial = |job: &&Detail| {
-            let has = |states: &[&str]| job.runs.iter().any(|run| states.contains(&&*run.state));
-            job.spec.gang && has(&["waiting", "failed"]) && has(&["starting", "running"])
-        };
-        if let Some(job) = jobs.iter().find(is_partial) {
-            self.fail(JOBS, format!("a part of a gang keeps running: {job:?}"));
-        }
-    }
-
-    pub(super) fn judge_fairness(&mut self, member: usize, call: &Call) {
+    pub(super) fn judge_fairness(&mut self, member: usize, call: &JobCall) {
         let runner = self.members[member].runner.as_ref();
         let Some(jobs) = runner.map(|runner| &runner.core.jobs) else {
             return;
         };
         // Backfill may pass over a job whose duration is unknown.
-        if call.accept.is_none() || jobs.rules().order != Order::Fair || jobs.rules().backfill {
+        if call.tasks().next().is_none()
+            || jobs.rules().order != Order::Fair
+            || jobs.rules().backfill
+        {
             return;
         }
         let jobs = details(jobs);
@@ -147,8 +106,9 @@ impl World {
             return;
         }
         // A task on revocable resources passes the jobs that cannot use them.
-        let regular =
-            tasks(call).filter(|task| task.resources.iter().all(|it| it.revocable.is_none()));
+        let regular = call
+            .tasks()
+            .filter(|task| task.resources.iter().all(|it| it.revocable.is_none()));
         let mut regular = regular.map(|task| task.task_id.value.as_str());
         if let Some((task, job)) = regular.find_map(|it| Some((it, passed_over(&jobs, it)?))) {
             let name = &job.spec.name;
@@ -172,16 +132,5 @@ pub(super) fn check_stored_usage(jobs: &Jobs, registry: &Registry) -> Result<(),
     match served.find(|job| !usage.contains_key(&job.user)) {
         Some(job) => Err(format!("the usage of {} is not in the log", job.user)),
         None => Ok(()),
-    }
-}
-
-/// Checks that all tasks of a gang have succeeded in the same attempt.
-pub(super) fn check_attempt(job: &Detail, finished: &BTreeSet<String>) -> Result<(), String> {
-    let tasks = job.runs.iter().filter_map(|run| run.id.as_ref());
-    let tasks: Vec<_> = tasks.filter(|id| finished.contains(*id)).collect();
-    let attempts: BTreeSet<_> = tasks.iter().map(|id| id.rsplit('.').next()).collect();
-    match tasks.len() == job.runs.len() && attempts.len() == 1 {
-        true => Ok(()),
-        false => Err(format!("a gang did not succeed as a whole: {job:?}")),
     }
 }

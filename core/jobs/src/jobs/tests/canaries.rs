@@ -2,9 +2,9 @@
 
 use super::rollouts::{deploy, state, web};
 use super::world::World;
-use crate::cluster::HostState;
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
+use caprock_leader::AgentState;
 
 const OLD: &str = "ok 90000";
 const NEW: &str = "ok 90001";
@@ -64,8 +64,8 @@ fn crashes_drains_and_scaling_do_not_spread_an_unpromoted_version() {
     world.run(30);
     assert_eq!(versions(&world), [4, 1]);
     for (drained, other) in [("a1", "a2"), ("a2", "a1")] {
-        world.agent(drained).state = HostState::Draining;
-        world.agent(other).state = HostState::Active;
+        world.agent(drained).state = AgentState::Draining;
+        world.agent(other).state = AgentState::Active;
         world.run(60);
         assert!(world.places("web").iter().all(|agent| agent == other));
     }

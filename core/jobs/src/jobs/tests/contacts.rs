@@ -1,11 +1,11 @@
-//! Tests what the runner learns about agents: their conditions, and the time from which
-//! `lost_after` counts.
+//! Tests from which time `lost_after` counts for an agent.
 
-use caprock_leader::LeaderView;
+use std::sync::Arc;
+
+use caprock_leader::{LeaderView, Stock};
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AdmitAgent, AgentDescription, MarkAgentUnreachable};
-use caprock_proto::caprock::session::{Condition, Health};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_registry::{Limits, Outcome, Registry};
 
@@ -59,9 +59,11 @@ impl Cluster {
 
     /// Refreshes the runner, and returns when it considers the contact to have been lost.
     fn silent_since(&mut self, now: i64) -> Option<Millis> {
+        let supply = Arc::make_mut(&mut self.view.supply);
+        supply.set_stock(&id(), Some(Stock::default()));
         let cluster = (&self.registry, &self.view);
         self.tracker.refresh(&mut self.jobs, cluster, Millis(now));
-        self.jobs.hosts[AGENT].silent_since
+        self.jobs.hosts.silence.get(AGENT).copied()
     }
 }
 
@@ -106,24 +108,6 @@ fn reconnection_between_two_refreshes_restarts_the_silence() {
     cluster.view.attached_at.insert_mut(id(), Millis(35));
     cluster.view.connected_agents.remove_mut(&id());
     assert_eq!(cluster.silent_since(40), Some(Millis(40)));
-}
-
-#[test]
-fn runner_follows_each_change_of_the_conditions() {
-    let mut cluster = Cluster::with_silent_agent();
-    for kinds in [&["disk_pressure"][..], &["runtime_broken"], &[]] {
-        let conditions = kinds.iter().map(|kind| Condition {
-            kind: (*kind).to_owned(),
-            ..Condition::default()
-        });
-        let health = Health {
-            conditions: conditions.collect(),
-            ..Health::default()
-        };
-        cluster.view.agent_health.insert_mut(id(), health.into());
-        cluster.silent_since(30);
-        assert_eq!(cluster.jobs.hosts[AGENT].conditions, kinds);
-    }
 }
 
 #[test]

@@ -82,10 +82,7 @@ fn resource_pool_restricts_what_a_task_takes_and_where_a_plan_puts_it() {
         assert_eq!(taken.is_some(), fits);
         assert!(taken.is_none_or(|taken| pool.select(&taken) == taken));
         let mut world = World::new(&[5]);
-        let host = world.agent("a1");
-        let resources = (all.clone(), Resources::new());
-        host.set_share("jobs", &resources);
-        host.reservations = Some(resources);
+        world.agent("a1").total = all.unallocated();
         world.elect();
         let plan = world.jobs.plan(world.now, vec![spec]).unwrap().remove(0);
         assert_eq!(plan.unplaced == 0, fits, "{plan:?}");

@@ -3,8 +3,8 @@
 use super::rollouts::{deploy, web};
 use super::volumes::stateful;
 use super::world::{World, host};
-use crate::cluster::HostState;
 use crate::{Fate, Spec};
+use caprock_leader::AgentState;
 
 fn fates(world: &World) -> Vec<(usize, Fate)> {
     let displaced = world.jobs.clone().plan_drain(world.now, "a1").into_iter();
@@ -28,7 +28,7 @@ fn prediction_matches_a_drain_with_capacity_for_only_some_instances() {
         panic!("{predicted:?}");
     };
     assert!(reason.contains("not enough free cpus"), "{reason}");
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(60);
     let mut places = world.places("web");
     places.sort();

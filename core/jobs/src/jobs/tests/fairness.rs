@@ -43,7 +43,7 @@ fn first_job_of_a_user_passes_the_long_queue_of_another() {
 
 /// Kueue admitted everything of the user who was slightly behind (kubernetes-sigs/kueue#5339).
 #[test]
-fn users_take_turns_within_one_round_of_offers() {
+fn users_take_turns_within_one_round() {
     let mut world = fair(&[6, 6]);
     for user in ["ann", "bob", "eve"] {
         submit(&mut world, user, "ok 100", 50);

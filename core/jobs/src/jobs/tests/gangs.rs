@@ -5,10 +5,10 @@ use proptest::prelude::*;
 
 use super::world::{World, spec};
 use crate::changes::Change;
-use crate::cluster::HostState;
 use crate::spec::Span;
 use crate::view::State;
 use crate::{JobId, Order, Rules, Spec};
+use caprock_leader::AgentState;
 
 fn gang(world: &mut World, name: &str, command: &str, count: u32) -> JobId {
     world.submit(name, command, |spec| {
@@ -53,9 +53,8 @@ fn tasks_learn_their_rank_and_the_addresses_of_all() {
 
 /// Two jobs that each needed all nodes got half of them (volcano-sh/volcano#3373).
 #[test]
-fn two_gangs_that_each_need_the_cluster_run_in_turn_on_staggered_offers() {
+fn two_gangs_that_each_need_the_cluster_run_in_turn() {
     let mut world = World::new(&[2, 2, 2]);
-    world.staggered = true;
     let ids = ["one", "two"].map(|name| gang(&mut world, name, "ok 9", 6));
     world.run(4);
     assert_eq!([world.starts("one"), world.starts("two")], [6, 0]);
@@ -63,7 +62,7 @@ fn two_gangs_that_each_need_the_cluster_run_in_turn_on_staggered_offers() {
     assert_eq!(world.reason(ids[1]), reason);
     world.run(30);
     assert_eq!(ids.map(|id| world.state(id)), [State::Succeeded; 2]);
-    assert_eq!((world.started.len(), world.offers.len()), (12, 0));
+    assert_eq!(world.started.len(), 12);
 }
 
 /// Small jobs kept taking what a large one waited for (volcano-sh/volcano#748).
@@ -86,10 +85,7 @@ fn small_jobs_do_not_starve_a_gang() {
 #[test]
 fn gang_that_can_never_start_says_why_and_blocks_nothing() {
     let mut world = World::new(&[2, 2]);
-    world
-        .quota
-        .limits
-        .insert("cpus".into(), Scalar::from_f64(2.0));
+    world.limits.insert("cpus".into(), Scalar::from_f64(2.0));
     let (large, limited) = (
         gang(&mut world, "a", "ok 1", 5),
         gang(&mut world, "b", "ok 1", 3),
@@ -121,39 +117,169 @@ fn gang_that_can_never_start_says_why_and_blocks_nothing() {
 }
 
 #[test]
-fn offers_are_released_if_the_missing_ones_do_not_arrive() {
-    let mut world = World::new(&[2, 2]);
+fn gang_keeps_its_agents_only_briefly_while_a_framework_holds_one() {
+    let mut world = World::new(&[1]);
+    // With this task, the jobs have a higher share than the framework, whose offer therefore stays.
+    world.submit("long", "ok 9000", |_| {});
+    world.run(2);
+    let idle = ["a2", "a3"].map(|id| (id.to_owned(), super::world::host(2)));
+    world.agents.extend(idle);
     world.withheld.insert("a2".to_owned());
     let id = gang(&mut world, "mpi", "ok 5", 4);
     let small = world.submit("small", "ok 1", |_| {});
-    world.run(9);
-    assert_eq!(world.state(small), State::Queued);
-    world.run(6);
+    world.run(4);
+    assert_eq!((world.state(small), world.kept.len()), (State::Queued, 2));
+    assert!(
+        world
+            .reason(id)
+            .contains("offered to a framework in role 'other'")
+    );
+    // The gang tries once more when the small job has left its room.
+    world.run(12);
     assert_eq!(
-        (world.state(small), world.offers.len()),
+        (world.state(small), world.kept.len()),
         (State::Succeeded, 0)
     );
-    world.run(8);
-    assert!(!world.offers.is_empty());
-    world.jobs.cancel(world.now, &id.to_string()).unwrap();
-    world.run(1);
-    assert!(world.offers.is_empty());
-}
-
-#[test]
-fn rescinded_offer_is_not_used() {
-    let mut world = World::new(&[2, 2]);
-    world.withheld.insert("a2".to_owned());
-    gang(&mut world, "mpi", "ok 5", 4);
-    world.run(1);
-    let (offer, _) = world.offers.pop_first().unwrap();
-    world.jobs.rescind(&offer.into());
-    world.withheld = ["a1".to_owned()].into();
-    world.run(1);
-    assert_eq!(world.starts("mpi"), 0);
     world.withheld.clear();
     world.run(1);
     assert_eq!(world.starts("mpi"), 4);
+}
+
+#[test]
+fn gang_avoids_an_agent_on_which_any_of_its_tasks_has_failed() {
+    let mut world = World::new(&[1; 6]);
+    world.submit("mpi", "ok 100", |spec| {
+        (spec.gang, spec.count, spec.retries) = (true, 4, 1);
+    });
+    world.run(2);
+    assert_eq!(world.places("mpi"), ["a1", "a2", "a3", "a4"]);
+    world.crash("mpi.1.0.1");
+    world.run(5);
+    world.elect();
+    world.run(10);
+    assert_eq!(world.places("mpi"), ["a2", "a3", "a4", "a5"]);
+}
+
+#[test]
+fn gang_keeps_its_room_during_its_backoff() {
+    for (role, backfill) in [(None, false), (None, true), (Some("other"), false)] {
+        let mut world = World::new(&[2, 2]);
+        let order = Order::Fcfs;
+        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        world.stop_time = DurationMs::from_secs(3);
+        world.submit("mpi", "ok 100", |spec| {
+            (spec.gang, spec.count, spec.retries) = (true, 4, 1);
+        });
+        world.run(2);
+        world.submit("later", "ok 100", |spec| {
+            spec.role = role.map(str::to_owned);
+        });
+        world.crash("mpi.1.3.1");
+        world.run(6);
+        assert_eq!(world.kept, ["a1", "a2"]);
+        world.run(6);
+        assert_eq!([world.starts("mpi"), world.starts("later")], [8, 0]);
+        assert!(world.kept.is_empty());
+    }
+}
+
+#[test]
+fn stopped_gang_does_not_wait_long_for_a_task_on_a_silent_agent() {
+    let mut world = World::new(&[1, 1, 1]);
+    let id = gang(&mut world, "mpi", "ok 900", 2);
+    world.run(3);
+    world.agent("a1").silent_since = Some(world.now);
+    world.run(60);
+    assert_eq!(
+        world.starts("mpi"),
+        2,
+        "a gang that is running may be intact"
+    );
+    world.crash("mpi.1.1.1");
+    world.run(4);
+    assert_eq!((world.starts("mpi"), world.state(id)), (4, State::Running));
+}
+
+#[test]
+fn failure_beside_a_task_that_an_operator_kills_uses_no_retry() {
+    let mut world = World::new(&[2]);
+    let id = gang(&mut world, "mpi", "ok 900", 2);
+    world.run(3);
+    world.jobs.note_kill("mpi.1.0.1");
+    world.crash("mpi.1.1.1");
+    world.run(1);
+    assert!(world.reason(id).contains("a task of the gang was killed"));
+    world.crash("mpi.1.0.1");
+    world.run(4);
+    assert_eq!((world.starts("mpi"), world.state(id)), (4, State::Running));
+}
+
+#[test]
+fn evicted_gang_whose_tasks_all_finish_in_time_is_not_repeated() {
+    let mut world = World::new(&[2]);
+    world.stop_time = DurationMs::from_secs(30);
+    let id = world.submit("mpi", "ok 900", |spec| {
+        (spec.gang, spec.count, spec.preemptible) = (true, 2, true);
+    });
+    world.run(2);
+    world.finish("mpi.1.0.1");
+    world.run(1);
+    world.submit("urgent", "ok 1", |spec| {
+        (spec.cpus, spec.priority) = (2.0, 1);
+    });
+    world.run(1);
+    world.finish("mpi.1.1.1");
+    world.run(5);
+    assert_eq!(
+        (world.starts("mpi"), world.state(id)),
+        (2, State::Succeeded)
+    );
+}
+
+#[test]
+fn small_jobs_of_another_role_do_not_starve_a_gang() {
+    let mut world = World::new(&[2, 2]);
+    for seconds in 3..7 {
+        world.submit(
+            &format!("small{seconds}"),
+            &format!("ok {seconds}"),
+            |spec| {
+                (spec.count, spec.max_running) = (100, 1);
+            },
+        );
+    }
+    world.run(2);
+    world.submit("mpi", "ok 5", |spec| {
+        (spec.gang, spec.count, spec.role) = (true, 4, Some("training".to_owned()));
+    });
+    world.run(10);
+    assert_eq!(world.starts("mpi"), 4);
+}
+
+#[test]
+fn room_held_for_a_gang_is_used_by_work_that_does_not_delay_it() {
+    let mut world = World::new(&[2, 2, 2]);
+    let (order, backfill) = (Order::Fcfs, true);
+    world.jobs.set_rules(Rules { order, backfill }).unwrap();
+    world.submit("long", "ok 60", |spec| spec.duration = Some(Span::secs(60)));
+    world.run(1);
+    world.submit("mpi", "ok 9", |spec| {
+        (spec.gang, spec.count, spec.cpus) = (true, 3, 2.0);
+    });
+    world.submit("unknown", "ok 90", |_| {});
+    world.submit("short", "ok 5", |spec| {
+        spec.time_limit = Some(Span::secs(20));
+    });
+    world.submit("spot", "ok 900", |spec| {
+        (spec.preemptible, spec.priority) = (true, -1);
+    });
+    world.run(2);
+    assert_eq!(
+        ["unknown", "short", "spot"].map(|it| world.starts(it)),
+        [0, 1, 1]
+    );
+    world.run(62);
+    assert_eq!(world.starts("mpi"), 3);
 }
 
 #[test]
@@ -195,7 +321,7 @@ fn gang_restarts_without_a_retry_when_an_agent_leaves() {
     let mut world = World::new(&[1, 1, 1]);
     let id = gang(&mut world, "mpi", "ok 20", 2);
     world.run(3);
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(1);
     world.crash("mpi.1.1.1");
     world.run(6);
@@ -265,11 +391,10 @@ proptest! {
     #[test]
     fn no_gang_runs_in_part_through_crashes_and_failovers(
         sizes in prop::collection::vec(1u32..7, 1..4),
-        staggered: bool,
         faults in prop::collection::vec((0usize..8, 0usize..6), 0..30),
     ) {
         let mut world = World::new(&[2, 2, 2]);
-        (world.staggered, world.stop_time) = (staggered, DurationMs::from_secs(2));
+        world.stop_time = DurationMs::from_secs(2);
         let mut ids = Vec::new();
         for (number, count) in sizes.iter().enumerate() {
             ids.push(world.submit(&format!("g{number}"), "ok 12", |spec| {

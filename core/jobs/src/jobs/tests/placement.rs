@@ -1,13 +1,13 @@
 //! Where tasks are placed, which jobs block others, and what the status says about waiting.
 
-use caprock_model::{Quantities, Scalar};
+use caprock_model::{Quantities, Resources, Scalar};
 
 use super::service;
 use super::world::{World, host};
 use crate::Spec;
-use crate::cluster::HostState;
 use crate::spec::{Port, Span};
 use crate::view::{RolloutState, State};
+use caprock_leader::AgentState;
 
 fn racks(world: &mut World, racks: &[&str]) {
     for (host, rack) in world.agents.values_mut().zip(racks) {
@@ -16,23 +16,38 @@ fn racks(world: &mut World, racks: &[&str]) {
 }
 
 #[test]
-fn services_spread_whatever_the_load_and_the_order_of_offers() {
-    for staggered in [false, true] {
+fn services_spread_whatever_the_load_and_wait_briefly_for_an_offered_agent() {
+    for (seconds, places) in [
+        (0, ["a1", "a2", "a3"]),
+        (3, ["a1", "a2", "a3"]),
+        (8, ["a1", "a1", "a2"]),
+    ] {
         let mut world = World::new(&[64, 2, 2]);
-        world.staggered = staggered;
+        world.withheld.insert("a3".to_owned());
         world.submit("web", "ok 900", |spec| {
             service(spec);
             spec.count = 3;
         });
-        world.run(8);
-        assert_eq!(world.places("web"), ["a1", "a2", "a3"], "{staggered}");
+        world.run(seconds);
+        world.withheld.clear();
+        world.run(3);
+        assert_eq!(world.places("web"), places, "{seconds}");
     }
+}
+
+#[test]
+fn jobs_without_gpus_prefer_other_agents_and_are_not_blocked_there() {
+    let mut world = World::new(&[4, 4]);
+    world.agent("a1").total += Resources::parse("gpus:1", "*").unwrap();
+    world.submit("train", "ok 900", |spec| (spec.gpus, spec.count) = (1, 2));
+    world.submit("plain", "ok 900", |spec| spec.count = 3);
+    world.run(2);
+    assert_eq!(world.places("plain"), ["a2"; 3]);
 }
 
 #[test]
 fn retries_avoid_agents_on_which_they_failed() {
     let mut world = World::new(&[4, 4, 4]);
-    world.staggered = true;
     let id = world.submit("bad", "fail 1", |spec| {
         (spec.retries, spec.backoff) = (2, Some(Span::secs(3)));
     });
@@ -63,7 +78,7 @@ fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
             "not enough free cpus",
         ),
         (
-            |world| world.quota.limits = [("cpus".into(), Scalar::from_units(2))].into(),
+            |world| world.limits = [("cpus".into(), Scalar::from_units(2))].into(),
             |spec| spec.cpus = 3.0,
             "limits cpus to 2",
         ),
@@ -80,7 +95,7 @@ fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
         (
             |world| {
                 world.agents.insert("a2".into(), host(16));
-                world.agent("a2").state = HostState::Inactive;
+                world.agent("a2").state = AgentState::Inactive;
             },
             |spec| spec.cpus = 9.0,
             "deactivated",
@@ -175,11 +190,11 @@ fn every_agent_service_follows_the_agents() {
     world.run(3);
     assert_eq!(world.places("logs"), ["a1", "a2", "a4"]);
     assert_eq!(world.starts("logs"), 3);
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(3);
     world.elect();
     assert_eq!(world.detail(id).runs.len(), 2);
-    world.agent("a1").state = HostState::Active;
+    world.agent("a1").state = AgentState::Active;
     world.submit("logs", "ok 901", change);
     world.run(60);
     assert_eq!(world.places("logs"), ["a1", "a2", "a4"]);

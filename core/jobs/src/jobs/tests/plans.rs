@@ -64,7 +64,7 @@ fn plan_names_the_missing_resources() {
         "{planned:?}"
     );
     world.agents.insert("a2".to_owned(), super::world::host(8));
-    world.quota.limits = [("cpus".into(), Scalar::from_units(3))].into();
+    world.limits = [("cpus".into(), Scalar::from_units(3))].into();
     world.run(1);
     let planned = plan(&world, vec![web("ok 9000", 5)]);
     assert!(

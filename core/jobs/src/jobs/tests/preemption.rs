@@ -7,6 +7,7 @@ use super::service;
 use super::world::{World, spec};
 use crate::changes::Change;
 use crate::plan::JobTasks;
+use crate::spec::Port;
 use crate::view::State;
 use crate::{JobId, Order, Rules, Spec};
 
@@ -59,14 +60,11 @@ fn victim_gets_its_grace_period_and_runs_again_without_a_retry() {
         "waiting for evicted tasks to exit: 1 of job 1"
     );
     assert_eq!(world.reason(victim), "tasks were evicted for job 2");
-    assert_eq!(world.earmarked, ["a1"]);
+    assert_eq!(world.kept, ["a1"]);
     // Many programs exit with an error when they are stopped.
     world.crash("spot.1.0.1");
     world.run(2);
-    assert_eq!(
-        (world.state(id), world.earmarked.len()),
-        (State::Running, 0)
-    );
+    assert_eq!((world.state(id), world.kept.len()), (State::Running, 0));
     world.run_until_over(victim);
     assert_eq!(world.state(victim), State::Succeeded);
     assert_eq!(evictions(&world), [(id, 1)]);
@@ -104,6 +102,41 @@ fn victims_are_the_cheapest_ones_that_are_needed() {
     urgent(&mut world, 2.0, |_| {});
     world.run(1);
     assert_eq!(killed(&world), ["lowest.1.0.1", "young.3.0.1"]);
+}
+
+#[test]
+fn one_young_task_loses_less_than_four_older_ones() {
+    let mut world = slow(&[4, 4]);
+    spot(&mut world, "old", 4, |_| {});
+    world.run(14);
+    spot(&mut world, "young", 1, |spec| spec.cpus = 4.0);
+    world.run(6);
+    urgent(&mut world, 4.0, |_| {});
+    world.run(1);
+    assert_eq!(killed(&world), ["young.2.0.1"]);
+}
+
+#[test]
+fn task_is_evicted_for_its_fixed_port() {
+    let mut world = slow(&[4]);
+    let port = |spec: &mut Spec| spec.named_ports = [("http".into(), Port::Fixed(105))].into();
+    spot(&mut world, "server", 1, port);
+    spot(&mut world, "younger", 1, |_| {});
+    urgent(&mut world, 1.0, port);
+    world.run(1);
+    assert_eq!(killed(&world), ["server.1.0.1"]);
+}
+
+#[test]
+fn nothing_is_evicted_while_a_framework_may_still_decline_the_room() {
+    let mut world = slow(&[1, 1]);
+    spot(&mut world, "spot", 1, |_| {});
+    world.withheld.insert("a2".to_owned());
+    urgent(&mut world, 1.0, |_| {});
+    world.run(4);
+    assert_eq!(evictions(&world), []);
+    world.run(3);
+    assert_eq!(killed(&world), ["spot.1.0.1"]);
 }
 
 /// The cause of a placement failure was lost with preemption (hashicorp/nomad#15975).
@@ -158,7 +191,7 @@ fn failover_before_the_kill_continues_the_same_eviction() {
     world.dies_after = Some(0);
     world.run(2);
     assert_eq!(
-        (killed(&world), &world.earmarked[..]),
+        (killed(&world), &world.kept[..]),
         (vec!["spot.1.0.1".to_owned()], &["a1".to_owned()][..])
     );
     // The victim's agent is the last to attach to the next leader.
@@ -176,10 +209,7 @@ fn failover_before_the_kill_continues_the_same_eviction() {
 #[test]
 fn eviction_frees_quota_and_serves_a_service() {
     let mut world = World::new(&[8]);
-    world
-        .quota
-        .limits
-        .insert("cpus".into(), Scalar::from_f64(2.0));
+    world.limits.insert("cpus".into(), Scalar::from_f64(2.0));
     spot(&mut world, "spot", 2, |_| {});
     let id = urgent(&mut world, 1.0, service);
     world.run(4);
@@ -207,14 +237,14 @@ fn gangs_evict_and_are_evicted_as_a_whole() {
 }
 
 #[test]
-fn cancelling_the_waiting_job_ends_its_earmark() {
+fn cancelling_the_waiting_job_frees_its_agent() {
     let mut world = slow(&[1]);
     let victim = spot(&mut world, "spot", 1, |_| {});
     let id = urgent(&mut world, 1.0, |_| {});
     world.run(2);
     world.jobs.cancel(world.now, &id.to_string()).unwrap();
     world.run(1);
-    assert!(world.earmarked.is_empty());
+    assert!(world.kept.is_empty());
     world.run_until_over(victim);
     assert_eq!(world.state(victim), State::Succeeded);
 }
@@ -257,10 +287,10 @@ proptest! {
             2..8,
         ),
         order in prop::sample::select(vec![Order::Fcfs, Order::Sjf, Order::Fair]),
-        (backfill, staggered) in any::<(bool, bool)>(),
+        backfill: bool,
     ) {
         let mut world = World::new(&[2, 4, 2]);
-        (world.staggered, world.stop_time) = (staggered, DurationMs::from_secs(3));
+        world.stop_time = DurationMs::from_secs(3);
         world.jobs.set_rules(Rules { order, backfill }).unwrap();
         let mut ids = Vec::new();
         for ((count, cpus, priority), (preemptible, gang), seconds, calls) in jobs {
@@ -283,6 +313,6 @@ proptest! {
                 prop_assert!(winner.map_or(job.spec.gang, is_justified), "{:?}", job);
             }
         }
-        prop_assert!(world.earmarked.is_empty() && world.offers.is_empty());
+        prop_assert!(world.kept.is_empty());
     }
 }

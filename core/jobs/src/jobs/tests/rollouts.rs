@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::world::{World, spec};
-use crate::cluster::HostState;
 use crate::spec::{Health, Service, Span};
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
+use caprock_leader::AgentState;
 
 pub(super) fn web(command: &str, count: u32) -> Spec {
     let health = Health {
@@ -217,7 +217,7 @@ fn rollback_skips_failed_versions_and_restarts_and_keeps_the_count() {
 fn drain_starts_replacements_first_even_during_a_failing_update() {
     let mut world = World::new(&[8]);
     deploy(&mut world, web("ok 9000", 2));
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(30);
     assert_eq!(world.places("web"), ["a1", "a1"], "there is nowhere to go");
     world.submit_all(vec![web("fail 2", 2)]).unwrap();
@@ -270,8 +270,8 @@ fn stays_available(parallel: u32, steps: &[(u8, usize)]) -> Result<(), TestCaseE
         match (step, command) {
             (_, Some(command)) => drop(world.submit_all(vec![version(&command)]).unwrap()),
             (3, _) => drop(world.act(id, Action::Rollback(None))),
-            (4, _) => world.agent("a1").state = HostState::Draining,
-            (5, _) => world.agent("a1").state = HostState::Active,
+            (4, _) => world.agent("a1").state = AgentState::Draining,
+            (5, _) => world.agent("a1").state = AgentState::Active,
             (6, _) => world.elect(),
             (7, _) => world.dies_after = Some(seconds % 4),
             _ => {}

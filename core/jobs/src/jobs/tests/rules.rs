@@ -5,9 +5,9 @@ use caprock_proto::mesos::v1::TaskInfo;
 
 use super::rollouts::{deploy, state, web};
 use super::world::World;
-use crate::cluster::HostState;
 use crate::view::RolloutState;
 use crate::{Action, Spec};
+use caprock_leader::AgentState;
 
 const OLD: &str = "ok 90000";
 const NEW: &str = "ok 90001";
@@ -67,8 +67,8 @@ fn old_instance_beside_a_canary_is_replaced_after_a_crash_and_a_drain() {
     world.run(20);
     assert_eq!(sorted_commands(&world), [OLD, NEW]);
     for (drained, other) in [("a1", "a2"), ("a2", "a1")] {
-        world.agent(drained).state = HostState::Draining;
-        world.agent(other).state = HostState::Active;
+        world.agent(drained).state = AgentState::Draining;
+        world.agent(other).state = AgentState::Active;
         for second in 0..40 {
             if second == 5 {
                 world.elect();
@@ -107,7 +107,7 @@ fn draining_canary_does_not_replace_an_instance_whose_agent_reconnects_later() {
     deploy(&mut world, with_canary(OLD, 1));
     deploy(&mut world, with_canary(NEW, 1));
     world.agent("a1").silent_since = Some(world.now);
-    world.agent("a2").state = HostState::Draining;
+    world.agent("a2").state = AgentState::Draining;
     world.elect();
     world.run(2);
     world.agent("a1").silent_since = None;
@@ -121,7 +121,7 @@ fn rolled_back_canary_does_not_replace_a_draining_instance() {
     let id = deploy(&mut world, with_canary(OLD, 1));
     deploy(&mut world, with_canary(NEW, 1));
     world.act(id, Action::Rollback(None)).unwrap();
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(30);
     assert_eq!(world.lives(), ["web.1.0.1"]);
 }
@@ -254,7 +254,7 @@ fn every_agent_instance_leaves_a_draining_agent_last() {
     world.submit("batch", "ok 40", |_| {});
     world.run(2);
     world.agents.insert("a2".into(), super::world::host(8));
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(30);
     assert_eq!(world.places("web"), ["a2"]);
     assert_eq!(world.places("proxy"), ["a1", "a2"]);
@@ -272,7 +272,7 @@ fn spread_is_restored_when_a_rack_returns_and_after_scaling_down() {
     let set_rack = |world: &mut World, state| {
         (world.agent("a3").state, world.agent("a4").state) = (state, state);
     };
-    set_rack(&mut world, HostState::Draining);
+    set_rack(&mut world, AgentState::Draining);
     let id = deploy(
         &mut world,
         Spec {
@@ -281,7 +281,7 @@ fn spread_is_restored_when_a_rack_returns_and_after_scaling_down() {
         },
     );
     assert_eq!(racks(&world), [4, 0]);
-    set_rack(&mut world, HostState::Active);
+    set_rack(&mut world, AgentState::Active);
     world.run(60);
     assert_eq!((racks(&world), world.starts("web")), ([2, 2], 6));
     world.act(id, Action::Scale(2)).unwrap();

@@ -10,9 +10,9 @@ use proptest::prelude::*;
 use super::rollouts::{deploy, state, web};
 use super::rules::{index_of, racks, two_racks};
 use super::world::World;
-use crate::cluster::HostState;
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
+use caprock_leader::AgentState;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -113,8 +113,8 @@ impl Model {
             Step::Drain(choice) => {
                 let host = world.agent(&format!("a{}", choice + 1));
                 host.state = match host.state {
-                    HostState::Active => HostState::Draining,
-                    _ => HostState::Active,
+                    AgentState::Active => AgentState::Draining,
+                    _ => AgentState::Active,
                 };
                 self.is_disturbed = true;
             }
@@ -177,7 +177,7 @@ impl Model {
             && ids.len() == count as usize
             && state(&self.world, self.id) == RolloutState::Complete
         {
-            let is_draining = |it: &crate::cluster::Host| it.state == HostState::Draining;
+            let is_draining = |it: &super::world::Host| it.state == AgentState::Draining;
             let is_moving = self.world.agents.values().any(is_draining);
             (self.counts, self.is_disturbed) = ((count, count), is_moving);
         }
@@ -199,7 +199,7 @@ impl Model {
     fn converge(&mut self) -> Result<(), TestCaseError> {
         self.world.dies_after = None;
         for host in self.world.agents.values_mut() {
-            host.state = HostState::Active;
+            host.state = AgentState::Active;
         }
         // An update that never becomes healthy is rolled back after ten minutes.
         for _ in 0..700 {

@@ -29,10 +29,10 @@ fn set_used(world: &mut World, used: usize) {
 fn tasks_of_a_large_job_are_launched_over_several_steps() {
     let mut world = World::new(&[4]);
     world.submit_all(vec![large("wide", 100)]).unwrap();
-    world.run(1);
-    assert_eq!(world.starts("wide"), 69);
-    world.run(2);
-    assert_eq!(world.starts("wide"), 100);
+    for started in [69, 100] {
+        world.step();
+        assert_eq!(world.starts("wide"), started);
+    }
 }
 
 #[test]

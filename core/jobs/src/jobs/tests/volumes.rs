@@ -1,14 +1,13 @@
 //! Services with persistent volumes.
 
 use caprock_model::Resources;
-use caprock_proto::mesos::v1::Offer;
 
 use super::rollouts::{deploy, state, web};
 use super::world::World;
-use crate::cluster::HostState;
 use crate::spec::{Megabytes, Volume};
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
+use caprock_leader::AgentState;
 
 pub(super) fn stateful(command: &str, count: u32) -> Spec {
     let volume = Volume {
@@ -113,7 +112,7 @@ fn failover_at_any_call_creates_each_volume_once() {
 #[test]
 fn drained_instance_stops_and_waits_for_its_agent() {
     let (mut world, id, homes) = deployed();
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(30);
     assert_eq!(instances(&world), homes[1..]);
     assert!(
@@ -121,7 +120,7 @@ fn drained_instance_stops_and_waits_for_its_agent() {
         "{}",
         world.reason(id)
     );
-    world.agent("a1").state = HostState::Active;
+    world.agent("a1").state = AgentState::Active;
     world.run(5);
     assert_eq!(instances(&world), homes);
 }
@@ -129,13 +128,13 @@ fn drained_instance_stops_and_waits_for_its_agent() {
 #[test]
 fn waiting_instance_names_what_is_wrong_with_its_agent() {
     let (mut world, id, homes) = deployed();
-    world.agent("a1").state = HostState::Draining;
+    world.agent("a1").state = AgentState::Draining;
     world.run(30);
     world.agent("a1").conditions = vec!["disk_pressure".to_owned()];
-    let unreachable = (HostState::Inactive, Some(world.now));
+    let unreachable = (AgentState::Inactive, Some(world.now));
     for (state, cause) in [
         (unreachable, "when that agent returns"),
-        ((HostState::Active, None), "that agent has disk_pressure"),
+        ((AgentState::Active, None), "that agent has disk_pressure"),
     ] {
         let agent = world.agent("a1");
         (agent.state, agent.silent_since) = state;
@@ -171,7 +170,9 @@ fn instance_on_a_lost_agent_moves_only_when_it_is_detached() {
 #[test]
 fn instance_follows_its_volume_to_a_new_agent_id() {
     let (mut world, id, homes) = deployed();
-    let host = world.remove("a1");
+    let mut host = world.remove("a1");
+    host.attributes
+        .insert("hostname".to_owned(), "a1".to_owned());
     world.run(300);
     assert_eq!(instances(&world), homes[1..]);
     assert_eq!(world.detail(id).volumes[0].size_mb, None);
@@ -197,18 +198,11 @@ fn instance_waits_for_an_agent_that_is_removed_just_after_its_first_launch() {
 }
 
 #[test]
-fn late_offer_of_a_removed_agent_does_not_release_its_volumes() {
+fn removal_of_an_agent_does_not_release_its_volumes() {
     let mut world = World::new(&[2]);
     world.submit_all(vec![stateful("ok 90000", 1)]).unwrap();
     world.run(5);
     world.remove("a1");
-    let late = Offer {
-        agent_id: "a1".into(),
-        ..Offer::default()
-    };
-    world.jobs.offers(world.now, vec![late]);
-    let declined = world.jobs.take_effects().calls;
-    assert!(declined.iter().any(|call| call.decline.is_some()));
     world.agents.insert("a2".to_owned(), super::world::host(2));
     world.run(30);
     assert_eq!(world.starts("web"), 1);

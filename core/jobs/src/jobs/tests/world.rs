@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_allocator::{Holder, Quota, RoleUsage};
+use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply};
 use caprock_model::task::is_terminal;
-use caprock_model::{DurationMs, Millis, Quantities, Ranges, Resources};
+use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
+use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{Offer, TaskInfo, TaskState, TaskStatus};
+use caprock_proto::mesos::v1::{AgentInfo, TaskInfo, TaskState, TaskStatus};
 
-use crate::cluster::{Host, HostState, Quota};
 use crate::job::Agent;
 use crate::jobs::{Action, Effects, Jobs, KnownTask, Refusal, Submission};
 use crate::view::{Detail, State};
@@ -31,6 +33,19 @@ struct Task {
     healthy: Option<bool>,
 }
 
+/// An agent. Its volumes are part of its disk.
+#[derive(Clone, Debug, Default)]
+pub struct Host {
+    pub total: Resources,
+    /// What other frameworks use.
+    pub foreign: Quantities,
+    pub volumes: Resources,
+    pub attributes: BTreeMap<String, String>,
+    pub state: AgentState,
+    pub conditions: Vec<String>,
+    pub silent_since: Option<Millis>,
+}
+
 pub struct World {
     pub now: Millis,
     pub jobs: Jobs,
@@ -38,23 +53,21 @@ pub struct World {
     /// What the event timeline would show.
     pub changes: Vec<crate::changes::Change>,
     pub agents: BTreeMap<String, Host>,
-    pub quota: Quota,
-    /// Offers arrive one agent per second instead of together.
-    pub staggered: bool,
+    /// The limits of the role `jobs`.
+    pub limits: BTreeMap<Name, Scalar>,
     /// Unreachable agents.
     pub lost: BTreeSet<String>,
     tasks: BTreeMap<String, Task>,
-    /// The unanswered offers, each with its agent.
-    pub offers: BTreeMap<String, (String, Resources)>,
-    /// Agents whose unused resources are offered to another framework.
+    /// Agents whose unused resources are offered to a framework that keeps its offers.
     pub withheld: BTreeSet<String>,
-    /// The agents that the runner has earmarked.
-    pub earmarked: Vec<String>,
-    suppressed: bool,
+    /// The agents that the runner keeps from frameworks.
+    pub kept: Vec<String>,
+    /// The supply that the runner was given last.
+    supply: Supply,
     serial: u64,
     /// Every task that was ever started, with its command.
     pub started: Vec<(String, String)>,
-    /// The leader dies after this many calls, and the rest of the step is lost.
+    /// The leader dies after this many launches and calls, and the rest of the step is lost.
     pub dies_after: Option<usize>,
     /// How long a task keeps running after it was killed.
     pub stop_time: DurationMs,
@@ -67,9 +80,9 @@ pub fn spec(name: &str, command: &str) -> Spec {
 }
 
 pub fn host(cpus: u32) -> Host {
+    let text = format!("cpus:{cpus};mem:1000000;disk:1000;ports:[100-109]");
     Host {
-        total: Quantities::parse(&format!("cpus:{cpus};mem:1000000;disk:1000;ports:10")).unwrap(),
-        ports: Ranges::new([(100, 109)]),
+        total: Resources::parse(&text, "*").unwrap(),
         ..Host::default()
     }
 }
@@ -86,17 +99,12 @@ impl World {
             records: BTreeMap::new(),
             changes: Vec::new(),
             agents: agents.collect(),
-            quota: Quota {
-                role: "jobs".to_owned(),
-                ..Quota::default()
-            },
-            staggered: false,
+            limits: BTreeMap::new(),
             lost: BTreeSet::new(),
             tasks: BTreeMap::new(),
-            offers: BTreeMap::new(),
             withheld: BTreeSet::new(),
-            earmarked: Vec::new(),
-            suppressed: false,
+            kept: Vec::new(),
+            supply: Supply::default(),
             serial: 0,
             started: Vec::new(),
             dies_after: None,
@@ -175,10 +183,104 @@ impl World {
     }
 
     fn describe_agents(&mut self) {
-        let hosts = self.agents.clone().into_iter();
-        self.jobs
-            .update_hosts(hosts.map(|(id, host)| (id, Some(host))));
-        self.jobs.set_quotas([self.quota.clone()]);
+        self.supply = self.current_supply();
+        self.jobs.set_supply(Arc::new(self.supply.clone()));
+        let silent = self
+            .agents
+            .iter()
+            .filter_map(|(id, it)| Some((id.into(), it.silent_since?)));
+        self.jobs.set_silence(silent.collect());
+    }
+
+    fn current_supply(&self) -> Supply {
+        let mut supply = Supply {
+            roles: Default::default(),
+            total: Quantities::new(),
+            free: Quantities::new(),
+            ..self.supply.clone()
+        };
+        for id in self
+            .supply
+            .agents
+            .keys()
+            .filter(|id| !self.agents.contains_key(id.as_str()))
+        {
+            supply.set_stock(id, None);
+        }
+        let quota = Some(Quota {
+            limits: self.limits.clone(),
+            ..Quota::default()
+        });
+        supply.roles.insert_mut(
+            "jobs".into(),
+            RoleUsage {
+                quota,
+                ..RoleUsage::default()
+            },
+        );
+        // No share of the jobs is lower than that of this role.
+        let weight = f64::MAX;
+        supply.roles.insert_mut(
+            "other".into(),
+            RoleUsage {
+                weight,
+                ..RoleUsage::default()
+            },
+        );
+        for (id, host) in &self.agents {
+            let stock = self.stock(id, host);
+            supply.total += &stock.total.quantities();
+            if stock.is_offerable {
+                supply.free += &stock.vacancy.unused.charged();
+            }
+            supply.set_stock(&id.into(), Some(stock));
+            supply.change(id, &self.used(id), Holder::Jobs, true);
+            if self.withheld.contains(id) {
+                let resources = supply.agents[id.as_str()]
+                    .vacancy
+                    .unused
+                    .allocated_to("other");
+                supply.change(id, &resources, Holder::Offer, true);
+                let (offer, role) = (id.into(), "other".into());
+                let stock = supply.agents.get_mut(id.as_str()).unwrap();
+                stock.offers.push(Offered {
+                    id: offer,
+                    role,
+                    resources,
+                });
+            }
+        }
+        supply
+    }
+
+    fn stock(&self, id: &str, host: &Host) -> Stock {
+        let attributes = host
+            .attributes
+            .iter()
+            .map(|(name, value)| format!("{name}:{value}"));
+        let attributes = attributes.collect::<Vec<_>>().join(";");
+        let info = AgentInfo {
+            hostname: host
+                .attributes
+                .get("hostname")
+                .map_or(id, |it| it)
+                .to_owned(),
+            attributes: caprock_model::attribute::parse(&attributes).unwrap(),
+            ..AgentInfo::default()
+        };
+        let plain = |text: String| Resources::parse(&text, "*").unwrap();
+        let total = &host.total - &plain(format!("disk:{}", host.volumes.disk())) + &host.volumes;
+        let mut stock = Stock::idle(info, &format!("{id}:5051"), total);
+        stock.vacancy.unused -= plain(format!("cpus:{}", host.foreign.get("cpus")));
+        Stock {
+            state: host.state,
+            conditions: host.conditions.clone(),
+            is_shared: !host.foreign.is_empty(),
+            is_offerable: !self.lost.contains(id)
+                && host.state == AgentState::Active
+                && host.conditions.is_empty(),
+            ..stock
+        }
     }
 
     pub fn detail(&self, id: JobId) -> Detail {
@@ -209,9 +311,8 @@ impl World {
         self.restore();
         self.describe_agents();
         self.jobs.subscribed();
-        (self.suppressed, self.dies_after) = (false, None);
-        self.offers.clear();
-        self.earmarked.clear();
+        self.dies_after = None;
+        self.kept.clear();
         self.reconcile();
         for task in self.tasks.values_mut() {
             // Agents resend unacknowledged updates to the new leader.
@@ -256,10 +357,17 @@ impl World {
             self.now += DurationMs::from_secs(1);
             self.describe_agents();
             self.run_tasks();
-            self.jobs.tick(self.now);
-            self.apply_effects();
-            self.offer();
+            self.step();
+            // The runner takes another step at once if it has only added a role.
+            self.step();
         }
+    }
+
+    /// Lets the runner take one step.
+    pub fn step(&mut self) {
+        self.describe_agents();
+        self.jobs.tick(self.now);
+        self.apply_effects();
     }
 
     pub fn run_until_over(&mut self, id: JobId) {
@@ -290,8 +398,8 @@ impl World {
     /// Removes an agent with its tasks, and returns it.
     pub fn remove(&mut self, agent: &str) -> Host {
         self.tasks.retain(|_, task| task.agent != agent);
-        self.jobs.update_hosts([(agent.to_owned(), None)]);
         let host = self.agents.remove(agent).unwrap();
+        self.describe_agents();
         self.reconcile();
         host
     }
@@ -343,74 +451,21 @@ impl World {
         }
     }
 
-    fn used(&self, agent: Option<&str>) -> Resources {
+    fn used(&self, agent: &str) -> Resources {
         let tasks = self.tasks.values().filter(|task| !is_terminal(task.state));
-        let tasks = tasks.filter(|task| agent.is_none_or(|agent| task.agent == agent));
-        let used = tasks.flat_map(|task| {
-            let of_executor = task.info.executor.iter().flat_map(|it| &it.resources);
-            task.info.resources.iter().chain(of_executor).cloned()
-        });
-        Resources::from_protos(&used.collect::<Vec<_>>()).unwrap()
-    }
-
-    /// Returns the resources of an agent that the runner may use.
-    fn share(&self, agent: &str) -> Resources {
-        let host = &self.agents[agent];
-        let ours = host.total.clone() - &host.foreign;
-        let [cpus, mem, disk] = ["cpus", "mem", "disk"].map(|name| ours.get(name));
-        let text = format!("cpus:{cpus};mem:{mem};disk:{disk};ports:[100-109]");
-        Resources::parse(&text, "*").unwrap() + &host.volumes
-    }
-
-    /// Returns an agent's free resources, reduced to what the quota allows as in the allocator.
-    fn free(&self, agent: &str) -> Resources {
-        let free = &self.share(agent) - &self.used(Some(agent));
-        let Some(limit) = self.quota.limits.values().next() else {
-            return free;
-        };
-        let excess = free
-            .cpus()
-            .minus_clamped(limit.minus_clamped(self.used(None).cpus()));
-        &free - &Resources::parse(&format!("cpus:{excess}"), "*").unwrap()
-    }
-
-    fn offer(&mut self) {
-        if self.suppressed {
-            return;
-        }
-        let is_offered = |(id, host): &(&String, &Host)| {
-            !self.lost.contains(*id)
-                && !self.withheld.contains(*id)
-                && host.state == HostState::Active
-                && host.conditions.is_empty()
-        };
-        let agents = self.agents.iter().filter(is_offered);
-        let mut agents: Vec<String> = agents.map(|(id, _)| id.clone()).collect();
-        if self.staggered {
-            agents = vec![agents.swap_remove((self.now.0 / 1000) as usize % agents.len())];
-        }
-        let mut offers = Vec::new();
-        for agent in agents {
-            let held = self.offers.values().filter(|(other, _)| *other == agent);
-            let free = held.fold(self.free(&agent), |free, (_, held)| &free - held);
-            self.serial += 1;
-            let id = format!("o{}", self.serial);
-            self.offers
-                .insert(id.clone(), (agent.clone(), free.clone()));
-            offers.push(Offer {
-                id: id.into(),
-                hostname: agent.clone(),
-                agent_id: agent.into(),
-                resources: free.to_protos(),
-                ..Offer::default()
-            });
-        }
-        self.jobs.offers(self.now, offers);
-        self.apply_effects();
+        let tasks = tasks.filter(|task| task.agent == agent);
+        tasks.fold(Resources::new(), |sum, it| {
+            sum + &crate::task::resources_of(&it.info)
+        })
     }
 
     pub fn apply_effects(&mut self) {
-        let Effects { records, calls } = self.jobs.take_effects();
+        let Effects {
+            records,
+            claims,
+            calls,
+        } = self.jobs.take_effects();
+        assert_eq!(self.jobs.check_invariants(), Ok(()));
         let stored = &|key: &str| self.records.get(key).map(Vec::as_slice);
         let changes = crate::changes::Write {
             records: &records,
@@ -425,22 +480,47 @@ impl World {
             };
         }
         for call in calls {
-            if self.dies_after == Some(0) {
+            if !self.survives() {
                 return self.elect();
             }
-            self.dies_after = self.dies_after.map(|calls| calls - 1);
             self.serve(call);
         }
+        for call in claims {
+            match call {
+                JobCall::Claim(claim) if self.launch(claim.clone()) => {}
+                JobCall::Claim(_) => return self.elect(),
+                JobCall::Demand(it) => {
+                    self.kept = it.kept.iter().map(|id| id.to_string()).collect();
+                }
+            }
+        }
+    }
+
+    /// Counts one log entry, and returns whether the leader lives to write it.
+    fn survives(&mut self) -> bool {
+        let survives = self.dies_after != Some(0);
+        self.dies_after = self.dies_after.map(|calls| calls.saturating_sub(1));
+        survives
+    }
+
+    /// Launches a claim, agent by agent. Returns whether the leader has survived that.
+    fn launch(&mut self, claim: ResourceClaim) -> bool {
+        assert_eq!(
+            self.current_supply().judge(&claim),
+            Ok(Vec::new()),
+            "{claim:?}"
+        );
+        for (agent, share) in claim.shares {
+            if !self.survives() {
+                return false;
+            }
+            self.accept(agent.as_str(), share.operations);
+        }
+        true
     }
 
     fn serve(&mut self, call: Call) {
         match call.r#type() {
-            call::Type::Accept => self.accept(call.accept.unwrap()),
-            call::Type::Decline => {
-                for offer in call.decline.unwrap().offer_ids {
-                    assert!(self.offers.remove(&offer.value).is_some(), "answered twice");
-                }
-            }
             call::Type::Acknowledge => {
                 let acknowledge = call.acknowledge.unwrap();
                 let uuid = String::from_utf8(acknowledge.uuid.to_vec()).unwrap();
@@ -463,28 +543,17 @@ impl World {
                     task.killed = true;
                 }
             }
-            call::Type::Request => {
-                let requests = call.request.unwrap().requests.into_iter();
-                self.earmarked = requests.map(|it| it.agent_id.unwrap().value).collect();
-            }
-            call::Type::Suppress => self.suppressed = true,
-            call::Type::Revive | call::Type::UpdateFramework => self.suppressed = false,
+            call::Type::UpdateFramework => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn accept(&mut self, accept: call::Accept) {
-        let mut agent = String::new();
-        for id in &accept.offer_ids {
-            (agent, _) = self.offers.remove(&id.value).expect("an open offer");
-        }
-        for create in accept.operations.iter().flat_map(|it| &it.create) {
+    fn accept(&mut self, agent: &str, operations: Vec<Operation>) {
+        for create in operations.iter().flat_map(|it| &it.create) {
             let volumes = Resources::from_protos(&create.volumes).unwrap();
-            let host = self.agent(&agent);
-            host.total -= &volumes.counts();
-            host.volumes += &volumes;
+            self.agent(agent).volumes += volumes.unallocated();
         }
-        let launches = accept.operations.into_iter().flat_map(|operation| {
+        let launches = operations.into_iter().flat_map(|operation| {
             let grouped = operation.launch_group.unwrap_or_default().task_group.tasks;
             operation
                 .launch
@@ -507,7 +576,7 @@ impl World {
             };
             let takes = DurationMs::from_secs(seconds.parse().unwrap());
             let task = Task {
-                agent: agent.clone(),
+                agent: agent.to_owned(),
                 state: TaskState::TaskStaging,
                 message: String::new(),
                 launched_at: self.now,
@@ -525,7 +594,8 @@ impl World {
             );
             self.started.push((id, command));
         }
-        let (total, used) = (self.share(&agent), self.used(Some(&agent)));
+        let total = self.stock(agent, &self.agents[agent]).vacancy.unused;
+        let used = self.used(agent).unallocated();
         assert!(
             total.contains(&used),
             "{agent} is overfull: {used} of {total}"

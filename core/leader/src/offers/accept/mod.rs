@@ -5,6 +5,7 @@
 //! `operations` handles reservations and volumes, and `steps` combines them with launches in one
 //! entry.
 
+mod claim;
 pub(crate) mod launch;
 mod launch_group;
 mod offers_check;
@@ -22,7 +23,7 @@ mod unauthorized;
 use std::sync::Arc;
 
 use caprock_model::task::state_for;
-use caprock_model::{AgentId, FrameworkId, OfferId, Resources};
+use caprock_model::{AgentId, OfferId, Resources};
 use caprock_proto::mesos::v1::offer::{Operation, operation::Type};
 use caprock_proto::mesos::v1::scheduler::call::Accept;
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -123,7 +124,13 @@ impl OfferHandler<'_> {
             todo,
             filters: accept.filters,
         };
-        self.carry_out(cx, admitted, &framework, &agent, accepted, pending_accept);
+        let steps = self.plan_steps(cx, admitted, &agent, accepted, &mut pending_accept);
+        self.propose_all(
+            cx,
+            admitted,
+            vec![(agent.id.clone(), steps)],
+            pending_accept,
+        );
         if uses_previous {
             self.make_room(cx, Some(&framework.id), &agent);
         }
@@ -142,15 +149,15 @@ impl OfferHandler<'_> {
     }
 
     /// Applies the operations to the offered resources, in order.
-    fn carry_out(
+    fn plan_steps(
         &mut self,
         cx: &mut StepContext<'_>,
         admitted: &Admitted<'_>,
-        framework: &Framework,
         agent: &Agent,
         accepted: Accepted,
-        mut pending_accept: PendingAccept,
-    ) {
+        pending_accept: &mut PendingAccept,
+    ) -> Steps {
+        let framework = admitted.framework;
         let Accepted {
             basis,
             todo,
@@ -197,6 +204,7 @@ impl OfferHandler<'_> {
         let untouched = &remaining - &made;
         let key = (&framework.id, &role, &agent.id);
         match parts.is_empty() {
+            _ if admitted.is_claim => {}
             true => self.return_unused(cx, key, &untouched, filters.as_ref()),
             false => self.refuse(cx, key, &untouched, filters.as_ref()),
         }
@@ -205,18 +213,11 @@ impl OfferHandler<'_> {
         pending_accept.failed.extend(failed);
         // Shared volumes remain available even when used, so the launches determine which to hold.
         let volumes = plan::volumes_of(&parts);
-        let steps = Steps {
+        Steps {
             parts,
             operations,
             held: &(&resources - &untouched) + &volumes,
-        };
-        self.propose_all(
-            cx,
-            admitted,
-            (&framework.id, &agent.id),
-            steps,
-            pending_accept,
-        );
+        }
     }
 
     /// Proposes each launch as its own entry, unless it depends on the results of other operations.
@@ -224,24 +225,28 @@ impl OfferHandler<'_> {
         &mut self,
         cx: &mut StepContext<'_>,
         admitted: &Admitted<'_>,
-        whose: (&FrameworkId, &AgentId),
-        steps: Steps,
+        by_agent: Vec<(AgentId, Steps)>,
         mut pending_accept: PendingAccept,
     ) {
-        if !steps.operations.is_empty() {
-            pending_accept.parts_left = Self::count_steps(&steps);
-            self.pending_accepts
-                .insert(admitted.request, pending_accept);
-            return self.propose_steps(cx, admitted, whose, steps);
-        }
-        if steps.parts.is_empty() {
+        let parts = |(_, steps): &(_, Steps)| match steps.operations.is_empty() {
+            true => steps.parts.len(),
+            false => Self::count_steps(steps),
+        };
+        pending_accept.parts_left = by_agent.iter().map(parts).sum();
+        if pending_accept.parts_left == 0 {
             return self.finish_accept(cx, admitted.request, pending_accept);
         }
-        pending_accept.parts_left = steps.parts.len();
         self.pending_accepts
             .insert(admitted.request, pending_accept);
-        for part in steps.parts {
-            self.propose_launch(cx, admitted, whose.0, whose.1, part);
+        let framework = &admitted.framework.id;
+        for (agent, steps) in by_agent {
+            if steps.operations.is_empty() {
+                for part in steps.parts {
+                    self.propose_launch(cx, admitted, framework, &agent, part);
+                }
+            } else {
+                self.propose_steps(cx, admitted, (framework, &agent), steps);
+            }
         }
     }
 
@@ -267,7 +272,7 @@ struct Accepted {
 }
 
 /// Returns the tasks that an operation launches.
-fn tasks_of(operation: &Operation) -> &[TaskInfo] {
+pub(crate) fn tasks_of(operation: &Operation) -> &[TaskInfo] {
     match operation.r#type() {
         Type::Launch => operation
             .launch

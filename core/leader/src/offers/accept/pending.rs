@@ -86,6 +86,8 @@ pub(crate) struct PendingAccept {
     pub doubtful: bool,
     /// The offers that were accepted.
     pub taken: Vec<Taken>,
+    /// Whether the call is a claim of the job runner.
+    pub is_claim: bool,
 }
 
 impl PendingAccept {
@@ -102,6 +104,7 @@ impl PendingAccept {
             applied: false,
             doubtful: false,
             taken: Vec::new(),
+            is_claim: false,
         }
     }
 
@@ -137,6 +140,7 @@ impl OfferHandler<'_> {
         request: RequestId,
         pending_accept: PendingAccept,
     ) {
+        self.allocation.jobs.is_supply_outdated |= pending_accept.is_claim;
         let has_failed_entirely = pending_accept.has_failed_entirely();
         let requests = std::iter::once(request).chain(pending_accept.also);
         if has_failed_entirely {

@@ -28,7 +28,7 @@ impl Space {
     pub fn new(cx: &StepContext<'_>, proposals: &Proposals, admitted: &Admitted<'_>) -> Self {
         Self {
             limits: cx.config.sizes,
-            state: (!admitted.is_job_runner).then(|| proposals.state_space(cx)),
+            state: (!admitted.is_claim).then(|| proposals.state_space(cx)),
             refusals: Vec::new(),
         }
     }

@@ -1,0 +1,74 @@
+//! Promises about gangs: a gang starts, runs and succeeds only as a whole, and an attempt in which
+//! all tasks have succeeded is the last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::JobId;
+use caprock_jobs::view::Detail;
+use caprock_leader::JobCall;
+
+use super::sharing::details;
+use super::{JOBS, parse};
+use crate::world::World;
+
+/// How long a stopped gang waits for a task on a silent agent, according to the manual.
+pub(super) const STOPPED_LOST_AFTER_MS: i64 = 15_000;
+
+impl World {
+    /// Checks the claims of one step of a runner, and its gangs after that step.
+    pub fn judge_gangs(&mut self, member: usize, claims: &[JobCall]) {
+        let mut counts = BTreeMap::<&str, u32>::new();
+        for (name, _) in claims
+            .iter()
+            .flat_map(JobCall::tasks)
+            .filter_map(|it| parse(&it.task_id.value))
+        {
+            *counts.entry(name).or_default() += 1;
+        }
+        for (name, count) in counts {
+            if self
+                .planned_job(name)
+                .is_some_and(|job| job.gang && job.count != count)
+            {
+                return self.fail(
+                    JOBS,
+                    format!("only {count} tasks of the gang {name} are launched"),
+                );
+            }
+        }
+        let runner = self.members[member].runner.as_ref();
+        let runner = runner.filter(|runner| runner.core.is_subscribed());
+        let jobs = runner
+            .map(|runner| details(&runner.core.jobs))
+            .unwrap_or_default();
+        let is_partial = |job: &&Detail| {
+            let has = |states: &[&str]| job.runs.iter().any(|run| states.contains(&&*run.state));
+            job.spec.gang && has(&["waiting", "failed"]) && has(&["starting", "running"])
+        };
+        if let Some(job) = jobs.iter().find(is_partial) {
+            self.fail(JOBS, format!("a part of a gang keeps running: {job:?}"));
+        }
+    }
+
+    /// Returns whether the runner must know that all tasks of one attempt have succeeded.
+    pub(super) fn has_gang_succeeded(&self, id: JobId, count: u32) -> bool {
+        let attempts = (0..count).map(|index| {
+            let task = self.certain_success((id, index));
+            let task = task.filter(|it| !self.oracles.jobs.given_up.contains(*it))?;
+            task.rsplit('.').next()
+        });
+        let attempts: Option<BTreeSet<&str>> = attempts.collect();
+        attempts.is_some_and(|it| it.len() == 1)
+    }
+}
+
+/// Checks that all tasks of a gang have succeeded in the same attempt.
+pub(super) fn check_attempt(job: &Detail, finished: &BTreeSet<String>) -> Result<(), String> {
+    let tasks = job.runs.iter().filter_map(|run| run.id.as_ref());
+    let tasks: Vec<_> = tasks.filter(|id| finished.contains(*id)).collect();
+    let attempts: BTreeSet<_> = tasks.iter().map(|id| id.rsplit('.').next()).collect();
+    match tasks.len() == job.runs.len() && attempts.len() == 1 {
+        true => Ok(()),
+        false => Err(format!("a gang did not succeed as a whole: {job:?}")),
+    }
+}

@@ -1,0 +1,284 @@
+//! Runs a round when one is due, and turns its decisions into claims, evictions and a demand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use caprock_leader::{Demand, JobCall, ResourceClaim, Share, Supply};
+use caprock_model::faults::{self, Fault};
+use caprock_model::{AgentId, Millis, Resources, Role, sizes};
+use caprock_proto::mesos::v1::offer::{Operation, operation};
+
+use super::Jobs;
+use super::need::Allotment;
+use super::round::{self, Start};
+use crate::cluster::Silence;
+use crate::job::{Agent, Index, JobId};
+use crate::task::{self, Place};
+
+impl Jobs {
+    /// Sets the agents and the quotas.
+    pub fn set_supply(&mut self, supply: Arc<Supply>) {
+        let before = std::mem::replace(&mut self.hosts.supply, supply);
+        self.hosts.have_changed |= before.revision != self.hosts.supply.revision;
+        self.queue.is_due |= before.serial != self.hosts.supply.serial;
+    }
+
+    /// Sets the agents without contact. The caller does that regularly, so it also makes a round
+    /// due for whatever depends on the time alone.
+    pub fn set_silence(&mut self, silence: Silence) {
+        self.hosts.have_changed |= self.hosts.silence != silence;
+        self.hosts.silence = silence;
+        self.queue.is_due = true;
+    }
+
+    /// Returns whether waiting runs have not seen this supply.
+    pub(crate) fn waits_for(&self, supply: &Supply) -> bool {
+        self.queue.is_open
+            && !self.queue.ready.is_empty()
+            && supply.serial != self.hosts.supply.serial
+    }
+
+    pub(super) fn needs_round(&self) -> bool {
+        self.queue.is_due && self.queue.is_open
+    }
+
+    /// Places the queue if anything has changed since the last round.
+    pub(super) fn place_queue(&mut self, now: Millis) {
+        if !self.needs_round() {
+            return;
+        }
+        if self.queue.ready.is_empty() && self.evictions.lowest_priority().is_none() {
+            self.queue.is_due = false;
+            return self.announce(BTreeSet::new(), true);
+        }
+        let decisions = round::run(self, now);
+        let mut is_complete = !decisions.is_cut;
+        let mut claims = Claims::default();
+        for start in decisions.starts {
+            if self
+                .jobs
+                .get(&start.job)
+                .is_some_and(|job| self.may_launch_now(job))
+            {
+                self.launch(now, start, &mut claims);
+            } else {
+                is_complete = false;
+                break;
+            }
+        }
+        self.claims
+            .extend(claims.all.into_iter().map(JobCall::Claim));
+        let queue = &mut self.queue;
+        queue
+            .outbid_since
+            .retain(|id, _| decisions.outbid.contains(id));
+        for id in decisions.outbid {
+            queue.outbid_since.entry(id).or_insert(now);
+        }
+        let mut kept = decisions.kept;
+        if !decisions.is_cut {
+            (queue.senior, self.evictions.claimants) = (decisions.senior, decisions.claimants);
+        } else if let Some(demand) = &queue.demand {
+            self.evictions.claimants.extend(decisions.claimants);
+            kept.extend(demand.kept.iter().cloned());
+        }
+        queue.is_due = !is_complete;
+        // A role that the framework does not have yet is placed when it has been added.
+        self.queue.is_due |= self.add_roles();
+        self.announce(kept, is_complete);
+        for (run, eviction) in decisions.evictions {
+            self.evict_with_gang(now, run, &eviction);
+        }
+    }
+
+    /// Tells the leader what the queue waits for, unless it knows that.
+    fn announce(&mut self, mut kept: BTreeSet<AgentId>, has_seen_all: bool) {
+        let (roles, before) = (self.waiting_roles(), self.queue.demand.as_ref());
+        let seen = match (roles.is_empty(), has_seen_all) {
+            (true, _) => 0,
+            (false, true) => self.hosts.supply.serial,
+            (false, false) => before.map_or(0, |it| it.seen),
+        };
+        if let Some(before) = before.filter(|_| faults::is(Fault::KeepAgents)) {
+            kept.extend(before.kept.iter().cloned());
+        }
+        let demand = Demand { roles, kept, seen };
+        if before != Some(&demand) {
+            self.claims.push(JobCall::Demand(demand.clone()));
+            self.queue.demand = Some(demand);
+        }
+    }
+
+    fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
+        let Some(job) = self.jobs.get_mut(&start.job) else {
+            return;
+        };
+        let (is_gang, mut variables) = (job.spec.gang, Vec::new());
+        if is_gang {
+            let number = job.attempt().number;
+            job.runs.iter_mut().for_each(|run| run.ended = number);
+            let hosts = start.tasks.iter().filter_map(|it| self.hosts.get(&it.1));
+            let hosts: Vec<&str> = hosts.map(|host| host.address()).collect();
+            let ports = start
+                .tasks
+                .iter()
+                .filter_map(|it| task::first_port(&job.spec, &it.2.resources));
+            let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
+            variables.push(("CAPROCK_GANG_HOSTS", hosts.join(",")));
+            variables.push(("CAPROCK_GANG_PORTS", ports.join(",")));
+        }
+        let count = start.tasks.len() - usize::from(is_gang && faults::is(Fault::SplitGangs));
+        let claim = claims.of(&start, is_gang);
+        for (index, agent, allotment) in start.tasks.into_iter().take(count) {
+            let share = claim.shares.entry(agent.clone()).or_default();
+            self.launch_task(
+                now,
+                (start.job, index),
+                (&agent, share),
+                allotment,
+                &variables,
+            );
+        }
+    }
+
+    /// Adds the task of a run to the share of its agent, with these further environment variables.
+    fn launch_task(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        (agent, share): (&AgentId, &mut Share),
+        allotment: Allotment,
+        variables: &[(&str, String)],
+    ) {
+        let (Some(job), Some(run), Some(host)) = (
+            self.jobs.get(&id),
+            self.run(id, index),
+            self.hosts.get(agent),
+        ) else {
+            return;
+        };
+        let spec = Arc::clone(job.target(index).0);
+        let place = Place {
+            job: id,
+            index,
+            number: run.next_number(),
+        };
+        let at = Agent {
+            id: agent.to_string(),
+            address: host.stock.address.to_string(),
+        };
+        let Allotment {
+            claimed,
+            resources,
+            volumes,
+        } = allotment;
+        let mut info = task::info(job, &place, agent, &resources);
+        task::add_variables(&mut info, variables);
+        let (live, operation) = if spec.sidecars.is_empty() {
+            info.resources.extend(volumes.resources);
+            self.sizes.count_launch(sizes::of(&info));
+            let live = task::live((&info, &Resources::new()), &place, at, now);
+            let task_infos = vec![info];
+            (live, launch(operation::Launch { task_infos }))
+        } else {
+            let run = (job, &place, self.framework_id());
+            let group = task::group::launch(run, info, &resources, volumes.resources);
+            let Some(group) = group else { return };
+            let Some((main, sidecars)) = group.task_group.tasks.split_last() else {
+                return;
+            };
+            let sidecars =
+                (sidecars.iter()).fold(Resources::new(), |sum, it| sum + &task::resources_of(it));
+            let live = task::live((main, &sidecars), &place, at, now);
+            self.sizes.count_launch(sizes::of(&group));
+            (live, launch_group(group))
+        };
+        share.resources += claimed;
+        share.operations.extend(volumes.operations);
+        share.operations.push(operation);
+        if spec.is_stateful() {
+            self.claim_agent(&spec, index, agent.as_str());
+        }
+        self.dequeue(id, index);
+        self.live.insert((id, index));
+        self.evictions.note_task(id, &live);
+        if let Some(run) = self.run_mut(id, index) {
+            (run.live, run.not_before) = (Some(live), None);
+        }
+    }
+
+    /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so
+    /// their IDs stay unused. The next round waits until the supply has changed.
+    pub fn claim_refused(&mut self, tasks: &[String]) {
+        let was_due = self.queue.is_due;
+        for id in tasks
+            .iter()
+            .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))
+        {
+            let Some(Place { job, index, .. }) = task::place(id) else {
+                continue;
+            };
+            let run = self.run_mut(job, index);
+            if run
+                .and_then(|run| run.live.take_if(|it| it.task == *id))
+                .is_some()
+            {
+                self.live.remove(&(job, index));
+                self.make_ready(job, index);
+            }
+        }
+        self.announce(self.kept_agents(), true);
+        self.queue.is_due = was_due;
+    }
+
+    fn kept_agents(&self) -> BTreeSet<AgentId> {
+        (self.queue.demand.as_ref()).map_or_else(BTreeSet::new, |it| it.kept.clone())
+    }
+}
+
+/// The claims of one round. Single tasks share one with the others of their role on their agent.
+#[derive(Default)]
+struct Claims {
+    all: Vec<ResourceClaim>,
+    shared: BTreeMap<(Role, AgentId), usize>,
+}
+
+impl Claims {
+    fn of(&mut self, start: &Start, is_gang: bool) -> &mut ResourceClaim {
+        let agent = start
+            .tasks
+            .first()
+            .filter(|_| !is_gang)
+            .map(|it| it.1.clone());
+        let at = match agent {
+            Some(agent) => *self
+                .shared
+                .entry((start.role.clone(), agent))
+                .or_insert(self.all.len()),
+            None => self.all.len(),
+        };
+        if at == self.all.len() {
+            self.all.push(ResourceClaim {
+                role: start.role.clone(),
+                shares: BTreeMap::new(),
+            });
+        }
+        &mut self.all[at]
+    }
+}
+
+fn launch(launch: operation::Launch) -> Operation {
+    Operation {
+        r#type: Some(operation::Type::Launch as i32),
+        launch: Some(launch),
+        ..Operation::default()
+    }
+}
+
+fn launch_group(group: operation::LaunchGroup) -> Operation {
+    Operation {
+        r#type: Some(operation::Type::LaunchGroup as i32),
+        launch_group: Some(group),
+        ..Operation::default()
+    }
+}

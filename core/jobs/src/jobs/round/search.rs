@@ -1,0 +1,363 @@
+//! Chooses the agents and the exact resources for a run that can start now.
+//!
+//! Among the agents with the lowest penalty, a service gets the least loaded one. A batch job gets
+//! the most loaded one, which keeps other agents free for large jobs. As in Borg and Kubernetes,
+//! the search ends once it has enough good agents, so its cost does not grow with the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_allocator::{Holder, cap_unreserved};
+use caprock_model::faults::{self, Fault};
+use caprock_model::{Name, Resources, Role, Scalar};
+
+use super::nodes::common;
+use super::victims::Options;
+use super::{Round, Start, Verdict};
+use crate::job::Index;
+use crate::jobs::need::{Allotment, Form, Need, Penalty};
+
+/// A search ends after this many agents without a drawback.
+const GOOD_NODES: usize = 64;
+/// It also ends after this many agents, if one of them has no penalty.
+const NODES_MAX: usize = 512;
+/// A service is content with an agent that is less loaded than this.
+const LIGHT_LOAD: f64 = 0.5;
+
+/// The offers that a search may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reach {
+    /// Those that would be rescinded for the run.
+    Yielding,
+    All,
+}
+
+/// The nodes that may still fit, and the position from which more are found.
+#[derive(Clone, Debug, Default)]
+struct Candidates {
+    nodes: Vec<usize>,
+    position: usize,
+}
+
+/// The needs of a run, and what is known about the nodes for its job.
+pub(super) struct Search<'a> {
+    pub need: Need<'a>,
+    /// The roles whose offers yield to the run. They are fixed before its first task is placed.
+    pub yielding: BTreeSet<Role>,
+    candidates: BTreeMap<Form, Candidates>,
+    /// The lowest penalty of a node that was passed over because of a framework.
+    missed: Option<Penalty>,
+    pub options: Options,
+}
+
+/// One task that was placed.
+struct Placed {
+    index: Index,
+    node: usize,
+    allotment: Allotment,
+    /// The parts of offers that it takes.
+    rescinded: Vec<(Role, Resources)>,
+}
+
+/// What a selection may use.
+struct Terms {
+    form: Form,
+    reach: Reach,
+    roles: BTreeSet<Role>,
+    /// What quota allows of each resource that it restricts.
+    allowance: BTreeMap<Name, Scalar>,
+}
+
+/// How undesirable a node is: the penalty, whether it has GPUs that the run would strand, whether
+/// an offer has to be rescinded, and its load.
+type Rank = (Penalty, bool, bool, i64);
+
+impl<'a> Search<'a> {
+    pub fn new(need: Need<'a>) -> Self {
+        Self {
+            need,
+            yielding: BTreeSet::new(),
+            candidates: BTreeMap::new(),
+            missed: None,
+            options: Options::default(),
+        }
+    }
+
+    /// Continues with another run of the job.
+    pub fn turn_to(&mut self, round: &Round<'a>, index: Index) {
+        self.need.turn_to(round.jobs, index);
+        self.yielding = round.accounts.yielding(&self.need.role, &self.need.demand);
+        // Each of these runs has its own agent or its own size.
+        if self.need.only.is_some() || self.need.spec.is_stateful() {
+            self.candidates.clear();
+            self.options = Options::default();
+        }
+    }
+}
+
+impl<'a> Round<'a> {
+    /// Starts a run in one form. Returns `None` if it does not fit.
+    pub(super) fn start(&mut self, search: &mut Search<'a>, form: Form) -> Option<Verdict> {
+        let mut candidates = search.candidates.remove(&form).unwrap_or_default();
+        let siblings = (search.need.tasks > 1).then(|| search.need.siblings.clone());
+        self.nodes.begin();
+        let placed = self.select(search, &mut candidates, (form, Reach::Yielding));
+        let is_worse = |placed: &[Placed]| match (placed, search.missed) {
+            ([one], Some(missed)) => missed < search.need.penalty(self.nodes[one.node].host),
+            _ => false,
+        };
+        let waits = placed.as_deref().is_some_and(is_worse) && self.is_patient(search.need.job.id);
+        self.nodes.end(placed.is_some() && !waits);
+        match siblings {
+            Some(siblings) => search.need.siblings = siblings,
+            None => drop(search.candidates.insert(form, candidates)),
+        }
+        if waits {
+            return Some(Verdict::Waits);
+        }
+        self.commit(search, placed?, form);
+        Some(Verdict::Placed)
+    }
+
+    /// Returns whether a run could start on these terms.
+    pub(super) fn would_fit(&mut self, search: &mut Search<'a>, form: Form, reach: Reach) -> bool {
+        let siblings = (search.need.tasks > 1).then(|| search.need.siblings.clone());
+        self.nodes.begin();
+        let placed = self.select(search, &mut Candidates::default(), (form, reach));
+        self.nodes.end(false);
+        if let Some(siblings) = siblings {
+            search.need.siblings = siblings;
+        }
+        placed.is_some()
+    }
+
+    /// Takes room for all tasks of a run from the nodes.
+    fn select(
+        &mut self,
+        search: &mut Search<'a>,
+        candidates: &mut Candidates,
+        (form, reach): (Form, Reach),
+    ) -> Option<Vec<Placed>> {
+        if search.need.tasks > 1 && !self.may_fit_gang(&search.need) {
+            return None;
+        }
+        let roles = match reach {
+            Reach::Yielding => search.yielding.clone(),
+            Reach::All => self.accounts.holders().iter().cloned().collect(),
+        };
+        let mut terms = Terms {
+            allowance: self.allowance(&search.need, &roles),
+            form,
+            reach,
+            roles,
+        };
+        let (first, mut placed) = (search.need.index, Vec::new());
+        for index in (first..).take(search.need.tasks) {
+            let (node, allotment) = self.choose(search, candidates, &terms, index)?;
+            let mut charged = allotment.claimed.charged();
+            if search.need.tasks > 1 && faults::is(Fault::ChargeWholeAgents) {
+                charged = self.nodes[node].vacancy.unused.charged();
+            }
+            for (name, allowed) in &mut terms.allowance {
+                *allowed = allowed.minus_clamped(charged.of(name));
+            }
+            let claim = (&search.need.role, &allotment.claimed);
+            let rescinded = self.nodes.change(node).take(claim, &terms.roles);
+            if search.need.tasks > 1 {
+                let host = self.nodes[node].host;
+                search.need.count(host.id, Some(host));
+            }
+            placed.push(Placed {
+                index,
+                node,
+                allotment,
+                rescinded,
+            });
+        }
+        Some(placed)
+    }
+
+    /// Returns false if a gang certainly does not fit, without placing any of its tasks.
+    fn may_fit_gang(&mut self, need: &Need<'a>) -> bool {
+        let (mut position, mut slots) = (0, 0);
+        while slots < need.tasks {
+            let Some(node) = self.nodes.next_roomy(&mut position) else {
+                return false;
+            };
+            let node = &self.nodes[node];
+            let amounts = need
+                .demand
+                .iter()
+                .map(|(it, _)| (it.clone(), node.at_most(it)));
+            slots += need.slots_in(&amounts.collect());
+        }
+        true
+    }
+
+    /// Returns what quota allows of the resources of which it may not allow all that a run needs.
+    fn allowance(&self, need: &Need<'_>, roles: &BTreeSet<Role>) -> BTreeMap<Name, Scalar> {
+        let mut total = need.total();
+        if faults::is(Fault::ChargeWholeAgents) {
+            total = self.jobs.hosts.supply.total.clone();
+        }
+        let later = self.future.as_ref().map(|future| &future.accounts);
+        let mut allowance = BTreeMap::new();
+        for accounts in [&self.accounts].into_iter().chain(later) {
+            for shortage in accounts.shortages(&need.role, &total, roles) {
+                let allowed = allowance.entry(shortage.name).or_insert(shortage.allowed);
+                *allowed = shortage.allowed.min(*allowed);
+            }
+        }
+        allowance
+    }
+
+    /// Finds the best node on which one task fits. It drops the better ones, which did not fit.
+    fn choose(
+        &mut self,
+        search: &mut Search<'a>,
+        candidates: &mut Candidates,
+        terms: &Terms,
+        index: Index,
+    ) -> Option<(usize, Allotment)> {
+        loop {
+            let ranked = self.rank(&search.need, candidates);
+            if ranked.is_empty() {
+                return None;
+            }
+            let mut unfit = BTreeSet::new();
+            let mut found = None;
+            for (rank, node) in ranked {
+                found = self
+                    .fit(&search.need, node, terms, index)
+                    .map(|it| (node, it));
+                if found.is_some() {
+                    break;
+                }
+                if self.is_kept_by_framework(search, node) {
+                    search.missed = Some(search.missed.map_or(rank.0, |it| it.min(rank.0)));
+                }
+                unfit.insert(node);
+            }
+            candidates.nodes.retain(|node| !unfit.contains(node));
+            if found.is_some() {
+                return found;
+            }
+        }
+    }
+
+    /// Adds candidates until there are enough, and returns them with the best first.
+    fn rank(&mut self, need: &Need<'a>, candidates: &mut Candidates) -> Vec<(Rank, usize)> {
+        let mut ranked = Vec::new();
+        let (mut good, mut has_unpenalized) = (0, false);
+        let is_possible = |round: &Self, node: usize| {
+            let node = &round.nodes[node];
+            node.may_have(&need.demand) && need.is_apart(node.host)
+        };
+        candidates.nodes.retain(|node| is_possible(self, *node));
+        loop {
+            if ranked.len() == candidates.nodes.len() {
+                if good >= GOOD_NODES || (has_unpenalized && ranked.len() >= NODES_MAX) {
+                    break;
+                }
+                let next = match need.only {
+                    Some(only) if candidates.position == 0 => {
+                        candidates.position = 1;
+                        self.nodes.find(only)
+                    }
+                    Some(_) => None,
+                    None => self.nodes.next_roomy(&mut candidates.position),
+                };
+                let Some(node) = next else { break };
+                if !is_possible(self, node) || !need.suits(self.nodes[node].host) {
+                    continue;
+                }
+                candidates.nodes.push(node);
+            }
+            let at = candidates.nodes[ranked.len()];
+            let (node, is_service) = (&self.nodes[at], need.job.is_service());
+            let load = (node.load * 1e9) as i64;
+            let rank = (
+                need.penalty(node.host),
+                node.has_gpus && need.spec.gpus == 0,
+                node.needs_offers(&need.demand),
+                if is_service { load } else { -load },
+            );
+            has_unpenalized |= rank.0 == Penalty::default();
+            let is_light = !is_service || node.load < LIGHT_LOAD;
+            good += usize::from(rank.0 == Penalty::default() && !rank.1 && !rank.2 && is_light);
+            ranked.push((rank, at));
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked
+    }
+
+    fn fit(&self, need: &Need<'a>, at: usize, terms: &Terms, index: Index) -> Option<Allotment> {
+        let node = &self.nodes[at];
+        let is_withheld = terms.reach == Reach::Yielding && self.is_withheld(need, at);
+        if is_withheld || !self.holds_allow(need, at, terms.form) {
+            return None;
+        }
+        let allot = |roles: &BTreeSet<Role>| {
+            let mut room = need.room(&node.with_offers(roles), terms.form);
+            if !node.promised.is_empty() {
+                room = common(&room, &need.room(&node.later(roles), terms.form));
+            }
+            if !terms.allowance.is_empty() {
+                room = cap_unreserved(&room, |name| terms.allowance.get(name).copied());
+            }
+            need.allot(index, node.host, &room)
+        };
+        let has_offers = node.offers.iter().any(|it| terms.roles.contains(&it.0));
+        allot(&BTreeSet::new()).or_else(|| has_offers.then(|| allot(&terms.roles))?)
+    }
+
+    /// Returns whether a framework has the next turn on a node.
+    fn is_withheld(&self, need: &Need<'_>, node: usize) -> bool {
+        self.nodes[node].host.stock.is_withheld_from(&need.role)
+    }
+
+    fn is_kept_by_framework(&self, search: &Search<'_>, node: usize) -> bool {
+        let mut offers = self.nodes[node].offers.iter();
+        self.is_withheld(&search.need, node) || offers.any(|it| !search.yielding.contains(&it.0))
+    }
+
+    /// Records the start of a run whose room was taken from the nodes.
+    fn commit(&mut self, search: &mut Search<'a>, placed: Vec<Placed>, form: Form) {
+        let (need, mut tasks) = (&mut search.need, Vec::new());
+        for task in placed {
+            let (claimed, host) = (&task.allotment.claimed, self.nodes[task.node].host);
+            let later = self.future.as_mut().map(|future| &mut future.accounts);
+            for accounts in [&mut self.accounts].into_iter().chain(later) {
+                for (holder, part) in &task.rescinded {
+                    accounts.change(holder, part, Holder::Offer, false);
+                }
+                accounts.change(&need.role, claimed, Holder::Jobs, true);
+            }
+            self.note_loan(&need.role, claimed, true);
+            self.note_in_holds(need, task.node, form);
+            if !need.job.is_service() {
+                let end = need.expected.map(|expected| self.now + expected);
+                self.nodes
+                    .change(task.node)
+                    .started
+                    .push((end, claimed.clone()));
+                self.note_usage(need);
+            }
+            need.count(host.id, Some(host));
+            tasks.push((task.index, host.id.clone(), task.allotment));
+        }
+        self.started += tasks.len();
+        self.decisions.starts.push(Start {
+            job: need.job.id,
+            role: need.role.clone(),
+            tasks,
+        });
+    }
+
+    /// Counts one batch task towards its owner under the fair policy.
+    pub(super) fn note_usage(&mut self, need: &Need<'a>) {
+        if let Some(shares) = &mut self.shares {
+            let owner = shares.owner(need.job.owner());
+            shares.note_launch(owner, &need.demand);
+        }
+    }
+}

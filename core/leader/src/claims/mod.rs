@@ -1,0 +1,158 @@
+//! The job runner's way to resources. It receives no offers: it reads the [`Supply`], which is the
+//! allocator's own state, and claims exact resources on named agents, all or nothing.
+//!
+//! ```text
+//!   allocator ──► Supply ──► job runner ──► ResourceClaim ──► judge ──► rescind, launch
+//!       ▲                        │
+//!       └─────── Demand ◄────────┘   waiting roles, kept agents, the supply that it has seen
+//! ```
+//!
+//! The runner decides on a copy that may be out of date, so the leader judges each claim again,
+//! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
+
+mod supply;
+pub(crate) mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::{AgentId, FrameworkId, Resources, Role};
+use caprock_proto::mesos::v1::TaskInfo;
+use caprock_proto::mesos::v1::offer::Operation;
+
+pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply};
+
+use crate::call::Admitted;
+use crate::context::StepContext;
+use crate::effect::Reply;
+use crate::event;
+use crate::input::{Caller, RequestId};
+use crate::metrics;
+use crate::state::LeaderState;
+
+/// A request that only the job runner can make.
+#[derive(Clone, Debug, PartialEq)]
+pub enum JobCall {
+    Claim(ResourceClaim),
+    Demand(Demand),
+}
+
+/// Launches that succeed or fail together.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ResourceClaim {
+    pub role: Role,
+    /// What it takes from each agent.
+    pub shares: BTreeMap<AgentId, Share>,
+}
+
+/// The part of a claim that is on one agent.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Share {
+    /// The resources that the operations consume, in unallocated form.
+    pub resources: Resources,
+    pub operations: Vec<Operation>,
+}
+
+/// What the job runner waits for. It holds until the next one, or until the runner's stream ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
+    /// The roles with waiting jobs.
+    pub roles: BTreeSet<Role>,
+    /// The agents that must not be offered, because a job is about to start there.
+    pub kept: BTreeSet<AgentId>,
+    /// The [`Supply::serial`] of which the runner has claimed all that it can use.
+    pub seen: u64,
+}
+
+impl JobCall {
+    /// Returns the tasks that this call launches.
+    pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
+        let shares = match self {
+            Self::Claim(claim) => Some(claim.shares.values()),
+            Self::Demand(_) => None,
+        };
+        let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
+        operations.flat_map(crate::offers::accept::tasks_of)
+    }
+}
+
+impl LeaderState {
+    pub(crate) fn job_call(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        request: RequestId,
+        caller: &Caller,
+        framework: &FrameworkId,
+        call: JobCall,
+    ) {
+        let known = cx.registry.framework(framework);
+        let Some(framework) = known.filter(|_| caller.is_job_runner) else {
+            let text = "The job runner is not subscribed".to_owned();
+            return cx.reply(request, Reply::Forbidden(text));
+        };
+        let checked = self.fence(cx, caller);
+        if let Err(reply) = checked.and_then(|()| self.check_stream(framework, caller)) {
+            return cx.reply(request, reply);
+        }
+        match call {
+            JobCall::Demand(demand) => {
+                let stream = self.sessions.of(&framework.id).map(|session| session.id);
+                self.allocation.set_job_demand(cx, stream, demand);
+                cx.accepted(request);
+            }
+            JobCall::Claim(claim) => {
+                let admitted = Admitted {
+                    request,
+                    framework,
+                    principal: String::new(),
+                    is_claim: true,
+                    key: None,
+                    previous_offers: &[],
+                    denied_operations: &caller.denied_operations,
+                    denied_tasks: &caller.denied_tasks,
+                };
+                self.claim(cx, &admitted, claim);
+            }
+        }
+    }
+
+    fn claim(&mut self, cx: &mut StepContext<'_>, admitted: &Admitted<'_>, claim: ResourceClaim) {
+        if !admitted.framework.roles.contains(&claim.role) {
+            let text = format!("The job runner does not have the role '{}'", claim.role);
+            return cx.reply(admitted.request, Reply::BadRequest(text));
+        }
+        cx.metrics.count("master/messages_launch_tasks");
+        // A framework with a lower share must not lose freed resources to a claim that was faster.
+        self.allocate_now(cx, claim.shares.keys());
+        let rescinded = match self.allocation.supply().judge(&claim) {
+            Ok(rescinded) => rescinded,
+            Err(refusal) => {
+                cx.metrics.count(metrics::CLAIMS_REFUSED);
+                return cx.reply(admitted.request, Reply::Conflict(refusal.to_string()));
+            }
+        };
+        let mut offers = self.offer_handler();
+        for (_, offer) in &rescinded {
+            offers.rescind_with_grace(cx, &offer.id);
+        }
+        offers.launch_claim(cx, admitted, claim);
+        if !rescinded.is_empty() {
+            // The rest is offered again at once, so that the next claim sees the same shares.
+            let agents = rescinded.iter().map(|(agent, _)| agent);
+            self.allocation.jobs.pass(agents.clone());
+            self.allocate_now(cx, agents);
+        }
+    }
+
+    /// Adds answered claims and drains to the supply, and wakes the runner if its waiting jobs have
+    /// not seen the supply. The signal is an OFFERS event without offers.
+    pub(crate) fn publish_supply(&mut self, cx: &mut StepContext<'_>) {
+        if std::mem::take(&mut self.allocation.jobs.is_supply_outdated) {
+            self.refresh_allocator(cx.registry);
+        }
+        let serial = self.allocation.supply().serial;
+        let stream = self.allocation.jobs.stream_to_notify(serial);
+        if let Some(stream) = stream.filter(|it| self.sessions.framework_of(*it).is_some()) {
+            cx.event(stream, event::offers(Vec::new()));
+        }
+    }
+}

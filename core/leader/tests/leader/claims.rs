@@ -1,0 +1,219 @@
+//! The claims of the job runner, beside a framework that receives offers.
+
+use std::collections::BTreeMap;
+
+use caprock_core_testing::leader::caller;
+use caprock_leader::{
+    AgentSessionId, Caller, Demand, Input, JobCall, Reply, RequestId, ResourceClaim, Share,
+    SubscribeError,
+};
+use caprock_model::{AgentId, Resources};
+use caprock_proto::mesos::v1::framework_info::capability::Type;
+use caprock_proto::mesos::v1::scheduler::{call, event};
+use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState};
+
+use crate::harness::*;
+
+fn subscription() -> call::Subscribe {
+    let roles = vec!["jobs".to_owned()];
+    call::Subscribe {
+        suppressed_roles: roles.clone(),
+        framework_info: FrameworkInfo {
+            id: Some("caprock-jobs-1".into()),
+            roles,
+            ..framework_info(&[Type::MultiRole])
+        },
+        ..call::Subscribe::default()
+    }
+}
+
+/// A leader with idle agents, and the job runner.
+struct Cluster {
+    harness: Harness,
+    runner: Scheduler,
+    agents: Vec<AgentId>,
+    sessions: Vec<AgentSessionId>,
+}
+
+impl Cluster {
+    fn new(agents: usize) -> Self {
+        let mut harness = Harness::new();
+        let sessions = (0..agents).map(|_| harness.agent(AGENT)).collect();
+        let caller = Caller {
+            is_job_runner: true,
+            ..Caller::default()
+        };
+        let runner = harness.subscribe_by(caller, subscription());
+        harness.pass(2);
+        let agents = harness.registry.agents().map(|it| it.id.clone()).collect();
+        Self {
+            harness,
+            runner,
+            agents,
+            sessions,
+        }
+    }
+
+    /// Subscribes a framework, and lets the allocator run.
+    fn framework(&mut self) -> Scheduler {
+        let scheduler = self.harness.subscribe(framework_info(&[]));
+        self.harness.pass(2);
+        scheduler
+    }
+
+    fn send(&mut self, call: JobCall, is_job_runner: bool) -> Reply {
+        let request = RequestId(self.harness.fresh());
+        self.harness.step(Input::Jobs {
+            request,
+            caller: Caller {
+                is_job_runner,
+                ..caller(self.runner.session)
+            },
+            framework: self.runner.id.as_str().into(),
+            call,
+        });
+        self.harness.reply_to(request)
+    }
+
+    /// Claims one task with these resources on each of these agents.
+    fn claim(&mut self, agents: &[usize], wanted: &str) -> Reply {
+        let mut shares = BTreeMap::new();
+        for agent in agents.iter().map(|at| self.agents[*at].clone()) {
+            let offer = Offer {
+                agent_id: agent.to_proto(),
+                ..Offer::default()
+            };
+            let task = task(&format!("t{}", self.harness.fresh()), &offer, wanted);
+            let share = Share {
+                resources: Resources::parse(wanted, "*").unwrap(),
+                operations: vec![launch(vec![task])],
+            };
+            shares.insert(agent, share);
+        }
+        let role = "jobs".into();
+        self.send(JobCall::Claim(ResourceClaim { role, shares }), true)
+    }
+
+    /// Says that jobs are waiting, that they have seen the supply, and that they keep these agents.
+    fn wait(&mut self, kept: &[usize]) {
+        let demand = Demand {
+            roles: ["jobs".into()].into(),
+            kept: kept.iter().map(|at| self.agents[*at].clone()).collect(),
+            seen: self.harness.leader.view().supply.serial,
+        };
+        assert_eq!(self.send(JobCall::Demand(demand), true), Reply::Accepted);
+    }
+
+    fn tasks(&self) -> usize {
+        let frameworks = self.harness.registry.frameworks();
+        frameworks.map(|it| it.tasks.size()).sum()
+    }
+
+    fn rescinds(&self, scheduler: &Scheduler) -> usize {
+        let kinds = self.harness.kinds(scheduler.session).into_iter();
+        kinds.filter(|it| *it == event::Type::Rescind).count()
+    }
+}
+
+fn is_refused(reply: &Reply, cause: &str) -> bool {
+    matches!(reply, Reply::Conflict(text) if text.contains(cause))
+}
+
+#[test]
+fn only_the_job_runner_has_its_identity() {
+    let mut cluster = Cluster::new(1);
+    let (harness, id) = (&mut cluster.harness, Some("caprock-jobs-1".to_owned()));
+    let (request, session) = harness.send_subscribe(Caller::default(), id, subscription());
+    let refused = Reply::Refused(session, SubscribeError::Invalid);
+    assert_eq!(harness.reply_to(request), refused);
+    assert!(!harness.is_closed(cluster.runner.session));
+    let reply = cluster.send(JobCall::Demand(Demand::default()), false);
+    assert!(matches!(reply, Reply::Forbidden(_)), "{reply:?}");
+}
+
+#[test]
+fn claim_is_granted_on_all_of_its_agents_or_on_none() {
+    let mut cluster = Cluster::new(2);
+    assert_eq!(cluster.claim(&[1], "cpus:3"), Reply::Accepted);
+    assert!(is_refused(&cluster.claim(&[0, 1], "cpus:2"), "lacks cpus"));
+    assert_eq!(cluster.tasks(), 1);
+    assert_eq!(cluster.claim(&[0, 1], "cpus:1"), Reply::Accepted);
+    assert_eq!(cluster.tasks(), 3);
+    let supply = cluster.harness.leader.view().supply;
+    assert_eq!(supply.free.get("cpus").to_f64(), 3.0);
+}
+
+#[test]
+fn offers_are_rescinded_only_until_the_jobs_have_their_share() {
+    let mut cluster = Cluster::new(2);
+    let framework = cluster.framework();
+    assert_eq!(cluster.claim(&[0], "cpus:4;mem:1024"), Reply::Accepted);
+    assert_eq!(cluster.rescinds(&framework), 1);
+    assert!(is_refused(&cluster.claim(&[1], "cpus:1"), "lacks cpus"));
+    assert_eq!(cluster.rescinds(&framework), 1);
+}
+
+#[test]
+fn rest_of_a_rescinded_offer_is_offered_again_at_once() {
+    let mut cluster = Cluster::new(1);
+    let framework = cluster.framework();
+    cluster.wait(&[]);
+    cluster.harness.take();
+    assert_eq!(cluster.claim(&[0], "cpus:1"), Reply::Accepted);
+    let offers = cluster.harness.offers(framework.session);
+    let offered = Resources::from_protos(&offers[0].resources).unwrap();
+    assert_eq!(offered.cpus().to_f64(), 3.0);
+}
+
+#[test]
+fn claim_does_not_overtake_the_cycle_of_a_framework_with_a_lower_share() {
+    let mut cluster = Cluster::new(1);
+    assert_eq!(cluster.claim(&[0], "cpus:1"), Reply::Accepted);
+    let runner = cluster.harness.registry.frameworks().next().unwrap();
+    let small = runner.tasks.keys().next().unwrap().to_string();
+    assert_eq!(
+        cluster.claim(&[0], "cpus:3;mem:1024;disk:100"),
+        Reply::Accepted
+    );
+    let framework = cluster.framework();
+    cluster.harness.take();
+    let (session, task) = (cluster.sessions[0], ("caprock-jobs-1", small.as_str()));
+    cluster
+        .harness
+        .update(session, task, TaskState::TaskFinished, "u");
+    assert!(is_refused(&cluster.claim(&[0], "cpus:1"), "lacks cpus"));
+    assert_eq!(cluster.harness.offers(framework.session).len(), 1);
+}
+
+#[test]
+fn waiting_jobs_and_a_framework_take_turns_until_the_jobs_have_seen_the_supply() {
+    let mut cluster = Cluster::new(4);
+    cluster.wait(&[]);
+    let framework = cluster.framework();
+    cluster.harness.pass(3_000);
+    let offered = cluster.harness.offers(framework.session).len();
+    assert_eq!(offered, 2);
+    let signals = cluster.harness.kinds(cluster.runner.session).into_iter();
+    assert_eq!(signals.filter(|it| *it == event::Type::Offers).count(), 1);
+    cluster.wait(&[]);
+    cluster.harness.pass(2);
+    assert_eq!(cluster.harness.offers(framework.session).len(), 4);
+}
+
+#[test]
+fn kept_agent_is_not_offered_until_the_demand_changes_or_its_stream_ends() {
+    for closes in [false, true] {
+        let mut cluster = Cluster::new(1);
+        cluster.wait(&[0]);
+        let framework = cluster.framework();
+        cluster.harness.answers_pings = true;
+        cluster.harness.pass(60_000);
+        assert_eq!(cluster.harness.offers(framework.session), []);
+        match closes {
+            true => (cluster.harness).step(Input::SessionClosed(cluster.runner.session)),
+            false => cluster.wait(&[]),
+        }
+        cluster.harness.pass(1_100);
+        assert_eq!(cluster.harness.offers(framework.session).len(), 1);
+    }
+}
