@@ -15,13 +15,15 @@
 //!
 //! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`, and `framework` with `task`.
 //! They report to `watch` and `ledger`, which with `steps` feed [`report`] and [`plot`]. [`scale`]
-//! repeats the run for several cluster sizes, and [`elections`] replaces the faults with stress.
+//! repeats the run for several cluster sizes, [`jobs`] replaces the frameworks with jobs, and
+//! [`elections`] replaces the faults with stress.
 
 mod agent;
 mod cluster;
 pub mod elections;
 mod fault;
 mod framework;
+pub mod jobs;
 mod ledger;
 pub mod options;
 pub mod plot;

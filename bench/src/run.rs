@@ -55,7 +55,7 @@ impl Directory {
 }
 
 pub(crate) struct Bench {
-    options: Options,
+    pub(crate) options: Options,
     // These fields come before the cluster so that they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
     agents: Threads,
@@ -63,7 +63,7 @@ pub(crate) struct Bench {
     /// leader dies, so the next leader's messages must not queue behind the closing of thousands.
     sessions: Vec<Threads>,
     pub(crate) cluster: Cluster,
-    world: Arc<World>,
+    pub(crate) world: Arc<World>,
     began: Instant,
     start: Start,
     rounds: Vec<Round>,
@@ -106,8 +106,9 @@ fn allow_open_files(options: &Options) -> Result<()> {
 }
 
 impl Bench {
-    /// Starts the cluster and its load. With `proxies`, the links between masters can be disturbed.
-    pub(crate) async fn start(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
+    /// Starts the masters and the agents. With `proxies`, the links between masters can be
+    /// disturbed.
+    pub(crate) async fn without_load(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
         options.validate()?;
         allow_open_files(&options)?;
         let began = Instant::now();
@@ -144,6 +145,12 @@ impl Bench {
         }
         bench.wait_until_attached().await?;
         bench.start.attach_seconds = first.elapsed().as_secs_f64();
+        Ok(bench)
+    }
+
+    /// Starts the cluster and its frameworks.
+    pub(crate) async fn start(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
+        let mut bench = Self::without_load(options, dir, proxies).await?;
         bench.set_quotas().await?;
         bench.start_frameworks().await?;
         bench.wait_until_running().await?;
@@ -183,13 +190,18 @@ impl Bench {
         Ok(bench)
     }
 
-    fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs_f64();
         (self.options.progress)(&format!("{seconds:7.1}s  {text}"));
     }
 
     /// Polls a condition until the run's timeout, which restarts whenever there is progress.
-    async fn wait(&self, what: &str, goal: usize, have: impl Fn() -> usize) -> Result<()> {
+    pub(crate) async fn wait(
+        &self,
+        what: &str,
+        goal: usize,
+        have: impl Fn() -> usize,
+    ) -> Result<()> {
         let (mut moved, mut reported) = (Instant::now(), Instant::now());
         let mut most = 0;
         loop {
@@ -211,7 +223,7 @@ impl Bench {
         }
     }
 
-    async fn wait_until_attached(&self) -> Result<()> {
+    pub(crate) async fn wait_until_attached(&self) -> Result<()> {
         let agents = self.options.agents;
         let watch = &self.world.watch;
         let sessions = agents * self.options.masters;

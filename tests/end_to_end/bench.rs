@@ -86,3 +86,19 @@ fn scale_bench_compares_sizes_with_shared_connections() -> Result<()> {
     assert!(sizes[0]["figures"][11].as_f64() > Some(0.0), "{}", sizes[0]);
     Ok(())
 }
+
+#[test]
+fn scale_bench_measures_jobs() -> Result<()> {
+    let output = Command::new(binary())
+        .args(["bench", "scale", "--agents=5", "--jobs=100"])
+        .args(["--kills=1", "-o=json"])
+        .output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    let sizes: Vec<Value> = serde_json::from_slice(&output.stdout)?;
+    assert_eq!(sizes[0]["tasks"], 100);
+    for figure in ["start_ms", "start_after_kill_ms", "tasks_per_second"] {
+        assert!(sizes[0][figure].as_f64() > Some(0.0), "{}", sizes[0]);
+    }
+    Ok(())
+}

@@ -57,6 +57,9 @@ pub struct ScaleFlags {
     /// Number of times to kill the leader at each size; 0 measures only the idle cluster
     #[arg(long, default_value_t = 3)]
     pub kills: usize,
+    /// Measure jobs instead of frameworks: how soon one starts, and the rate for this many tasks
+    #[arg(long, value_name = "TASKS", conflicts_with_all = ["svg", "tasks_per_agent"])]
+    pub jobs: Option<usize>,
     /// Another caprock binary, such as an earlier release, whose masters are measured in turn
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::Context;
+use caprock_bench::jobs::{self, JobFigures};
 use caprock_bench::report::{Phase, Report};
 use caprock_bench::scale::Size;
 use caprock_bench::{Options, plot, scale};
@@ -15,7 +16,10 @@ use crate::output::{self, Format, Row};
 pub fn run(flags: &BenchFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         BenchCommand::Failover(flags) => failover(flags),
-        BenchCommand::Scale(flags) => scale(flags),
+        BenchCommand::Scale(flags) => match flags.jobs {
+            Some(tasks) => scale_jobs(flags, tasks),
+            None => scale(flags),
+        },
     }
 }
 
@@ -32,6 +36,34 @@ where
         ..options
     };
     runtime.block_on(run(options))
+}
+
+fn scale_jobs(flags: &ScaleFlags, tasks: usize) -> anyhow::Result<ExitCode> {
+    let baseline = flags.baseline.as_deref().map(runnable).transpose()?;
+    let programs = [Some(std::env::current_exe()?), baseline];
+    let mut rows = Vec::new();
+    for agents in &flags.agents {
+        for (program, baseline) in programs.iter().flatten().zip([false, true]) {
+            let run = |options| jobs::measure(options, *agents, tasks);
+            match measure(flags.to_options(program.clone()), run) {
+                Ok(figures) => rows.push(JobRow(JobFigures {
+                    baseline,
+                    ..figures
+                })),
+                Err(error) if baseline => eprintln!("warning: the baseline failed: {error:#}"),
+                Err(error) => return Err(error),
+            }
+            if let Some(path) = &flags.json {
+                write(path, &serde_json::to_string_pretty(&rows)?)?;
+            }
+        }
+    }
+    match flags.output {
+        Format::Json => output::print_one(&rows)?,
+        Format::Table => output::print(Format::Table, &rows, "sizes")?,
+    }
+    let clean = rows.iter().all(|row| row.0.clean || row.0.baseline);
+    Ok(ExitCode::from(u8::from(!clean)))
 }
 
 fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
@@ -137,6 +169,28 @@ impl Row for SizeRow {
         let mut row = vec![format!("{}{mark}", self.0.agents)];
         row.extend(cells);
         row
+    }
+}
+
+#[derive(Serialize)]
+struct JobRow(JobFigures);
+
+impl Row for JobRow {
+    const TITLES: &'static [&'static str] = &["AGENTS", "START", "AFTER A KILL", "TASKS", "RATE"];
+
+    fn cells(&self) -> Vec<String> {
+        let figures = &self.0;
+        let cell = |value: Option<f64>, unit: &str| {
+            value.map_or("-".to_owned(), |it| format!("{} {unit}", scale::round(it)))
+        };
+        let mark = if figures.baseline { " (baseline)" } else { "" };
+        vec![
+            format!("{}{mark}", figures.agents),
+            cell(Some(figures.start_ms), "ms"),
+            cell(figures.start_after_kill_ms, "ms"),
+            figures.tasks.to_string(),
+            cell(figures.tasks_per_second, "per s"),
+        ]
     }
 }
 
