@@ -1,6 +1,6 @@
 //! Assembles an agent from its parts and runs it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::{AgentConfig, Launcher};
+use crate::container::run_dir::RunDir;
 use crate::containerizer::tools::Tools;
 use crate::containerizer::{CollectionPolicy, Containerizer, Settings, environment};
 use crate::driver::{Driver, Ended};
@@ -71,6 +72,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         () = signals.stop_requested() => return Ok(()),
     };
     resolve_isolation(&mut config)?;
+    refuse_copy(&config.work_dir)?;
     let work_dir = config.work_dir.clone();
     let helpers = tokio::task::spawn_blocking(move || Helpers::start(&work_dir)).await??;
     // The message includes its causes, which anyhow would print a second time.
@@ -325,6 +327,22 @@ fn settings(config: &AgentConfig, advertised: &str, tools: Tools, secrets: Resol
         tools,
         secrets,
     }
+}
+
+/// Fails if the work directory was copied from one whose containers still run. Recovery would take
+/// them for remains, and kill them.
+fn refuse_copy(work_dir: &Path) -> anyhow::Result<()> {
+    let containers = work_dir.join("containers");
+    // Recovery reports a directory that cannot be listed, and a new agent has none.
+    let mut found = RunDir::list(&containers).into_iter().flatten();
+    if let Some(container) = found.find(|it| RunDir::new(&containers, it).is_copy()) {
+        bail!(
+            "{} is a copy of a work directory whose container {container} is still running. Use \
+             an empty directory for another agent; to move an agent, drain it first",
+            work_dir.display()
+        );
+    }
+    Ok(())
 }
 
 async fn restore(

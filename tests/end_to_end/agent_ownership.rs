@@ -6,6 +6,7 @@ use std::process::{Child, Command};
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_tests::process::binary;
 use caprock_tests::{Cluster, Framework, eventually};
 
 use crate::own_machines::{shell, with_own_processes};
@@ -78,6 +79,32 @@ fn visitors_of_a_sandbox_survive_the_death_of_a_launcher_and_a_reboot() -> Resul
                 "{flags:?}"
             );
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn agent_on_a_copied_work_directory_kills_no_task_of_the_original() -> Result<()> {
+    if caprock_prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let name = "agent_ownership::agent_on_a_copied_work_directory_kills_no_task_of_the_original";
+    with_own_processes(name, async {
+        let mut cluster = Cluster::start(1, 0).await?;
+        cluster.start_agent(&[])?;
+        let dir = cluster.dir.path().to_owned();
+        let mut framework = Framework::subscribe(cluster.target(), "copied").await?;
+        let (_, command, _visitor) = task_and_visitor(&mut framework, &dir, "a").await?;
+        // The task outlives its agent, and the files do not change during the copy.
+        cluster.agents[0].kill();
+        shell(&format!("cd {} && cp -a agent-1 copy", dir.display()))?;
+        let mut second = Command::new(binary());
+        second.args(["agent", "--listen=127.0.0.1:0", "--hostname=other"]);
+        second.arg(format!("--masters={}", cluster.addresses()));
+        let output = second.arg("--work-dir").arg(dir.join("copy")).output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(errors.contains("is a copy of a work directory"), "{errors}");
+        ensure!(Path::new("/proc").join(command).exists(), "it was killed");
         Ok(())
     })
 }

@@ -540,6 +540,23 @@ impl RunDir {
         })
     }
 
+    /// Returns whether the container's launcher is running, but has locked another directory. The
+    /// records in this one then prove nothing.
+    pub fn is_copy(&self) -> bool {
+        let Some(Processes { launcher, command }) = self.processes() else {
+            return false;
+        };
+        // The PIDs alone may have been reused.
+        let cgroups = fs::read_to_string(format!("/proc/{command}/cgroup")).unwrap_or_default();
+        let is_same = self.command().is_some_and(|it| it.is_running())
+            || self
+                .group()
+                .is_some_and(|it| cgroups.contains(&*it.path.to_string_lossy()));
+        is_same
+            && crate::processes::find(command).is_some_and(|it| it.parent == launcher)
+            && File::open(self.path.join(SPEC)).is_ok_and(|spec| spec.try_lock().is_ok())
+    }
+
     /// Checks whether the container is running. If not, removes the spec so that a late launcher
     /// cannot start.
     pub fn probe(&self) -> Found {
