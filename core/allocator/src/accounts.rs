@@ -166,19 +166,47 @@ impl Accounts {
     }
 
     /// Returns the roles whose offers are rescinded if a job in `role` needs them: those that a
-    /// cycle would serve after it. Their offers count towards their shares.
+    /// cycle would serve after it. The usable part of their offers counts towards their shares.
     pub fn yielding(&self, role: &Role, wanted: &Quantities) -> BTreeSet<Role> {
+        if self.holders.is_empty() || faults::is(Fault::NeverRescind) {
+            return BTreeSet::new();
+        }
+        let mut book = self.book.clone();
+        for holder in &self.holders {
+            book.shift_share(holder, &self.unusable(holder, wanted), -1);
+        }
         let yields = |holder: &&Role| match self.roles.get(role).filter(|_| *holder == role) {
             Some(usage) => {
-                let share = |amounts| self.book.dimensions.share_of(amounts);
+                let share = |amounts| book.dimensions.share_of(amounts);
                 let others = usage.allocated.clone() - &usage.allocated_to_jobs;
+                let others = others - &self.unusable(role, wanted);
                 share(&usage.allocated_to_jobs) < share(&others) / usage.frameworks.max(1) as f64
             }
-            None => self.book.precedes(role, wanted, holder),
+            None => book.precedes(role, wanted, holder),
         };
-        let holders = self.holders.iter().filter(yields);
-        let holders = holders.filter(|_| !faults::is(Fault::NeverRescind));
-        holders.cloned().collect()
+        self.holders.iter().filter(yields).cloned().collect()
+    }
+
+    /// Returns what a role is offered beyond the share of the scarcest wanted resource in its
+    /// offers. One free CPU is offered with all of the agent's unused memory and disk. If those
+    /// counted, the framework would seem to be above its share, and lose that CPU at once.
+    fn unusable(&self, holder: &Role, wanted: &Quantities) -> Quantities {
+        let Some(offered) = self.roles.get(holder).and_then(|it| it.offered.as_ref()) else {
+            return Quantities::new();
+        };
+        let shares = offered.iter().map(|(name, amount)| {
+            let alone = [(name.clone(), amount)].into_iter().collect();
+            (name, amount, self.book.dimensions.share_of(&alone))
+        });
+        let shares: Vec<_> = shares.filter(|it| it.2 > 0.0).collect();
+        let contested = shares.iter().filter(|it| !wanted.of(it.0).is_zero());
+        let least = contested.map(|it| it.2).fold(f64::INFINITY, f64::min);
+        let beyond = shares.into_iter().filter(|it| it.2 > least);
+        let excess = |(name, amount, share): (&Name, Scalar, f64)| {
+            let usable = Scalar::from_f64(amount.to_f64() * least / share);
+            (name.clone(), amount.minus_clamped(usable))
+        };
+        beyond.map(excess).collect()
     }
 
     /// Returns what keeps a role from taking these unreserved amounts, even if the offers of the

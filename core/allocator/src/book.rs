@@ -63,7 +63,7 @@ impl Book {
     }
 
     /// Returns the role's slot, adding the role if it is new.
-    pub(crate) fn require(&mut self, role: &Role) -> u32 {
+    fn require(&mut self, role: &Role) -> u32 {
         if let Some(number) = self.by_name.get(role) {
             return *number;
         }
@@ -90,6 +90,15 @@ impl Book {
     pub(crate) fn require_top(&mut self, role: &Role) -> u32 {
         let number = self.require(role);
         self.roles[number as usize].top
+    }
+
+    /// Adds amounts to a role's share, or subtracts them if `sign` is negative.
+    pub(crate) fn shift_share(&mut self, role: &Role, amounts: &Quantities, sign: i64) {
+        let number = self.require(role);
+        let mut change = self.dimensions.known(amounts);
+        change.iter_mut().for_each(|amount| *amount *= sign);
+        let leaf = self.roles[number as usize].leaf;
+        self.tree.adjust(leaf, &self.dimensions, &change, 0);
     }
 
     /// Returns the free, unreserved, non-revocable amounts on all agents.

@@ -139,7 +139,7 @@ impl<'a> Cycle<'a> {
             self.settle();
         }
         for (role, amounts) in std::mem::take(&mut self.expected) {
-            self.shift_share(&role, &amounts, -1);
+            self.book.shift_share(&role, &amounts, -1);
         }
         let mut turns = Vec::new();
         for (at, free, turn) in self.turns {
@@ -238,7 +238,7 @@ impl<'a> Cycle<'a> {
             return false;
         };
         // Otherwise the jobs would get the first turn on every agent of this cycle.
-        self.shift_share(&first, &free, 1);
+        self.book.shift_share(&first, &free, 1);
         *self.expected.entry(first).or_default() += &free;
         let turn = JobsTurn {
             agent: agent.clone(),
@@ -247,15 +247,6 @@ impl<'a> Cycle<'a> {
         let free = std::mem::take(&mut self.rest[at]);
         self.turns.push((at, free, turn));
         true
-    }
-
-    fn shift_share(&mut self, role: &Role, amounts: &Quantities, sign: i64) {
-        let book = &mut *self.book;
-        let number = book.require(role);
-        let mut change = book.dimensions.known(amounts);
-        change.iter_mut().for_each(|amount| *amount *= sign);
-        let leaf = book.roles[number as usize].leaf;
-        book.tree.adjust(leaf, &book.dimensions, &change, 0);
     }
 
     fn has_had_turn(&self, owner: Owner, at: usize, offered: &Resources) -> bool {

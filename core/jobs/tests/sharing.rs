@@ -581,7 +581,7 @@ fn framework_that_keeps_an_offer_does_not_get_what_was_freed_for_a_job() {
 
 #[test]
 fn framework_keeps_its_fair_share_of_offers_against_a_busy_queue() {
-    let mut rig = ClusterRig::new(&["cpus:8;mem:1024"], &Lending::default());
+    let mut rig = ClusterRig::new(&["cpus:8;mem:65536;disk:1000"], &Lending::default());
     framework(&mut rig, "a", &[]);
     start(
         &mut rig,
@@ -601,6 +601,36 @@ fn framework_keeps_its_fair_share_of_offers_against_a_busy_queue() {
         .map(|it| it.resources.cpus().to_f64())
         .sum();
     assert_eq!(held, 4.0);
+}
+
+#[test]
+fn hold_of_another_role_does_not_block_a_higher_priority() {
+    let mut rig = ClusterRig::new(&[AGENT; 2], &Lending::default());
+    rig.set_quota("a", "", "cpus:4");
+    start(
+        &mut rig,
+        Spec {
+            priority: 5,
+            ..spot("a", 1, 4.0)
+        },
+    );
+    start(
+        &mut rig,
+        Spec {
+            gang: true,
+            ..firm("b", 2, 4.0)
+        },
+    );
+    let role = Some("a".to_owned());
+    start(
+        &mut rig,
+        Spec {
+            priority: 9,
+            role,
+            ..firm("urgent", 1, 4.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "urgent"), stopped(&rig).len()), (4.0, 1));
 }
 
 #[test]

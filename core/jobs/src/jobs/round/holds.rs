@@ -2,8 +2,8 @@
 //!
 //! A hold reserves the agents that will have room first, against the later runs of all roles.
 //! Without backfill, it also closes every agent that the run could use to its own role. Services
-//! pass a hold, and so does work that the run can evict or, with backfill, that ends in time. A run
-//! that would not fit even after the batch tasks holds nothing.
+//! and higher priorities pass a hold, and so does work that the run can evict or, with backfill,
+//! that ends in time. A run that would not fit even after the batch tasks holds nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,10 +56,13 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Returns whether a run does not delay the one that holds a node.
+    /// Returns whether a run outranks the one that holds a node, or does not delay it.
     fn passes(&self, hold: &Hold, need: &Need<'_>, node: usize, form: Form) -> bool {
         let end = need.expected.map(|expected| self.now + expected);
         if need.job.is_service() || end.zip(hold.at).is_some_and(|(end, at)| end <= at) {
+            return true;
+        }
+        if need.spec.priority > hold.priority && !hold.is_owed {
             return true;
         }
         let quota = self.accounts.quota(&need.role);
