@@ -231,6 +231,14 @@ impl Jobs {
 
     /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
+        self.tick_without_launches(now);
+        if self.disabled.is_none() {
+            self.place_queue(now);
+        }
+    }
+
+    /// Performs the work that is due, except for placing the queue.
+    pub(crate) fn tick_without_launches(&mut self, now: Millis) {
         self.fairness.now = now;
         if self.disabled.is_some() {
             return;
@@ -248,7 +256,6 @@ impl Jobs {
             self.review_agents(now);
         }
         self.advance_rollouts(now);
-        self.place_queue(now);
     }
 
     /// Returns when [`Jobs::tick`] has to be called next.

@@ -20,6 +20,10 @@ use caprock_registry::Registry;
 use crate::registry::{self, AgentTracker};
 use crate::{Effects, Jobs};
 
+/// A step with this many events launches nothing, because more are probably waiting. Each launch
+/// causes further events, and a runner that falls too far behind loses its stream.
+pub const EVENTS_PER_STEP: usize = 512;
+
 /// The current state of the leader that hosts the runner.
 pub trait Cluster {
     fn registry(&self) -> impl Deref<Target = Registry>;
@@ -164,10 +168,15 @@ impl Session {
                 break;
             }
         }
+        let mut count = 0;
         for event in events {
             self.event(now, cluster, &event);
+            count += 1;
         }
-        self.jobs.tick(now);
+        match count < EVENTS_PER_STEP {
+            true => self.jobs.tick(now),
+            false => self.jobs.tick_without_launches(now),
+        }
         results
     }
 
@@ -187,6 +196,8 @@ impl Session {
         match reply {
             Reply::Accepted | Reply::Ok => {}
             Reply::Conflict(_) if !tasks.is_empty() => self.jobs.claim_refused(tasks),
+            // The stream has closed, and the next subscription reconciles.
+            Reply::Forbidden(_) => {}
             // The registry shows what the call has achieved.
             _ => self.reconcile_at = now,
         }

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use super::{Answer, JobContext, Work};
 use crate::driver::{Answer as CallAnswer, EventStream};
 
-/// Maximum number of inputs of one kind in one step.
+/// The maximum number of requests in one step.
 const BATCH: usize = 512;
 
 const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
@@ -190,12 +190,15 @@ impl<'a> Session<'a> {
         jobs.set_state_space(crate::state_size::space(&master.config, &master.published));
         let framework = FrameworkId::from(jobs.framework_id());
         let more = std::iter::from_fn(|| self.stream.as_mut()?.events.try_recv().ok());
-        let events = event.into_iter().chain(more.take(BATCH)).inspect(|event| {
-            master.framework_metrics.count_event(&framework, event);
-            if let Some(error) = &event.error {
-                tracing::warn!(error = error.message, "job runner lost its subscription");
-            }
-        });
+        let events = event
+            .into_iter()
+            .chain(more.take(session::EVENTS_PER_STEP))
+            .inspect(|event| {
+                master.framework_metrics.count_event(&framework, event);
+                if let Some(error) = &event.error {
+                    tracing::warn!(error = error.message, "job runner lost its subscription");
+                }
+            });
         let answers = self.core.step(now, &Cluster(master), work, events);
         let refused = self.core.jobs.take_space_refusals();
         master.published.state_refusals.add(self.term, refused);
