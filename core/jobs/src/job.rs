@@ -14,13 +14,8 @@ use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
+pub use crate::ids::{Index, JobId};
 use crate::spec::Spec;
-
-/// The ID of a job. IDs start at 1 and are never reused.
-pub type JobId = u64;
-
-/// The position of a run in its job, starting at 0.
-pub type Index = u32;
 
 /// The lifecycle phase of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,7 +157,7 @@ impl Job {
     /// Creates an active job that has no ID and no runs yet.
     pub fn new(spec: Arc<Spec>, now: Millis) -> Self {
         Self {
-            id: 0,
+            id: JobId::MIN,
             submitted_at: now,
             phase: Phase::Active,
             principal: None,
@@ -227,29 +222,29 @@ impl Job {
     /// Returns the runs up to [`Job::width`] with their indexes, except the unused runs of an
     /// `every_agent` service.
     pub fn used_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        let runs = (0..).zip(&self.runs).take(self.width());
+        let runs = Index::all().zip(&self.runs).take(self.width());
         runs.filter(|(index, _): &(Index, &Run)| {
-            let pin = self.pins.get(*index as usize);
+            let pin = self.pins.get(index.position());
             pin.is_none_or(|agent| !agent.is_empty())
         })
     }
 
     /// Returns the used runs and the stand-ins.
     pub fn wanted_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        let run = |index: &Index| Some((*index, self.runs.get(*index as usize)?));
+        let run = |index: &Index| Some((*index, self.runs.get(index.position())?));
         self.used_runs()
             .chain(self.stand_ins.iter().filter_map(run))
     }
 
     /// Returns the runs that start no further task.
     pub fn surplus_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        let runs = (0..).zip(&self.runs).skip(self.width());
+        let runs = Index::all().zip(&self.runs).skip(self.width());
         runs.filter(|(index, _)| self.is_surplus(*index))
     }
 
     /// Returns whether a run starts no further task.
     pub fn is_surplus(&self, index: Index) -> bool {
-        index as usize >= self.width() && !self.stand_ins.contains(&index)
+        index.position() >= self.width() && !self.stand_ins.contains(&index)
     }
 
     /// Returns whether an update may replace only its canaries.
@@ -276,7 +271,7 @@ impl Job {
     /// promoted, all runs except the canaries stay on the previous version.
     pub fn target(&self, index: Index) -> (&Arc<Spec>, u32) {
         match &self.fallback {
-            Some(old) if self.awaits_promotion() && index as usize >= self.canaries() => {
+            Some(old) if self.awaits_promotion() && index.position() >= self.canaries() => {
                 (&old.spec, old.version)
             }
             _ => (&self.spec, self.version),
@@ -286,20 +281,20 @@ impl Job {
     /// Returns the `$CAPROCK_JOB_INDEX` of a run's tasks.
     pub fn instance_index(&self, index: Index) -> Index {
         match self.stand_ins.contains(&index) {
-            true => index.saturating_sub(self.stand_in_index(0)),
+            true => Index::at(index.position().saturating_sub(self.width())),
             false => index,
         }
     }
 
     /// Returns the index of the run that stands in for the old instance beside a canary.
     pub fn stand_in_index(&self, canary: Index) -> Index {
-        Index::try_from(self.width()).map_or(Index::MAX, |width| width.saturating_add(canary))
+        Index::at(self.width().saturating_add(canary.position()))
     }
 
     /// Returns the stand-in at the index of a canary, if there is one.
     pub fn stand_in(&self, canary: Index) -> Option<&Run> {
         let index = self.stand_ins.get(&self.stand_in_index(canary))?;
-        self.runs.get(*index as usize)
+        self.runs.get(index.position())
     }
 
     /// Returns whether a task differs from the one that its run would start now.
@@ -325,10 +320,10 @@ impl Job {
     /// Returns whether a run keeps its old instance beside a canary, so that a rollback is
     /// immediate. An old instance that has to go is kept until its stand-in is ready.
     pub fn keeps_previous(&self, index: Index) -> bool {
-        let run = self.runs.get(index as usize);
+        let run = self.runs.get(index.position());
         let old = run.and_then(|run| run.previous.as_ref());
         let old = old.filter(|old| old.version != self.version);
-        (index as usize) < self.canaries()
+        index.position() < self.canaries()
             && old.is_some_and(|old| match self.stand_in(index) {
                 Some(_) => !self.has_ready_stand_in(index),
                 None => !old.draining && !old.overdue,

@@ -315,25 +315,25 @@ impl Jobs {
     }
 
     fn run(&self, id: JobId, index: Index) -> Option<&Run> {
-        self.jobs.get(&id)?.runs.get(index as usize)
+        self.jobs.get(&id)?.runs.get(index.position())
     }
 
     fn run_mut(&mut self, id: JobId, index: Index) -> Option<&mut Run> {
-        self.jobs.get_mut(&id)?.runs.get_mut(index as usize)
+        self.jobs.get_mut(&id)?.runs.get_mut(index.position())
     }
 
     /// Returns the tasks of batch jobs that are not known to be terminal.
     fn batch_tasks(&self) -> impl Iterator<Item = (&Job, Index, &Live)> {
         self.live.iter().filter_map(|(id, index)| {
             let job = self.jobs.get(id).filter(|job| !job.is_service())?;
-            Some((job, *index, job.runs.get(*index as usize)?.live.as_ref()?))
+            Some((job, *index, job.runs.get(index.position())?.live.as_ref()?))
         })
     }
 
     /// Returns the indexes of a job's runs.
-    fn indexes(&self, id: JobId) -> std::ops::Range<Index> {
+    fn indexes(&self, id: JobId) -> impl Iterator<Item = Index> + use<> {
         let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
-        0..Index::try_from(width).unwrap_or(Index::MAX)
+        Index::first(width)
     }
 
     /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
@@ -366,7 +366,7 @@ impl Jobs {
             return;
         };
         let mut ready = Vec::new();
-        for (index, run) in (0..).zip(&job.runs) {
+        for (index, run) in Index::all().zip(&job.runs) {
             if run.outcome.is_some() || run.live.is_some() || job.is_surplus(index) {
                 continue;
             }
@@ -394,12 +394,12 @@ impl Jobs {
 
 /// Selects one job's entries in a set of runs.
 fn runs_of(id: JobId) -> RangeInclusive<(JobId, Index)> {
-    (id, 0)..=(id, Index::MAX)
+    (id, Index::MIN)..=(id, Index::MAX)
 }
 
 /// Returns the jobs that a set of pairs links to `id`.
 fn linked(pairs: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
-    let pairs = pairs.range((id, 0)..=(id, JobId::MAX));
+    let pairs = pairs.range((id, JobId::MIN)..=(id, JobId::MAX));
     pairs.map(|(_, other)| *other)
 }
 

@@ -27,6 +27,7 @@ pub mod cluster;
 mod constraint;
 mod cron;
 mod fields;
+mod ids;
 pub mod job;
 mod jobs;
 mod options;
@@ -45,7 +46,7 @@ pub mod view;
 
 pub use check::{Problem, check};
 pub use cron::schedule_warning;
-pub use job::{JobId, Phase};
+pub use job::{Index, JobId, Phase};
 pub use jobs::split_write;
 pub use jobs::{
     Action, Effects, Jobs, KnownTask, QueueLimits, Record, Refusal, RestoreError, Submission,

@@ -101,7 +101,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(default)]
 pub(crate) struct CommonRecord {
     rules: RulesRecord,
-    last_id: u64,
+    last_id: JobId,
     removed_frameworks: u32,
 }
 
@@ -248,7 +248,7 @@ pub(crate) struct JobRecord {
     /// The schema version, which is absent in schema 1.
     #[serde(default)]
     schema: u32,
-    id: u64,
+    id: JobId,
     spec: SpecRecord,
     submitted_at: i64,
     phase: PhaseRecord,
@@ -259,7 +259,7 @@ pub(crate) struct JobRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     after: Vec<DependencyRecord>,
     #[serde(default, skip_serializing_if = "is_default")]
-    started_by: Option<u64>,
+    started_by: Option<JobId>,
     #[serde(default, skip_serializing_if = "is_default")]
     scheduled_to: Option<i64>,
     #[serde(default)]
@@ -304,7 +304,7 @@ enum PhaseRecord {
 
 #[derive(Serialize, Deserialize)]
 struct DependencyRecord {
-    job: u64,
+    job: JobId,
     #[serde(default)]
     any: bool,
 }
@@ -500,7 +500,7 @@ struct EvictionRecord {
     number: u32,
     reason: String,
     #[serde(default, skip_serializing_if = "is_default")]
-    for_job: Option<u64>,
+    for_job: Option<JobId>,
     /// Older leaders ignore this field, which only changes how the eviction is described.
     #[serde(default, skip_serializing_if = "is_default")]
     for_role: Option<String>,

@@ -238,7 +238,7 @@ pub(crate) fn live(
         draining: false,
         drains_last: label_of(info, DRAIN_LAST_LABEL).is_some(),
         misplaced: false,
-        index: number_in(info, INDEX).unwrap_or(place.index),
+        index: number_in(info, INDEX).map_or(place.index, Index),
         killed: None,
         version: number_in(info, VERSION).unwrap_or(0),
         seen_whole: true,
@@ -442,8 +442,8 @@ mod tests {
     #[test]
     fn task_ids_round_trip() {
         let one = Place {
-            job: 17,
-            index: 3,
+            job: JobId(17),
+            index: Index(3),
             number: 2,
         };
         assert_eq!(id("nightly-report", &one), "nightly-report.17.3.2");

@@ -44,14 +44,14 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let run = job.runs.get(index as usize).filter(|_| job.spec.gang);
+        let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
         let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
             Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
             None => lost_after(job),
         };
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
         let waits_for_agent = keeps_lost && job.target(index).0.is_stateful();
-        let Some(run) = job.runs.get_mut(index as usize) else {
+        let Some(run) = job.runs.get_mut(index.position()) else {
             return;
         };
         for task in run.tasks_mut() {
@@ -157,7 +157,7 @@ impl Jobs {
         };
         let old = std::mem::replace(&mut job.pins, pins.to_vec());
         self.changed.insert(Key::Job(id));
-        for (index, (old, new)) in (0..).zip(old.iter().zip(pins)) {
+        for (index, (old, new)) in Index::all().zip(old.iter().zip(pins)) {
             if old == new {
                 continue;
             }

@@ -47,7 +47,7 @@ impl Jobs {
         let Some(job) = self.jobs.get(&id) else {
             return;
         };
-        let canaries = (0..).take(job.canaries());
+        let canaries = Index::first(job.canaries());
         let wanted = canaries.filter(|canary| self.needs_stand_in(job, *canary));
         let wanted: BTreeSet<Index> = wanted.map(|canary| job.stand_in_index(canary)).collect();
         if wanted == job.stand_ins {
@@ -71,7 +71,7 @@ impl Jobs {
         let (promoted, version) = job.target(index);
         let kept = |index: Index| {
             job.runs
-                .get(index as usize)
+                .get(index.position())
                 .into_iter()
                 .flat_map(|it| it.kept())
         };
@@ -84,6 +84,6 @@ impl Jobs {
             return false;
         }
         kept(index).any(|task| task.index == canary)
-            || self.has_agents_for(promoted, index as usize + 1)
+            || self.has_agents_for(promoted, index.position() + 1)
     }
 }

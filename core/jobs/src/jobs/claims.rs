@@ -49,7 +49,7 @@ impl Jobs {
         let name = name.to_owned();
         self.services
             .claims
-            .range((name.clone(), 0)..=(name, Index::MAX))
+            .range((name.clone(), Index::MIN)..=(name, Index::MAX))
     }
 
     /// Returns the volume claim that determines the agent of a run.
@@ -159,7 +159,7 @@ impl Jobs {
             let mut requested = spec.persistent_volumes();
             let requested = requested.find(|(_, name, _)| *name == volume.name);
             if let (Some((.., size)), Some(actual)) = (requested, volume.size_mb)
-                && volume.index < spec.count
+                && volume.index.0 < spec.count
                 && Scalar::from_f64(size.0) > Scalar::from_f64(actual)
             {
                 let text = format!(

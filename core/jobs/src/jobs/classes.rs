@@ -91,7 +91,7 @@ impl Classes {
     pub fn with_name(&self, name: &str) -> Vec<(JobId, bool)> {
         let named = self
             .by_job
-            .range((name.to_owned(), 0)..=(name.to_owned(), JobId::MAX));
+            .range((name.to_owned(), JobId::MIN)..=(name.to_owned(), JobId::MAX));
         let is_shared = |class: &Class| matches!(class, Class::Shared { .. });
         named
             .map(|((_, id), class)| (*id, is_shared(class)))

@@ -70,12 +70,12 @@ impl Jobs {
         };
         let backoff = job.spec.backoff.map_or(usual, |backoff| backoff.0);
         // The tasks of a gang share their retries.
-        let peers = (0..).zip(&job.runs).filter(|(at, _)| *at != index);
+        let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);
         let of_peers: u32 = match job.spec.gang {
             true => peers.map(|(_, run)| run.failures).sum(),
             false => 0,
         };
-        let Some(run) = job.runs.get_mut(index as usize) else {
+        let Some(run) = job.runs.get_mut(index.position()) else {
             return;
         };
         run.ended = run.ended.max(task.number);
@@ -171,7 +171,7 @@ impl Jobs {
     /// Queues a run for a launch at the given time.
     pub(super) fn wait_until(&mut self, id: JobId, index: Index, at: Millis, now: Millis) {
         let job = self.jobs.get_mut(&id).filter(|job| !job.is_surplus(index));
-        let Some(run) = job.and_then(|job| job.runs.get_mut(index as usize)) else {
+        let Some(run) = job.and_then(|job| job.runs.get_mut(index.position())) else {
             return;
         };
         if let Some(earlier) = std::mem::replace(&mut run.not_before, (at > now).then_some(at)) {

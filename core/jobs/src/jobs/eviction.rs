@@ -158,7 +158,7 @@ impl Jobs {
             Some((
                 job.id,
                 index,
-                job.runs.get(index as usize)?.eviction_of(live)?,
+                job.runs.get(index.position())?.eviction_of(live)?,
             ))
         })
     }

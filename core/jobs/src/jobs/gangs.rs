@@ -54,13 +54,13 @@ impl Jobs {
             (run.not_before).is_some_and(|at| self.queue.delayed.contains(&(at, job.id, index)))
         };
         self.queue.ready.range(runs_of(job.id)).count() == job.runs.len()
-            && !(0..).zip(&job.runs).any(is_delayed)
+            && !Index::all().zip(&job.runs).any(is_delayed)
     }
 
     /// Returns whether the attempt of a gang cannot succeed because of a run other than this one.
     pub(super) fn is_in_broken_gang(&self, id: JobId, index: Index) -> bool {
         let gang = self.jobs.get(&id).filter(|job| job.spec.gang);
-        let mut runs = gang.into_iter().flat_map(|job| (0..).zip(&job.runs));
+        let mut runs = gang.into_iter().flat_map(|job| Index::all().zip(&job.runs));
         runs.any(|(other, run)| {
             faults::is(Fault::RepeatGangs) || (other != index && is_broken(run))
         })

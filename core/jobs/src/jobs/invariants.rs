@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Jobs;
-use crate::job::{Job, JobId, Phase};
+use crate::job::{Index, Job, JobId, Phase};
 
 impl Jobs {
     /// Checks that the state is consistent between two steps. Tests and the simulator call this.
@@ -19,7 +19,7 @@ impl Jobs {
         let (queue, mut live, mut queued) = (&self.queue, BTreeSet::new(), 0);
         let delayed: BTreeSet<_> = queue.delayed.iter().map(|it| (it.1, it.2)).collect();
         for job in self.jobs.values() {
-            for (index, run) in (0..).zip(&job.runs) {
+            for (index, run) in Index::all().zip(&job.runs) {
                 let (key, id) = ((job.id, index), job.id);
                 live.extend(run.live.as_ref().map(|_| key));
                 let is_queued = queue.ready.contains(&key) || delayed.contains(&key);

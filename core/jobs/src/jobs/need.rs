@@ -134,7 +134,7 @@ impl<'a> Need<'a> {
             self.demand = jobs.demand(self.spec, index);
         }
         // A single crash does not justify violating the spread of a service.
-        let run = job.runs.get(index as usize);
+        let run = job.runs.get(index.position());
         let run = run.filter(|run| !job.is_service() || run.failures > 1);
         self.avoided = match self.spec.gang {
             true => job.attempt().avoided,
@@ -290,7 +290,7 @@ impl<'a> Need<'a> {
         let before = &free + &vacant;
         let instance = (self.spec, index, self.role.as_str());
         let volumes = volumes::take(instance, &host.stock.total, &mut vacant, &mut free)?;
-        let failures = self.job.runs.get(index as usize)?.failures;
+        let failures = self.job.runs.get(index.position())?.failures;
         let resources = task::take(&mut free, self.spec, failures)?;
         Some(Allotment {
             claimed: (before - &free - &vacant).unallocated(),
@@ -324,7 +324,7 @@ impl Jobs {
     /// Returns the only agent on which a run can start, if it is tied to one.
     pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
         let claim = self.binding_claim(job.target(index).0, index);
-        job.pins.get(index as usize).or(claim.map(|it| &it.agent))
+        job.pins.get(index.position()).or(claim.map(|it| &it.agent))
     }
 
     /// Returns what the instances of services use on each agent, in allocated form. They do not

@@ -20,7 +20,7 @@ impl Jobs {
         if job.runs.iter().rev().any(is_open) {
             return;
         }
-        let failed = (0..)
+        let failed = Index::all()
             .zip(&job.runs)
             .find(|(_, run)| run.outcome == Some(Outcome::Failed));
         let phase = match failed {
@@ -118,7 +118,7 @@ impl Jobs {
         match (failure.filter(|_| !any), job.phase) {
             (Some(reason), Phase::Blocked) => {
                 job.reason = reason;
-                for (index, run) in (0..).zip(&mut job.runs) {
+                for (index, run) in Index::all().zip(&mut job.runs) {
                     run.outcome = Some(Outcome::Cancelled);
                     self.changed.insert(Key::Run(id, index));
                 }
@@ -172,7 +172,9 @@ impl Jobs {
             }
         }
         self.changed.insert(Key::Job(id));
-        let runs = (0..).zip(&job.runs).map(|(index, _)| Key::Run(id, index));
+        let runs = Index::all()
+            .zip(&job.runs)
+            .map(|(index, _)| Key::Run(id, index));
         let versions = job.history.keys().map(|number| Key::Version(id, *number));
         self.changed.extend(runs.chain(versions));
     }

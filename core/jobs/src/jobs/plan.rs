@@ -11,7 +11,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
-use crate::job::{JobId, Phase, Run};
+use crate::job::{Index, JobId, Phase, Run};
 use crate::plan::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
 use crate::session::task_ids;
 use crate::spec::Spec;
@@ -76,9 +76,9 @@ impl Jobs {
                     "{borrowers} of its tasks would use revocable resources"
                 ));
             }
-            let is_used = |index, name: &str| {
+            let is_used = |index: Index, name: &str| {
                 let mut volumes = job.spec.persistent_volumes();
-                index < job.spec.count && volumes.any(|it| name == "*" || it.1 == name)
+                index.0 < job.spec.count && volumes.any(|it| name == "*" || it.1 == name)
             };
             let volumes = self.volumes_of_service(*id).into_iter();
             let unused = volumes.filter(|it| !is_used(it.index, &it.name));

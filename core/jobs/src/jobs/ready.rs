@@ -95,7 +95,7 @@ impl Jobs {
         if is_first {
             batch.insert(job, self.learnt.contains_key(&job.spec.name));
         }
-        if (job.runs.get(index as usize)).is_some_and(|run| !run.failed_on.is_empty()) {
+        if (job.runs.get(index.position())).is_some_and(|run| !run.failed_on.is_empty()) {
             batch.classes.insert(job, Class::Alone(id));
         }
     }

@@ -133,7 +133,7 @@ impl Jobs {
     /// task, so that a later scale-up does not reuse the task ID.
     fn reserve_number(&mut self, place: &Place) {
         if let Some(job) = self.jobs.get_mut(&place.job)
-            && place.index as usize >= job.runs.len()
+            && place.index.position() >= job.runs.len()
             && place.number > job.number_floor
         {
             job.number_floor = place.number;
@@ -156,9 +156,9 @@ impl Jobs {
             return self.kill(task_id, &task.agent.id);
         };
         let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
-        let pin = job.pins.get(index as usize);
+        let pin = job.pins.get(index.position());
         let is_misplaced = pin.is_some_and(|agent| *agent != task.agent.id);
-        let Some(run) = job.runs.get_mut(index as usize) else {
+        let Some(run) = job.runs.get_mut(index.position()) else {
             return self.kill(task_id, &task.agent.id);
         };
         if let Some(known) = run.tasks_mut().find(|known| known.task == *task_id) {
@@ -205,7 +205,7 @@ impl Jobs {
     fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
         let mut missing = Vec::new();
         for job in self.jobs.values().filter(|job| !job.phase.is_finished()) {
-            for (index, run) in (0..).zip(&job.runs) {
+            for (index, run) in Index::all().zip(&job.runs) {
                 let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
                 missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
             }

@@ -79,7 +79,7 @@ impl Jobs {
     pub fn begin_epoch(&mut self, epoch: u64) {
         if epoch > 1 {
             let floor = epoch.saturating_mul(IDS_PER_SECOND).min(ID_FLOOR_MAX);
-            self.common.last_id = self.common.last_id.max(floor);
+            self.common.last_id = self.common.last_id.max(JobId(floor));
         }
     }
 

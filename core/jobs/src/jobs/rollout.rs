@@ -42,7 +42,10 @@ impl Jobs {
     pub(super) fn advance_rollouts(&mut self, now: Millis) {
         let due = self.services.rollouts.range(..=(now, JobId::MAX));
         let due: Vec<JobId> = due.map(|(_, id)| *id).collect();
-        self.services.rollouts = self.services.rollouts.split_off(&(now + DurationMs(1), 0));
+        self.services.rollouts = self
+            .services
+            .rollouts
+            .split_off(&(now + DurationMs(1), JobId::MIN));
         for id in due {
             let Some(job) = self.jobs.get_mut(&id) else {
                 continue;
@@ -279,7 +282,7 @@ impl Jobs {
         self.wake_service(id);
         let job = self.jobs.get(&id);
         let job = job.filter(|job| job.phase == Phase::Active && job.version == version);
-        let run = job.and_then(|job| job.runs.get(index as usize));
+        let run = job.and_then(|job| job.runs.get(index.position()));
         let run = run.filter(|run| run.failures >= FAILURES_MAX);
         if let Some(last) = run.and_then(|run| run.last.as_ref()) {
             let cause = format!("new instances keep failing: {}", last.message);

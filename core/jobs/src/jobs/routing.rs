@@ -47,7 +47,9 @@ impl Jobs {
 
     /// Updates the published routes of the jobs whose records have changed.
     pub(super) fn publish_routes(&mut self) {
-        let changed = self.changed.range(Key::Job(0)..=Key::Job(JobId::MAX));
+        let changed = self
+            .changed
+            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
         let ids = changed.filter_map(|key| match key {
             Key::Job(id) => Some(*id),
             _ => None,

@@ -168,7 +168,9 @@ impl Jobs {
     /// Resets the budgets of the step, and limits the history if a job may have finished.
     pub(super) fn end_step(&mut self) {
         (self.sizes.accepted, self.sizes.launched) = (0, 0);
-        let mut jobs = self.changed.range(Key::Job(0)..=Key::Job(JobId::MAX));
+        let mut jobs = self
+            .changed
+            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
         if jobs.next().is_some() && self.disabled.is_none() {
             self.limit_history();
         }

@@ -32,7 +32,7 @@ impl Jobs {
         if job.progress.spread_before_move != counts
             && let Some(live) = job
                 .runs
-                .get_mut(index as usize)
+                .get_mut(index.position())
                 .and_then(|it| it.live.as_mut())
         {
             (live.misplaced, job.progress.spread_before_move) = (true, counts);

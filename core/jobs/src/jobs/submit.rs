@@ -124,7 +124,7 @@ impl Jobs {
         }
         let mut known: BTreeMap<&str, VecDeque<JobId>> = BTreeMap::new();
         let key = |id| (submission.key.clone(), id);
-        let earlier = self.keys.range(key(0)..=key(JobId::MAX));
+        let earlier = self.keys.range(key(JobId::MIN)..=key(JobId::MAX));
         for job in earlier.filter_map(|(_, id)| self.jobs.get(id)) {
             known.entry(&job.spec.name).or_default().push_back(job.id);
         }
@@ -154,7 +154,7 @@ impl Jobs {
                     spec.name
                 )));
             }
-            let id = self.updated_by(spec)?.unwrap_or(last_id + 1);
+            let id = self.updated_by(spec)?.unwrap_or(last_id.next());
             last_id = last_id.max(id);
             ids.push(id);
         }
@@ -288,7 +288,7 @@ impl Jobs {
 
     /// Adds a job under the next ID.
     pub(super) fn add(&mut self, now: Millis, mut job: Job) {
-        self.common.last_id += 1;
+        self.common.last_id = self.common.last_id.next();
         let id = self.common.last_id;
         job.id = id;
         job.runs = vec![Run::default(); job.width()];

@@ -23,8 +23,8 @@ impl Jobs {
             .get(&id)
             .filter(|_| self.services.unfinished.contains(&id));
         // Every instance may be a canary with a stand-in.
-        if job.is_some_and(|job| !job.spec.every_agent) && index < 2 * COUNT_MAX {
-            self.extend_runs(id, index as usize + 1);
+        if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * COUNT_MAX {
+            self.extend_runs(id, index.position() + 1);
         }
     }
 
@@ -55,7 +55,7 @@ impl Jobs {
             job.number_floor = highest;
             self.changed.insert(Key::Job(id));
         }
-        for index in (0..Index::try_from(job.runs.len()).unwrap_or(0)).rev() {
+        for index in Index::first(job.runs.len()).rev() {
             if !job.is_surplus(index) || job.runs.pop_if(|it| it.tasks().count() == 0).is_none() {
                 break;
             }
@@ -155,7 +155,10 @@ impl Jobs {
 impl Job {
     /// Returns whether a run of a service with `stop_first` has to wait for an earlier task.
     pub(super) fn waits_for_exit(&self, index: Index) -> bool {
-        let run = self.runs.get(index as usize).filter(|_| self.stops_first());
+        let run = self
+            .runs
+            .get(index.position())
+            .filter(|_| self.stops_first());
         run.is_some_and(|run| run.tasks().any(Live::is_exiting))
     }
 }
@@ -203,7 +206,7 @@ fn needed_surplus(job: &Job) -> BTreeMap<Index, &Live> {
     // A rollback finds the instances of the previous version as they were.
     let is_restorable = |index: Index, task: &Live| {
         let old = job.fallback.as_ref().filter(|_| !task.draining);
-        old.is_some_and(|old| index < old.spec.count && task.version == old.version)
+        old.is_some_and(|old| index.0 < old.spec.count && task.version == old.version)
     };
     surplus.sort_by_key(|(_, task)| rank(task));
     let ranked = surplus.into_iter().enumerate();

@@ -37,7 +37,7 @@ fn fifty_jobs_run_once_each_without_overcommitting() {
     let ids: Vec<JobId> = (0..50)
         .map(|n| world.submit(&format!("job-{n}"), "ok 3", |_| {}))
         .collect();
-    assert_eq!(ids, (1..=50).collect::<Vec<JobId>>());
+    assert_eq!(ids, (1..=50).map(JobId).collect::<Vec<_>>());
     for id in ids {
         world.run_until_over(id);
         assert_eq!(world.state(id), State::Succeeded);
@@ -345,11 +345,20 @@ fn a_repeated_submission_counts_once() {
         key: key.to_owned(),
     };
     let now = world.now;
-    assert_eq!(world.jobs.submit(now, submission("k")), Ok(vec![1, 2]));
+    assert_eq!(
+        world.jobs.submit(now, submission("k")),
+        Ok(vec![JobId(1), JobId(2)])
+    );
     world.run(1);
     world.elect();
-    assert_eq!(world.jobs.submit(now, submission("k")), Ok(vec![1, 2]));
-    assert_eq!(world.jobs.submit(now, submission("l")), Ok(vec![3, 4]));
+    assert_eq!(
+        world.jobs.submit(now, submission("k")),
+        Ok(vec![JobId(1), JobId(2)])
+    );
+    assert_eq!(
+        world.jobs.submit(now, submission("l")),
+        Ok(vec![JobId(3), JobId(4)])
+    );
 }
 
 #[test]
@@ -374,7 +383,7 @@ fn old_jobs_are_deleted_with_their_records() {
     assert_eq!(world.jobs.list(true).len(), FINISHED_JOBS_MAX);
     world.elect();
     assert_eq!(world.jobs.list(true).len(), FINISHED_JOBS_MAX);
-    assert_eq!(world.jobs.list(true)[0].id, 11);
+    assert_eq!(world.jobs.list(true)[0].id, JobId(11));
 }
 
 proptest! {

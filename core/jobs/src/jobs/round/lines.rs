@@ -190,7 +190,7 @@ impl<'a> Line<'a> {
                 is_class,
                 job,
                 runs: Box::new(jobs.startable(job, role)),
-                index: 0,
+                index: Index::MIN,
             });
             self.push_next(round, cursor);
         }

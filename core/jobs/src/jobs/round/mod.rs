@@ -37,7 +37,7 @@ use victims::Future;
 const STARTS_MAX: usize = 2_000;
 /// How long a run waits for a framework to answer an offer, before it evicts or takes a worse
 /// agent.
-const PATIENCE: DurationMs = DurationMs::from_secs(5);
+const OFFER_WAIT: DurationMs = DurationMs::from_secs(5);
 
 /// Tasks of one job that start together.
 #[derive(Debug)]
@@ -169,7 +169,7 @@ impl<'a> Round<'a> {
         }
         let is_outbid = self.nodes.may_have_offers(&self.accounts)
             && self.would_fit(search, Form::Regular, Reach::All);
-        if is_outbid && self.is_patient(job.id) {
+        if is_outbid && self.waits_for_offers(job.id) {
             // The agents of a gang might never be without offers at the same time.
             if job.spec.gang {
                 self.promise_offered(search);
@@ -186,10 +186,10 @@ impl<'a> Round<'a> {
     }
 
     /// Records that a job waits for a framework's offer, and returns whether it should still wait.
-    fn is_patient(&mut self, id: JobId) -> bool {
+    fn waits_for_offers(&mut self, id: JobId) -> bool {
         self.decisions.outbid.insert(id);
         let since = self.jobs.queue.outbid_since.get(&id);
-        !self.jobs.planning && since.is_none_or(|since| self.now < *since + PATIENCE)
+        !self.jobs.planning && since.is_none_or(|since| self.now < *since + OFFER_WAIT)
     }
 
     fn services(&self) -> &BTreeMap<&'a str, Resources> {

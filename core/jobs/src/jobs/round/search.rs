@@ -105,7 +105,8 @@ impl<'a> Round<'a> {
             ([one], Some(missed)) => missed < search.need.penalty(self.nodes[one.node].host),
             _ => false,
         };
-        let waits = placed.as_deref().is_some_and(is_worse) && self.is_patient(search.need.job.id);
+        let waits =
+            placed.as_deref().is_some_and(is_worse) && self.waits_for_offers(search.need.job.id);
         self.nodes.end(placed.is_some() && !waits);
         match siblings {
             Some(siblings) => search.need.siblings = siblings,
@@ -151,7 +152,7 @@ impl<'a> Round<'a> {
             roles,
         };
         let (first, mut placed) = (search.need.index, Vec::new());
-        for index in (first..).take(search.need.tasks) {
+        for index in (first.0..).map(Index).take(search.need.tasks) {
             let (node, allotment) = self.choose(search, candidates, &terms, index)?;
             let mut charged = allotment.claimed.charged();
             if search.need.tasks > 1 && faults::is(Fault::ChargeWholeAgents) {

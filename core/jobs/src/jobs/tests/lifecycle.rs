@@ -3,7 +3,7 @@
 use super::service;
 use super::world::{World, spec};
 use crate::view::State;
-use crate::{Action, Jobs, Spec, Submission};
+use crate::{Action, JobId, Jobs, Spec, Submission};
 
 fn after(name: &str, dependency: &str) -> Spec {
     Spec {
@@ -48,7 +48,10 @@ fn dependencies_that_can_never_be_met_are_rejected() {
         let error = world.submit_all(specs).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-    assert_eq!(world.submit_all(vec![after("a", "bad:any")]), Ok(vec![4]));
+    assert_eq!(
+        world.submit_all(vec![after("a", "bad:any")]),
+        Ok(vec![JobId(4)])
+    );
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn repeated_submission_returns_the_ids_in_their_order() {
     for _ in 0..2 {
         assert_eq!(
             world.jobs.submit(world.now, submission.clone()),
-            Ok(vec![2, 1])
+            Ok(vec![JobId(2), JobId(1)])
         );
     }
 }
@@ -109,8 +112,14 @@ fn paused_schedule_runs_only_on_request_and_does_not_catch_up() {
     world.act(id, Action::Pause).unwrap();
     world.elect();
     world.run(130);
-    assert_eq!(world.jobs.act(world.now, id, Action::Run, "k"), Ok(2));
-    assert_eq!(world.jobs.act(world.now, id, Action::Run, "k"), Ok(2));
+    assert_eq!(
+        world.jobs.act(world.now, id, Action::Run, "k"),
+        Ok(JobId(2))
+    );
+    assert_eq!(
+        world.jobs.act(world.now, id, Action::Run, "k"),
+        Ok(JobId(2))
+    );
     assert!(world.act(id, Action::Run).is_err(), "runs must not overlap");
     world.act(id, Action::Resume).unwrap();
     world.run(40);
@@ -133,7 +142,7 @@ fn disabled_runner_cancels_jobs_and_removes_corrupt_ones() {
     world.jobs = Jobs::restore_disabled(world.now, records, "disabled".to_owned());
     assert!(world.submit_all(vec![spec("new", "ok 1")]).is_err());
     assert_eq!(world.jobs.cancel(world.now, "bad"), Ok(bad));
-    assert_eq!(world.jobs.cancel(world.now, "3"), Ok(3));
+    assert_eq!(world.jobs.cancel(world.now, "3"), Ok(JobId(3)));
     world.apply_effects();
     assert_eq!(world.state(dependent), State::Blocked);
     world.elect();

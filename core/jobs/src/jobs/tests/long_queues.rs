@@ -3,14 +3,13 @@
 use proptest::prelude::*;
 
 use super::world::{World, spec};
-use crate::job::JobId;
 use crate::jobs::round;
 use crate::spec::Span;
 use crate::{Order, Rules, Spec};
 
 /// Submits 300 jobs that `change` adapts by their ID, and runs for one second. Returns how many
 /// runs the first round examines.
-fn first_round(world: &mut World, change: impl Fn(JobId, &mut Spec)) -> usize {
+fn first_round(world: &mut World, change: impl Fn(u64, &mut Spec)) -> usize {
     let job = |id| {
         let mut spec = spec(&format!("job-{id}"), "ok 5");
         change(id, &mut spec);
@@ -22,12 +21,12 @@ fn first_round(world: &mut World, change: impl Fn(JobId, &mut Spec)) -> usize {
     examined
 }
 
-fn running(world: &World) -> Vec<JobId> {
-    world.jobs.live.iter().map(|(id, _)| *id).collect()
+fn running(world: &World) -> Vec<u64> {
+    world.jobs.live.iter().map(|(id, _)| id.0).collect()
 }
 
 /// Makes each job a class of its own. Later jobs are shorter.
-fn distinct(id: JobId, spec: &mut Spec) {
+fn distinct(id: u64, spec: &mut Spec) {
     spec.duration = Some(Span::secs(1_000 - i64::try_from(id).unwrap()));
 }
 

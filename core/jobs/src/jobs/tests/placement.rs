@@ -68,7 +68,7 @@ fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
         (|_| {}, |spec| spec.cpus = 9.0, "no agent is large enough"),
         (|_| {}, |spec| spec.ports = 11, "no agent is large enough"),
         (
-            |world| assert_eq!(world.submit("db", "ok 900", service), 1),
+            |world| assert_eq!(world.submit("db", "ok 900", service), crate::JobId(1)),
             |spec| spec.cpus = 8.0,
             "not enough free cpus",
         ),

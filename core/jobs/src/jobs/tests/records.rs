@@ -9,7 +9,7 @@ use super::service;
 use super::world::{World, spec};
 use crate::record::{Key, Stored};
 use crate::view::State;
-use crate::{Action, Refusal, Spec, schema};
+use crate::{Action, JobId, Refusal, Spec, schema};
 
 /// Records in schema 1 that use all of its fields. Never change them.
 const SCHEMA_1: [(&str, &str); 6] = [
@@ -65,16 +65,16 @@ fn schema_1_is_migrated_and_its_update_can_be_rolled_back() {
     let mut world = upgraded();
     assert_eq!(world.jobs.framework_id(), "caprock-jobs-2");
     assert_eq!(
-        [2, 4].map(|id| world.state(id)),
+        [2, 4].map(|id| world.state(JobId(id))),
         [State::Scheduled, State::Failed]
     );
     world.run(40);
     world.elect();
     assert_eq!(world.commands("web"), ["ok 901"; 2]);
-    world.act(1, Action::Rollback(None)).unwrap();
+    world.act(JobId(1), Action::Rollback(None)).unwrap();
     world.run(40);
     assert_eq!(world.commands("web"), ["ok 900"; 2]);
-    assert_eq!(world.submit("new", "ok 1", |_| {}), 5);
+    assert_eq!(world.submit("new", "ok 1", |_| {}), JobId(5));
 }
 
 #[test]

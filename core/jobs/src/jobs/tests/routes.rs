@@ -34,7 +34,7 @@ fn configuration(world: &World) -> Value {
     let mut configuration = Configuration::default();
     if let Some(record) = world.records.get("routes/1") {
         configuration.add(
-            1,
+            crate::JobId(1),
             &Published::decode(record).unwrap(),
             &world.serving("web"),
         );

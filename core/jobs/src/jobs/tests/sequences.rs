@@ -52,7 +52,7 @@ fn command(task: &TaskInfo) -> &str {
 
 /// Returns the index in a task's ID.
 fn run_of(task: &TaskInfo) -> u32 {
-    crate::task::place(&task.task_id.value).unwrap().index
+    crate::task::place(&task.task_id.value).unwrap().index.0
 }
 
 fn version(settings: Settings, command: &str, count: u32) -> Spec {

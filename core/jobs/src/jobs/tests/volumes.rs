@@ -6,7 +6,7 @@ use super::rollouts::{deploy, state, web};
 use super::world::World;
 use crate::spec::{Megabytes, Volume};
 use crate::view::RolloutState;
-use crate::{Action, JobId, Spec};
+use crate::{Action, Index, JobId, Spec};
 use caprock_leader::AgentState;
 
 pub(super) fn stateful(command: &str, count: u32) -> Spec {
@@ -151,12 +151,12 @@ fn waiting_instance_names_what_is_wrong_with_its_agent() {
 #[test]
 fn instance_on_a_lost_agent_moves_only_when_it_is_detached() {
     let (mut world, id, homes) = deployed();
-    assert!(world.act(id, Action::Detach(0)).is_err());
+    assert!(world.act(id, Action::Detach(Index(0))).is_err());
     world.agent("a1").silent_since = Some(world.now);
     world.lose("a1");
     world.run(300);
     assert_eq!(world.starts("web"), 2);
-    world.act(id, Action::Detach(0)).unwrap();
+    world.act(id, Action::Detach(Index(0))).unwrap();
     world.run(30);
     world.lost.clear();
     world.agent("a1").silent_since = None;
@@ -192,7 +192,7 @@ fn instance_waits_for_an_agent_that_is_removed_just_after_its_first_launch() {
     world.agents.insert("a2".to_owned(), super::world::host(2));
     world.run(30);
     assert_eq!(world.starts("web"), 1);
-    world.act(id, Action::Detach(0)).unwrap();
+    world.act(id, Action::Detach(Index(0))).unwrap();
     world.run(30);
     assert_eq!(instances(&world), ["a2:jobs.web.0.data"]);
 }
