@@ -237,6 +237,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::IdempotentOutcome(_) => "idempotency keys",
         Chunk::Job(_) => "records of jobs",
         Chunk::Secret(_) => "secrets",
+        Chunk::Team(_) => "teams",
         Chunk::JoinToken(_) => "join tokens",
         Chunk::Certificate(_) => "certificates",
         Chunk::Header(_)

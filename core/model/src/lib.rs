@@ -19,6 +19,7 @@
 //! [`framework`], [`capabilities`]; [`attribute`] and [`constraints`]; [`inventory`], which master
 //! and agent use to compare state; and finally [`validate`].
 
+pub mod account;
 pub mod attribute;
 pub mod capabilities;
 pub mod constraints;
@@ -28,6 +29,7 @@ pub mod ids;
 pub mod inventory;
 pub mod lending;
 pub mod operation;
+pub mod owner;
 pub mod random;
 pub mod resources;
 pub mod role;
@@ -35,6 +37,7 @@ pub mod scheduler_view;
 pub mod secrets;
 pub mod sizes;
 pub mod task;
+pub mod team;
 pub mod time;
 pub mod validate;
 

@@ -18,6 +18,7 @@ mod pki;
 mod quota;
 mod secrets;
 mod task;
+mod teams;
 
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::entry::Command;
@@ -78,6 +79,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::PutSecret(put) => secrets::put(registry, moment, put),
         Command::DeleteSecret(delete) => secrets::delete(registry, delete),
         Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
+        Command::ChangeTeam(change) => teams::change(registry, change),
     };
     Outcome::from(result)
 }

@@ -67,6 +67,7 @@ impl Registry {
         );
         compare("role", both, Self::role_map, Clone::clone, &mut lines);
         compare("secret", both, Self::secret_map, Clone::clone, &mut lines);
+        compare("team", both, Self::team_map, Clone::clone, &mut lines);
         compare("job record", both, Self::job_map, Clone::clone, &mut lines);
         compare(
             "identity",
@@ -100,6 +101,12 @@ impl Registry {
     fn secret_map(&self) -> BTreeMap<String, Arc<Fields>> {
         let secrets = self.secrets();
         let fields = secrets.map(|it| (it.name.clone(), Arc::new(vec![text("record", it)])));
+        fields.collect()
+    }
+
+    fn team_map(&self) -> BTreeMap<String, Arc<Fields>> {
+        let teams = self.teams.iter();
+        let fields = teams.map(|it| (it.name.clone(), Arc::new(vec![text("record", it)])));
         fields.collect()
     }
 

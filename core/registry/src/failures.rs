@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::team;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{AuditRecord, EventDetails};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -52,6 +53,10 @@ impl Registry {
             (None, _) => "",
             (Some(_), _) => status.reason().as_str_name(),
         };
+        let labels = task.info.labels();
+        // Older members record no team. No team exists until they are upgraded.
+        let team = team::of_task(&framework.info, labels.as_ref());
+        let team = team.filter(|_| !self.teams.is_empty());
         let facts = [
             ("task_id", task.id.as_str()),
             ("task", &name),
@@ -65,6 +70,7 @@ impl Registry {
             ("cause", status.message().split("\n\n").next().unwrap_or("")),
             ("user", user.as_ref().unwrap_or(&framework.info.user)),
             ("framework_user", &framework.info.user),
+            ("team", team.unwrap_or_default()),
         ];
         let mut attributes = BTreeMap::new();
         for (name, value) in facts.into_iter().filter(|(_, value)| !value.is_empty()) {

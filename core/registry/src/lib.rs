@@ -48,6 +48,7 @@ mod maintenance;
 mod migration;
 mod operation;
 mod outcome;
+mod owners;
 mod pki;
 mod quota;
 mod registry;
@@ -72,7 +73,7 @@ pub use digest::{Digest, Hasher};
 pub use drain::Drain;
 pub use executor::Executor;
 pub use failures::FAILURES_KIND;
-pub use framework::Framework;
+pub use framework::{Framework, NAMED_AT_LABEL};
 pub use history::History;
 pub use idempotency::{KEY_REUSED, Remembered, request_digest};
 pub use journal::{Changes, JournalMark};
@@ -81,6 +82,7 @@ pub use maintenance::{Machine, Maintenance};
 pub use migration::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};
 pub use operation::{Operation, OperationUuid};
 pub use outcome::{Outcome, Rejection};
+pub use owners::{Accounts, OwnerUsage};
 pub use pki::PkiState;
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
@@ -99,7 +101,10 @@ pub type LogIndex = u64;
 pub const FORMAT: u32 = 1;
 
 /// The revision of the entry format, which increases with each addition; see [`to_revision`].
-pub const REVISION: u32 = 6;
+pub const REVISION: u32 = 7;
+
+/// The first revision that supports teams. They must not be written earlier.
+pub const TEAMS_REVISION: u32 = 7;
 
 /// The first revision whose members take the limits of the history from the log.
 pub const HISTORY_REVISION: u32 = 6;

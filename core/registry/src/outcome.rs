@@ -203,6 +203,10 @@ pub enum Rejection {
     #[error("Secret '{0}' is unknown")]
     UnknownSecret(String),
 
+    /// A change of a team conflicts with the teams or their objects.
+    #[error("{0}")]
+    Team(String),
+
     /// The log refused the entry. Unlike other refusals by the log, this one is permanent.
     #[error(
         "The change has {size} bytes, more than the limit of {limit} for one log entry: split it \

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_model::faults::{self, Fault};
+use caprock_model::team::Teams;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Role, TaskId};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord};
@@ -44,6 +45,7 @@ pub struct Registry {
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
     pub(crate) secrets: Secrets,
+    pub(crate) teams: Arc<Teams>,
     pub(crate) pki: Arc<PkiState>,
     pub(crate) audit: AuditTrail,
     pub(crate) journal: Journal,
@@ -80,6 +82,7 @@ impl Registry {
             weights: Map::new_sync(),
             jobs: JobRecords::new_sync(),
             secrets: Secrets::new_sync(),
+            teams: Arc::default(),
             pki: Arc::default(),
             audit: AuditTrail::new_sync(),
             journal: Journal::new(),
@@ -145,6 +148,11 @@ impl Registry {
     /// Returns the cluster's ID, once its first entry is applied.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
+    }
+
+    /// Returns the teams. The pointer changes only when they do.
+    pub fn teams(&self) -> &Arc<Teams> {
+        &self.teams
     }
 
     /// Returns the agent with this ID, unless it was removed.

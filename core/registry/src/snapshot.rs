@@ -3,8 +3,8 @@
 //!
 //! The chunks are in this order: header, history limits, maintenance, removed agents, agents,
 //! frameworks, completed frameworks, executors, operations, tasks (live, unreachable, completed),
-//! idempotency keys, quotas, weights, job records, secrets, CAs, join tokens, certificates, the
-//! audit trail, trailer.
+//! idempotency keys, quotas, weights, job records, secrets, teams, CAs, join tokens, certificates,
+//! the audit trail, trailer.
 //! Each chunk refers only to earlier chunks. Derived data is recomputed instead of being written.
 
 mod restore;
@@ -86,6 +86,7 @@ impl Registry {
             .map(|kept| Chunk::IdempotentOutcome(kept.to_record()));
         let jobs = self.job_records();
         let jobs = jobs.map(|(key, value)| Chunk::Job(jobs::to_record(key, value)));
+        let teams = self.teams.iter().map(|team| Chunk::Team(team.to_record()));
         Box::new(
             (settings.into_iter().flatten())
                 .chain(removed_agents.map(encode))
@@ -99,6 +100,7 @@ impl Registry {
                 .chain(self.quota_records().map(encode))
                 .chain(jobs.map(encode))
                 .chain(self.secrets().cloned().map(Chunk::Secret).map(encode))
+                .chain(teams.map(encode))
                 .chain(self.pki.records().map(encode))
                 .chain(self.audit_records().cloned().map(Chunk::Audit).map(encode)),
         )

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use caprock_proto::mesos::v1::TaskInfo;
+use caprock_proto::mesos::v1::{Labels, TaskInfo};
 use prost::Message;
 
 /// The encoded `TaskInfo` with which a task was launched. It is cheap to clone.
@@ -66,6 +66,12 @@ impl PackedTaskInfo {
         own.or_else(|| outline.executor?.command?.user)
     }
 
+    /// Decodes only the labels.
+    pub fn labels(&self) -> Option<Labels> {
+        let decoded = TaskLabels::decode(&self.bytes[self.rest_at..]);
+        decoded.expect("`new` has encoded it").labels
+    }
+
     fn outline(&self) -> TaskOutline {
         TaskOutline::decode(&self.bytes[self.rest_at..]).expect("`new` has encoded it")
     }
@@ -96,6 +102,12 @@ struct TaskOutline {
     executor: Option<ExecutorOutline>,
     #[prost(message, optional, tag = "7")]
     command: Option<CommandOutline>,
+}
+
+#[derive(Message)]
+struct TaskLabels {
+    #[prost(message, optional, tag = "10")]
+    labels: Option<Labels>,
 }
 
 #[derive(Message)]

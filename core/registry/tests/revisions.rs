@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{
     CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
-    RECEIPTS_REVISION, REVISION,
+    RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
 };
 use caprock_registry::{needed_revision, to_revision};
 use prost::{Message, encoding};
@@ -52,6 +52,25 @@ const ADDED: &[(u32, &str)] = &[
     (RECEIPTS_REVISION, "Receipt.request_digest = 2"),
     (RECEIPTS_REVISION, "Receipt.response = 3"),
     (LENDING_REVISION, "Launch.borrows = 180"),
+    (TEAMS_REVISION, "Entry.change_team = 140"),
+    (TEAMS_REVISION, "ChangeTeam.name = 1"),
+    (TEAMS_REVISION, "ChangeTeam.create = 2"),
+    (TEAMS_REVISION, "ChangeTeam.update = 3"),
+    (TEAMS_REVISION, "ChangeTeam.delete = 4"),
+    (TEAMS_REVISION, "ChangeTeam.put_member = 5"),
+    (TEAMS_REVISION, "ChangeTeam.remove_member = 6"),
+    (TEAMS_REVISION, "TeamSettings.roles = 1"),
+    (TEAMS_REVISION, "TeamSettings.users = 2"),
+    (TEAMS_REVISION, "TeamMember.principal = 1"),
+    (TEAMS_REVISION, "TeamMember.permissions = 2"),
+    (TEAMS_REVISION, "TeamMember.Permissions.VIEWER = 0"),
+    (TEAMS_REVISION, "TeamMember.Permissions.SUBMITTER = 1"),
+    (TEAMS_REVISION, "TeamMember.Permissions.ADMIN = 2"),
+    (TEAMS_REVISION, "TeamRecord.name = 1"),
+    (TEAMS_REVISION, "TeamRecord.roles = 2"),
+    (TEAMS_REVISION, "TeamRecord.users = 3"),
+    (TEAMS_REVISION, "TeamRecord.members = 4"),
+    (TEAMS_REVISION, "SnapshotChunk.team = 140"),
 ];
 
 /// A field of a message, or a value of an enum.

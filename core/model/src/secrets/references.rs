@@ -6,6 +6,8 @@ use caprock_proto::mesos::v1::{
     CheckInfo, CommandInfo, ContainerInfo, ExecutorInfo, HealthCheck, Image, Secret, TaskInfo,
 };
 
+use crate::team;
+
 const NAME_BYTES_MAX: usize = 128;
 
 /// A name that no stored secret can have.
@@ -16,7 +18,7 @@ const NAME_BYTES_MAX: usize = 128;
 )]
 pub struct InvalidName(String);
 
-/// Checks the name of a stored secret. It is also a URL path and an object of ACLs.
+/// Checks the qualified name of a stored secret. It is also a URL path and an object of ACLs.
 ///
 /// # Errors
 /// The name is not valid.
@@ -25,7 +27,11 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
     let is_part = |part: &str| {
         !matches!(part, "" | ".") && !part.starts_with("..") && part.chars().all(is_allowed)
     };
-    match name.len() <= NAME_BYTES_MAX && name.split('/').all(is_part) {
+    let (plain, team) = team::split(name);
+    let is_valid = plain.len() <= NAME_BYTES_MAX
+        && plain.split('/').all(is_part)
+        && team.map_or(plain == name, |team| team::check_name(team).is_ok());
+    match is_valid {
         true => Ok(()),
         false => Err(InvalidName(name.chars().take(2 * NAME_BYTES_MAX).collect())),
     }

@@ -132,6 +132,7 @@ impl Restorer {
             Chunk::Weight(info) => self.registry.put_weight(info),
             Chunk::Audit(record) => self.registry.put_audit_record(record.clone()),
             Chunk::Secret(record) => self.registry.put_secret(record),
+            Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
             Chunk::Job(record) => self.registry.put_job_record(record),
             Chunk::Authorities(_) | Chunk::JoinToken(_) | Chunk::Certificate(_) => {
                 Arc::make_mut(&mut self.registry.pki).add_record(chunk);
@@ -249,6 +250,7 @@ impl Restorer {
             registry.completed_frameworks.push(Arc::new(framework), max);
         }
         registry.ledger = registry.measure_all();
+        registry.estimate_vacated();
         let digest = registry.digest();
         if trailer.digest != digest.0[..] {
             let expected = trailer
