@@ -1,275 +1,152 @@
-//! The ACL file of `--acls`, which masters and agents share. Its lists follow Mesos' local
-//! authorizer: the first matching entry decides (Mesos: src/authorizer/local/authorizer.cpp).
+//! Decides what a principal may do. Masters and agents share this code.
+//!
+//! Two sources grant permissions: the ACL file of `--acls`, and the membership of teams. Every
+//! object belongs to one team. The file governs the default team, and what concerns the whole
+//! cluster. It reaches into other teams only for principals that it does not restrict to some
+//! users, such as administrators; `teams` has these rules.
 
 mod action;
+mod file;
 mod roles;
+mod teams;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use caprock_process::source;
+use caprock_model::team::{self, Teams};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
 
 pub use action::Action;
-use roles::Binding;
+use file::File;
+pub use file::{BadAcls, Invalid, read};
 pub use roles::reference;
+pub use teams::{permissions_name, permissions_named};
 
-/// Mesos' lists for features that Caprock does not have. They are accepted without a warning.
-const IGNORED: [&str; 7] = [
-    "create_block_disks",
-    "create_mount_disks",
-    "destroy_block_disks",
-    "destroy_mount_disks",
-    "destroy_raw_disks",
-    "modify_resource_provider_configs",
-    "view_resource_providers",
-];
-
-/// The parsed ACL file. An empty one allows everything.
-#[derive(Debug, Default, Deserialize)]
-#[serde(try_from = "Map<String, Value>")]
+/// The ACL file and the teams at one moment. Without a file, everything is allowed. A clone is
+/// cheap.
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(from = "File")]
 pub struct Common {
-    permissive: Option<bool>,
-    /// The entries for each action. Empty lists are omitted.
-    lists: BTreeMap<Action, Vec<Entry>>,
-    bindings: Vec<Binding>,
+    file: Arc<File>,
+    teams: Arc<Teams>,
 }
 
-#[derive(Debug)]
-struct Entry {
-    principals: Entity,
-    objects: Entity,
-}
-
-/// The subjects or the objects of an ACL entry.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Entity {
-    r#type: EntityType,
-    values: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize, Clone, Copy, PartialEq, Eq)]
-#[serde(rename_all = "UPPERCASE")]
-enum EntityType {
-    #[default]
-    Some,
-    Any,
-    None,
-}
-
-/// Why a value of `--acls` cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum BadAcls {
-    #[error("cannot read --acls: {0}")]
-    Unreadable(#[from] std::io::Error),
-    #[error("invalid --acls: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error("invalid --acls: the file is empty; write {{}} for no rules")]
-    Empty,
-}
-
-/// Reads the ACLs that the flag names. Without the flag there are none.
-pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
-    let Some(value) = flag else {
-        return Ok(T::default());
-    };
-    let text = source::read(value)?;
-    if text.trim().is_empty() {
-        return Err(BadAcls::Empty);
-    }
-    for name in unknown(&text)? {
-        tracing::warn!(name, "ignoring an unknown action in --acls");
-    }
-    Ok(serde_json::from_str(&text)?)
-}
-
-/// Returns the unknown keys of a file. A misspelled action would silently allow what it should
-/// deny.
-fn unknown(text: &str) -> serde_json::Result<Vec<String>> {
-    let file: Map<String, Value> = serde_json::from_str(text)?;
-    let is_known = |key: &str| {
-        matches!(key, "permissive" | "role_bindings")
-            || IGNORED.contains(&key)
-            || Action::ALL.iter().any(|action| action.name() == key)
-    };
-    let keys = file.into_iter().map(|(key, _)| key);
-    Ok(keys.filter(|key| !is_known(key)).collect())
-}
-
-/// Why the content of an ACL file is invalid.
-#[derive(Debug, thiserror::Error)]
-pub enum Invalid {
-    #[error("{0}: {1}")]
-    Value(&'static str, serde_json::Error),
-    #[error("{0}, entry {1}: {2}")]
-    Entry(Action, usize, Box<Invalid>),
-    #[error("missing field `{0}`")]
-    Missing(&'static str),
-    #[error("unknown field `{0}`, expected only `principals`")]
-    Unknown(String),
-    #[error("role_bindings: only the role 'submitter' takes 'users'")]
-    UsersOfOtherRole,
-}
-
-/// Removes and parses one field of a JSON object.
-fn take<T: DeserializeOwned>(
-    object: &mut Map<String, Value>,
-    key: &'static str,
-) -> Result<Option<T>, Invalid> {
-    let value = object.remove(key).unwrap_or_default();
-    serde_json::from_value(value).map_err(|error| Invalid::Value(key, error))
-}
-
-impl TryFrom<Map<String, Value>> for Common {
-    type Error = Invalid;
-
-    fn try_from(mut file: Map<String, Value>) -> Result<Self, Invalid> {
-        let mut lists = BTreeMap::new();
-        for &action in Action::ALL {
-            let entries: Option<Vec<Map<String, Value>>> = take(&mut file, action.name())?;
-            let entries = entries.into_iter().flatten().zip(1..);
-            let entries = entries.map(|(entry, number): (_, usize)| {
-                Entry::parse(action, entry)
-                    .map_err(|error| Invalid::Entry(action, number, Box::new(error)))
-            });
-            let entries = entries.collect::<Result<Vec<_>, _>>()?;
-            if !entries.is_empty() {
-                lists.insert(action, entries);
-            }
-        }
-        let bindings: Vec<Binding> = take(&mut file, "role_bindings")?.unwrap_or_default();
-        bindings.iter().try_for_each(Binding::validate)?;
-        Ok(Self {
-            permissive: take(&mut file, "permissive")?,
-            lists,
-            bindings,
-        })
+impl From<File> for Common {
+    fn from(file: File) -> Self {
+        let (file, teams) = (Arc::new(file), Arc::default());
+        Self { file, teams }
     }
 }
 
-impl Entry {
-    fn parse(action: Action, mut entry: Map<String, Value>) -> Result<Self, Invalid> {
-        let mut side = |key| -> Result<Entity, Invalid> {
-            take(&mut entry, key)?.ok_or(Invalid::Missing(key))
-        };
-        let principals = side("principals")?;
-        let objects = match action.objects() {
-            Some(key) => side(key)?,
-            None => Entity {
-                r#type: EntityType::Any,
-                values: Vec::new(),
-            },
-        };
-        // An object on such an entry would look like a restriction and have no effect.
-        if let (None, Some(key)) = (action.objects(), entry.keys().next()) {
-            return Err(Invalid::Unknown(key.clone()));
-        }
-        Ok(Self {
-            principals,
-            objects,
-        })
-    }
+/// The owner of a job, a framework, a task, an executor or a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Owner<'a> {
+    /// `None` is the default team.
+    pub team: Option<&'a str>,
+    /// The operating system user that it runs as.
+    pub user: &'a str,
 }
 
 impl Common {
-    /// Returns whether a principal may perform an action on an object. `None` is the anonymous
-    /// principal, or an object that only the types `ANY` and `NONE` match.
+    /// Returns the same file with other teams.
+    #[must_use]
+    pub fn with_teams(&self, teams: Arc<Teams>) -> Self {
+        let file = Arc::clone(&self.file);
+        Self { file, teams }
+    }
+
+    pub fn teams(&self) -> &Teams {
+        &self.teams
+    }
+
+    /// Returns whether a principal may perform an action on a role, on a secret with its qualified
+    /// name, or on the cluster. `None` is the anonymous principal, or an object that only the types
+    /// `ANY` and `NONE` match. Use [`Self::allows_on`] for an object that runs as a user.
     pub fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
-        let is_granted = |principal: &str| {
-            let mut bindings = self.bindings.iter();
-            bindings.any(|binding| binding.allows(action, principal, object))
-        };
-        if principal.is_some_and(is_granted) {
-            return true;
-        }
-        let matching = self.list(action).iter().find(|entry| {
-            entry.principals.matches(principal, false) && entry.objects.matches(object, true)
-        });
-        match matching {
-            Some(entry) => entry.principals.allows(principal) && entry.objects.allows(object),
-            // An ACL file that does not mention secrets must not grant everyone access to them.
-            None if matches!(action, Action::UseSecrets | Action::ManageSecrets)
-                && !self.has_list(action) =>
-            {
-                self.is_unrestricted(principal)
-            }
-            // Priorities are older than this action, and files without it must keep working.
-            None if action == Action::UsePriorities && !self.has_list(action) => true,
-            None if action.objects().is_some() => self.is_permissive(),
-            None => self.allows_unlisted_administration(action, principal),
+        self.allows_in(action, principal, self.team_of(action, object), object)
+    }
+
+    /// Returns the team that owns the role or the secret which an action names.
+    pub fn team_of<'a>(&'a self, action: Action, object: Option<&'a str>) -> Option<&'a str> {
+        match action.objects()? {
+            "roles" => self.teams.of_role(object?),
+            "secrets" => team::split(object?).1,
+            _ => None,
         }
     }
 
-    /// Decides on an administrative action that no entry matches. Mesos has no such actions, so ACL
-    /// files written for Mesos do not mention them. Administrators in those files must keep their
-    /// access, but restricted principals must not bypass their restrictions with a token or a
-    /// snapshot.
-    fn allows_unlisted_administration(&self, action: Action, principal: Option<&str>) -> bool {
-        if self.mentions(action) {
-            return false;
-        }
-        let is_harmless = match action {
-            Action::ManageTokens => false,
-            Action::SaveSnapshots => self.may_view_everything(principal),
-            _ => self.is_permissive(),
-        };
-        is_harmless || self.is_unrestricted(principal)
+    /// Returns whether a principal may perform an action on an existing object of this owner.
+    pub fn allows_on(&self, action: Action, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        self.allows_in(action, principal, owner.team, Some(owner.user))
     }
 
-    /// Returns whether the principal may run and see tasks as every user, and no list denies it
-    /// anything.
-    fn is_unrestricted(&self, principal: Option<&str>) -> bool {
-        let listed = self.lists.keys().copied();
-        let mut actions = listed.chain([Action::RunTasks, Action::ViewTasks]);
-        actions.all(|action| action == Action::RegisterAgents || self.allows_all(action, principal))
+    /// Returns whether a principal may start a process in a team as this user. A membership allows
+    /// only the users of the team.
+    pub fn allows_start(&self, action: Action, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        let team = self.teams.get(owner.team);
+        let has_user = team.is_some_and(|team| team.users.iter().any(|it| it == owner.user));
+        self.file_allows(action, principal, owner.team, Some(owner.user))
+            || (has_user && self.membership_allows(action, principal, owner.team, None))
     }
 
-    /// Returns whether the principal may perform the action on every object.
+    /// Returns whether a principal may perform an action on an object of this team.
+    pub fn allows_in(
+        &self,
+        action: Action,
+        principal: Option<&str>,
+        team: Option<&str>,
+        object: Option<&str>,
+    ) -> bool {
+        self.file_allows(action, principal, team, object)
+            || self.membership_allows(action, principal, team, object)
+    }
+
+    /// Returns whether the principal may perform the action on every object of every team.
     pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
-        self.objects(action)
-            .all(|object| self.allows(action, principal, object))
+        self.file.allows_all(action, principal)
+            && (self.teams.is_empty() || self.file_reaches_teams(action, principal))
     }
 
-    /// Returns whether the action's list lets the principal perform it on at least one object.
+    /// Returns whether the file lets the principal perform the action on an object that it lists.
     pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
-        self.objects(action)
-            .any(|object| self.allows(action, principal, object))
+        self.file.allows_some(action, principal)
+    }
+
+    /// Returns whether the principal may do something under `before` that it may not do now.
+    pub fn has_lost_permissions(&self, before: &Self, principal: Option<&str>) -> bool {
+        let in_file = |&action: &Action| {
+            let mut objects = before.file.objects(action).chain(self.file.objects(action));
+            let mut users = before.file.named_users().map(Some).chain([principal]);
+            let is_lost = |object| {
+                before.file.allows(action, principal, object)
+                    && !self.file.allows(action, principal, object)
+            };
+            objects.any(is_lost) || users.any(is_lost)
+        };
+        let in_teams = |principal| {
+            before.teams.of_member(principal).any(|team| {
+                let name = Some(team.name.as_str());
+                self.teams.permissions(name, principal) < before.teams.permissions(name, principal)
+            })
+        };
+        (!Arc::ptr_eq(&self.file, &before.file) && Action::ALL.iter().any(in_file))
+            || principal.is_some_and(in_teams)
     }
 
     /// Returns the operating system users that `run_tasks` and the role bindings name.
     pub fn named_users(&self) -> impl Iterator<Item = &str> {
-        let bound = self.bindings.iter().flat_map(Binding::users);
-        let listed = self.objects(Action::RunTasks).flatten();
-        bound.map(String::as_str).chain(listed)
+        self.file.named_users()
     }
 
     /// Returns whether the file has entries for the action.
     pub fn has_list(&self, action: Action) -> bool {
-        self.lists.contains_key(&action)
+        self.file.has_list(action)
     }
 
     /// Returns whether the file specifies who may perform the action, by a list or by roles.
     pub fn mentions(&self, action: Action) -> bool {
-        self.has_list(action) || !self.bindings.is_empty()
-    }
-
-    /// Returns every object that the action's list names, and `None` for all others.
-    fn objects(&self, action: Action) -> impl Iterator<Item = Option<&str>> {
-        let named = self.list(action).iter();
-        let named = named.flat_map(|entry| &entry.objects.values);
-        std::iter::once(None).chain(named.map(|name| Some(name.as_str())))
-    }
-
-    fn list(&self, action: Action) -> &[Entry] {
-        self.lists.get(&action).map_or(&[], Vec::as_slice)
-    }
-
-    fn is_permissive(&self) -> bool {
-        self.permissive.unwrap_or(self.bindings.is_empty())
+        self.file.mentions(action)
     }
 
     /// Returns whether this principal may see the flags.
@@ -287,29 +164,24 @@ impl Common {
         self.allows(Action::ViewRoles, principal, Some(role))
     }
 
-    /// Returns whether this principal may see the frameworks of a user.
-    pub fn may_view_framework(&self, principal: Option<&str>, user: &str) -> bool {
-        self.allows(Action::ViewFrameworks, principal, Some(user))
+    /// Returns whether this principal may see the frameworks of an owner.
+    pub fn may_view_framework(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        self.allows_on(Action::ViewFrameworks, principal, owner)
     }
 
-    /// Returns whether this principal may see the tasks of a user.
-    pub fn may_view_task(&self, principal: Option<&str>, user: &str) -> bool {
-        self.allows(Action::ViewTasks, principal, Some(user))
+    /// Returns whether this principal may see the tasks and jobs of an owner.
+    pub fn may_view_task(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        self.allows_on(Action::ViewTasks, principal, owner)
     }
 
-    /// Returns whether this principal may see the executors of a user.
-    pub fn may_view_executor(&self, principal: Option<&str>, user: &str) -> bool {
-        self.allows(Action::ViewExecutors, principal, Some(user))
+    /// Returns whether this principal may see the executors of an owner.
+    pub fn may_view_executor(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        self.allows_on(Action::ViewExecutors, principal, owner)
     }
 
     /// Returns whether every principal may see all frameworks, tasks and executors.
     pub fn hides_nothing(&self) -> bool {
-        let actions = [
-            Action::ViewFrameworks,
-            Action::ViewTasks,
-            Action::ViewExecutors,
-        ];
-        self.is_permissive() && !actions.into_iter().any(|action| self.has_list(action))
+        self.file.hides_nothing()
     }
 
     /// Returns whether no role, framework or task is hidden from this principal.
@@ -318,30 +190,4 @@ impl Common {
             .into_iter()
             .all(|action| self.allows_all(action, principal))
     }
-}
-
-impl Entity {
-    fn matches(&self, wanted: Option<&str>, hierarchical: bool) -> bool {
-        match (self.r#type, wanted) {
-            (EntityType::Any | EntityType::None, _) => true,
-            (EntityType::Some, None) => false,
-            (EntityType::Some, Some(wanted)) => self.values.iter().any(|value| {
-                value == wanted || hierarchical && is_below(wanted, value.strip_suffix("/%"))
-            }),
-        }
-    }
-
-    fn allows(&self, wanted: Option<&str>) -> bool {
-        match self.r#type {
-            EntityType::None => false,
-            EntityType::Any => true,
-            EntityType::Some => wanted.is_some(),
-        }
-    }
-}
-
-fn is_below(role: &str, ancestor: Option<&str>) -> bool {
-    ancestor
-        .and_then(|ancestor| role.strip_prefix(ancestor))
-        .is_some_and(|rest| rest.starts_with('/'))
 }

@@ -9,7 +9,7 @@ use caprock_http::{Reply, reply};
 use caprock_tls::Role;
 use http::{Method, StatusCode};
 
-use crate::acl::{Action, Common};
+use crate::acl::{Action, Common, permissions_name};
 pub use exposure::warn_of_anonymous_commands;
 pub use realm::{Flag, Realm};
 
@@ -173,23 +173,36 @@ pub fn rule_of_call(calls: &[Call], name: &str) -> Result<Rule, Box<Reply>> {
 
 /// The ACLs deny a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{caller} is not authorized: --acls does not allow the action '{action}'; ask an \
-     administrator to add it to that list or to a role"
-)]
+#[error("{caller} is not authorized: {remedy}")]
 pub struct Denied {
     caller: String,
-    action: Action,
+    remedy: String,
 }
 
 impl Denied {
     /// Creates the error that denies an action to a principal.
     pub fn new(principal: Option<&str>, action: Action) -> Self {
+        Self::in_team(principal, action, None)
+    }
+
+    /// Creates the error that denies an action on an object of a team. `None` is the default team.
+    pub fn in_team(principal: Option<&str>, action: Action, team: Option<&str>) -> Self {
         let caller = match principal {
             Some(principal) => format!("principal '{principal}'"),
             None => "an anonymous caller".to_owned(),
         };
-        Self { caller, action }
+        let remedy = match team.zip(action.needed_in_team().map(permissions_name)) {
+            Some((team, needed)) => format!(
+                "the action '{action}' needs the permissions '{needed}' in the team '{team}'; ask \
+                 an administrator of the team to run 'caprock team add {team} {} --as {needed}'",
+                principal.unwrap_or("PRINCIPAL")
+            ),
+            None => format!(
+                "--acls does not allow the action '{action}'; ask an administrator to add it to \
+                 that list or to a role"
+            ),
+        };
+        Self { caller, remedy }
     }
 }
 

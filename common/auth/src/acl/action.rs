@@ -167,6 +167,8 @@ actions! {
         "Download a snapshot, which contains all state and all secrets";
     UpdateJobQueue "update_job_queue" "" Admin
         "Change the policy of the job queue";
+    ManageTeams "manage_teams" "" Admin
+        "Create, change and delete teams, and add any principal to any team";
 }
 
 impl std::fmt::Display for Action {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::action::{Action, Grant};
 
 /// The paths of `get_endpoints` that every role may read.
-const MONITORING_PATHS: [&str; 4] = [
+pub(super) const MONITORING_PATHS: [&str; 4] = [
     "/metrics",
     "/metrics/snapshot",
     "/containers",
@@ -62,7 +62,7 @@ impl Binding {
             (Role::Submitter, Grant::ViewOwn | Grant::OwnUsers) => object.is_some_and(is_own_user),
             (Role::Submitter, Grant::OwnPrincipal) => object == Some(principal),
             (Role::Submitter, Grant::OwnPrefix) => {
-                object.is_some_and(|name| super::is_below(name, Some(principal)))
+                object.is_some_and(|name| super::file::is_below(name, Some(principal)))
             }
             (Role::Viewer, _) | (Role::Submitter, Grant::Admin) => false,
         }
@@ -71,8 +71,9 @@ impl Binding {
 
 /// Returns the Markdown table of all actions and of what each role may do.
 pub fn reference() -> String {
-    let mut text = "| Action | Objects | Allows | `viewer` | `submitter` |\n".to_owned();
-    text.push_str("|---|---|---|---|---|\n");
+    let mut text =
+        "| Action | Objects | Allows | `viewer` | `submitter` | In a team |\n".to_owned();
+    text.push_str("|---|---|---|---|---|---|\n");
     for action in Action::ALL {
         let (viewer, submitter) = match action.grant() {
             Grant::Everyone => ("all", "all"),
@@ -85,7 +86,11 @@ pub fn reference() -> String {
         let objects = action.objects();
         let objects = objects.map_or_else(|| "none".to_owned(), |field| format!("`{field}`"));
         let summary = action.summary();
-        let row = format!("| `{action}` | {objects} | {summary} | {viewer} | {submitter} |\n");
+        let member = action
+            .needed_in_team()
+            .map_or("no", super::permissions_name);
+        let row =
+            format!("| `{action}` | {objects} | {summary} | {viewer} | {submitter} | {member} |\n");
         text.push_str(&row);
     }
     let paths = MONITORING_PATHS.join("`, `");

@@ -1,7 +1,8 @@
 //! Decisions of ACL files: lists, roles and the administrative actions.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::file::unknown;
 use super::*;
 
 const ADMINISTRATION: [Action; 5] = [

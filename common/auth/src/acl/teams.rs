@@ -1,0 +1,211 @@
+//! What the membership of a team allows, and how far the ACL file reaches into teams.
+
+use caprock_model::team::{Permissions, Team};
+
+use super::action::Grant;
+use super::roles::MONITORING_PATHS;
+use super::{Action, Common};
+
+const NAMES: [(Permissions, &str); 3] = [
+    (Permissions::Viewer, "viewer"),
+    (Permissions::Submitter, "submitter"),
+    (Permissions::Admin, "admin"),
+];
+
+/// Returns the name of a permission set in commands and in the API.
+pub fn permissions_name(permissions: Permissions) -> &'static str {
+    NAMES[permissions as usize].1
+}
+
+/// Returns the permission set with this name.
+pub fn permissions_named(name: &str) -> Option<Permissions> {
+    NAMES.iter().find(|it| it.1 == name).map(|it| it.0)
+}
+
+impl Action {
+    /// Returns the permissions with which a member may perform the action on its team's objects.
+    /// Quotas, weights and priorities are missing, because they take resources from other teams.
+    pub fn needed_in_team(self) -> Option<Permissions> {
+        match (self, self.grant()) {
+            (Self::ViewStandaloneContainers, _) => None,
+            (
+                Self::ReserveResources
+                | Self::UnreserveResources
+                | Self::CreateVolumes
+                | Self::DestroyVolumes
+                | Self::ResizeVolumes,
+                _,
+            )
+            | (_, Grant::OwnUsers | Grant::OwnPrincipal | Grant::OwnPrefix | Grant::Submitter) => {
+                Some(Permissions::Submitter)
+            }
+            (_, Grant::Everyone | Grant::Monitoring | Grant::ViewOwn) => Some(Permissions::Viewer),
+            (_, Grant::Admin) => None,
+        }
+    }
+
+    /// Returns whether the action concerns the cluster, and no team's objects.
+    pub(crate) fn is_cluster_wide(self) -> bool {
+        matches!(self.objects(), Some("machines" | "flags" | "paths"))
+    }
+}
+
+impl Common {
+    pub(super) fn membership_allows(
+        &self,
+        action: Action,
+        principal: Option<&str>,
+        team: Option<&str>,
+        object: Option<&str>,
+    ) -> bool {
+        let (Some(principal), Some(needed)) = (principal, action.needed_in_team()) else {
+            return false;
+        };
+        if action.is_cluster_wide() {
+            let is_covered = action != Action::GetEndpoints
+                || object.is_some_and(|path| MONITORING_PATHS.contains(&path));
+            return is_covered && self.teams.of_member(principal).next().is_some();
+        }
+        self.teams.permissions(team, principal) >= Some(needed)
+    }
+
+    /// Returns whether the file alone allows an action on an object of this team.
+    pub fn file_allows(
+        &self,
+        action: Action,
+        principal: Option<&str>,
+        team: Option<&str>,
+        object: Option<&str>,
+    ) -> bool {
+        self.file.allows(action, principal, object)
+            && (team.is_none() || self.file_reaches_teams(action, principal))
+    }
+
+    /// Returns whether what the file grants also applies to the objects of other teams than the
+    /// default one. A grant for some users does not, because teams may share a user. Neither does
+    /// one that every `submitter` has.
+    pub(super) fn file_reaches_teams(&self, action: Action, principal: Option<&str>) -> bool {
+        let for_all = |action| self.file.allows_all(action, principal);
+        match action.grant() {
+            // Without a list, the file gives every priority to everyone.
+            _ if action == Action::UsePriorities => {
+                self.file.has_list(action) || for_all(Action::RunTasks)
+            }
+            Grant::Admin | Grant::Monitoring => true,
+            Grant::Everyone => action.is_cluster_wide() || for_all(Action::ViewTasks),
+            Grant::Submitter => for_all(Action::RunTasks),
+            Grant::ViewOwn | Grant::OwnUsers | Grant::OwnPrincipal | Grant::OwnPrefix => {
+                for_all(action)
+            }
+        }
+    }
+
+    /// Returns whether a principal may add and remove the members of a team.
+    pub fn may_manage_members(&self, principal: Option<&str>, team: Option<&str>) -> bool {
+        let own = principal.and_then(|it| self.teams.permissions(team, it));
+        own == Some(Permissions::Admin) || self.allows(Action::ManageTeams, principal, None)
+    }
+
+    /// Returns whether a principal may see a team and its members.
+    pub fn may_view_team(&self, principal: Option<&str>, team: &Team) -> bool {
+        principal.is_some_and(|it| team.members.contains_key(it))
+            || self.may_view_everything(principal)
+            || self.allows(Action::ManageTeams, principal, None)
+    }
+
+    /// Returns the team in which a principal acts if it selects none: its only team, or else the
+    /// default team. Administrators stay in the default team, whichever teams they join.
+    pub fn usual_team<'a>(&'a self, principal: Option<&'a str>) -> Option<&'a str> {
+        let mut teams = self.teams.of_member(principal?);
+        let only = teams.next().filter(|_| teams.next().is_none())?;
+        let is_admin = self.file.allows_all(Action::RunTasks, principal);
+        caprock_model::team::stored(&only.name).filter(|_| !is_admin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use caprock_model::team::Teams;
+    use serde_json::json;
+
+    use super::*;
+    use crate::acl::Owner;
+
+    /// Returns ACLs in which `ann` has these permissions in the team `shop`, and the submitter
+    /// `bob` of the file has the same user as that team.
+    fn acls(permissions: Option<Permissions>) -> Common {
+        let file = json!({"role_bindings": [
+            {"role": "admin", "principals": ["ops"]},
+            {"role": "submitter", "principals": ["bob"], "users": ["www"]}]});
+        let mut teams = Teams::default();
+        for (name, member) in [("shop", "ann"), ("blog", "ben")] {
+            let team = Team {
+                name: name.to_owned(),
+                roles: vec![name.to_owned()],
+                users: vec!["www".to_owned()],
+                members: (permissions.map(|it| (member.to_owned(), it)).into_iter()).collect(),
+            };
+            teams.insert(&team.to_record());
+        }
+        let file: Common = serde_json::from_value(file).unwrap();
+        file.with_teams(Arc::new(teams))
+    }
+
+    fn may(acls: &Common, action: Action, principal: &str) -> Option<bool> {
+        let object = match action.objects()? {
+            "roles" => "shop/prod",
+            "secrets" => "bob/key@shop",
+            "users" => "www",
+            "priorities" => "1",
+            "framework_principals" | "reserver_principals" | "creator_principals" => "bob",
+            _ => return None,
+        };
+        let team = acls.team_of(action, Some(object)).or(Some("shop"));
+        Some(acls.allows_in(action, Some(principal), team, Some(object)))
+    }
+
+    #[test]
+    fn only_members_and_administrators_reach_the_objects_of_a_team() {
+        let acls = acls(Some(Permissions::Admin));
+        for &action in Action::ALL {
+            let Some(is_member_allowed) = may(&acls, action, "ann") else {
+                continue;
+            };
+            assert_eq!(is_member_allowed, action.needed_in_team().is_some());
+            let others = ["ops", "ben", "bob"].map(|it| may(&acls, action, it));
+            assert_eq!(others, [true, false, false].map(Some), "{action}");
+        }
+        for action in [Action::UpdateQuotas, Action::UsePriorities] {
+            assert_eq!(may(&acls, action, "ann"), Some(false));
+        }
+        assert!(!acls.allows_all(Action::ViewFrameworks, Some("bob")));
+    }
+
+    #[test]
+    fn member_starts_processes_only_in_its_team_and_as_its_users() {
+        let start = |permissions, team, user| {
+            let owner = Owner { team, user };
+            acls(Some(permissions)).allows_start(Action::RunTasks, Some("ann"), owner)
+        };
+        assert!(start(Permissions::Submitter, Some("shop"), "www"));
+        assert!(!start(Permissions::Viewer, Some("shop"), "www"));
+        assert!(!start(Permissions::Admin, Some("shop"), "root"));
+        assert!(!start(Permissions::Admin, None, "www"));
+    }
+
+    #[test]
+    fn only_a_removal_or_a_demotion_counts_as_a_loss() {
+        let levels = [None, Some(Permissions::Viewer), Some(Permissions::Admin)];
+        for before in levels {
+            for after in levels {
+                let is_lost = |who| acls(after).has_lost_permissions(&acls(before), Some(who));
+                assert_eq!([is_lost("ann"), is_lost("bob")], [after < before, false]);
+            }
+        }
+        let closed: Common = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
+        assert!(closed.has_lost_permissions(&acls(None), Some("bob")));
+        assert!(!closed.has_lost_permissions(&acls(None), Some("ann")));
+    }
+}
