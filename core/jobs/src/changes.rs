@@ -31,11 +31,13 @@ pub enum Change {
     },
 }
 
-/// The name and the user of a job.
+/// The name and the owner of a job.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Label {
     pub name: String,
     pub user: String,
+    #[serde(default)]
+    pub team: Option<String>,
     #[serde(default)]
     service: Option<IgnoredAny>,
 }

@@ -42,6 +42,9 @@ fn problem(field: &'static str, text: impl Into<String>) -> Result<(), Problem> 
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_name(&spec.name)?;
+    if let Some(Err(error)) = spec.team.as_deref().map(caprock_model::team::check_name) {
+        return problem("team", error.0);
+    }
     let uses_entrypoint = spec.command.is_empty() && spec.image.is_some();
     if !spec.args.is_empty() && !uses_entrypoint {
         let text = "they are passed to the entrypoint of an image: set 'image' and omit 'command'";

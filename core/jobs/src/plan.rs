@@ -12,6 +12,9 @@ use crate::spec::Spec;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     pub name: String,
+    /// Absent for the default team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     /// The ID of the service or schedule that would be updated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,

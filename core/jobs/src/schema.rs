@@ -6,6 +6,7 @@
 
 use caprock_registry::{
     JOB_ROUTES_REVISION as R6, JOBS_REVISION as R2, JOBS_SCHEMA_2_REVISION as R5,
+    TEAMS_REVISION as R7,
 };
 use serde_json::{Map, Value, json};
 
@@ -77,7 +78,8 @@ pub(crate) const JOB: &[Field] = &[
     ("spread", R5, Text, "The agent attribute over whose values the tasks are distributed."),
     ("one_per_agent", R5, Flag, "Never runs two tasks of the job on one agent."),
     ("every_agent", R5, Flag, "Runs one instance of a service on each suitable agent."),
-    ("role", R5, Text, "The role whose share and quota the tasks use. The default is jobs."),
+    ("team", R7, Text, "The team that owns the job. The default is the selected team."),
+    ("role", R5, Text, "The role whose share and quota the tasks use; by default the team's."),
     ("secrets", R5, PAIRS, "Environment variables, each with the name of its secret."),
     ("image_secret", R5, Text, "The secret with the Docker configuration for pulling the image."),
     ("files", R5, Named(&Either(&Text, &Fields("SecretFile"))), "Files by path: text or a secret."),

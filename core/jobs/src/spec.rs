@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::team;
 use serde::de::Deserializer;
 
 use crate::fields::{self, number};
@@ -129,6 +130,9 @@ pub struct Spec {
     /// The service runs one instance on every agent that meets the constraints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub every_agent: bool,
+    /// The team that owns the job. It is absent for the default team.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub team: Option<String>,
     /// The role whose share, quota and reservations the tasks use. The default is `jobs`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Option<String>,
@@ -363,6 +367,7 @@ impl Spec {
             spread: None,
             one_per_agent: false,
             every_agent: false,
+            team: None,
             role: None,
             secrets: BTreeMap::new(),
             image_secret: None,
@@ -387,6 +392,7 @@ impl Spec {
         let has_image = sidecar.image.is_some();
         Self {
             user: self.user.clone(),
+            team: self.team.clone(),
             count: self.count,
             ports: self.ports,
             named_ports: self.named_ports.clone(),
@@ -404,6 +410,31 @@ impl Spec {
             files: sidecar.files,
             ..Self::new(&self.name, &sidecar.command)
         }
+    }
+
+    /// Returns the team that owns the job. `None` is the default team.
+    pub fn team(&self) -> Option<&str> {
+        team::stored(self.team.as_deref()?)
+    }
+
+    /// Returns the job's name among the jobs of all teams.
+    pub fn qualified_name(&self) -> String {
+        team::qualify(&self.name, self.team())
+    }
+
+    /// Returns the jobs of `after`, each with whether it only has to finish.
+    pub fn awaited(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.after
+            .iter()
+            .map(|text| match text.strip_suffix(":any") {
+                Some(name) => (name.trim(), true),
+                None => (text.trim(), false),
+            })
+    }
+
+    /// Returns the qualified name of a secret that the job names.
+    pub fn qualified_secret(&self, name: &str) -> String {
+        team::qualify(name, self.team())
     }
 
     /// Returns whether any container of the job has an image.

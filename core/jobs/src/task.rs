@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use caprock_leader::STOP_DELAY_LABEL;
 use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
 use caprock_model::{
-    AgentId, Amount, Millis, Name, Quantities, Ranges, Resource, Resources, Scalar,
+    AgentId, Amount, Millis, Name, Quantities, Ranges, Resource, Resources, Scalar, team,
 };
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
 use caprock_proto::mesos::v1::{
@@ -27,7 +27,13 @@ pub(crate) const VERSION: &str = "caprock_job_version";
 /// The label with the index that a stand-in runs with.
 const INDEX: &str = "caprock_job_index";
 /// The labels that a job cannot set, because the runner relies on them.
-const RESERVED_LABELS: [&str; 4] = [VERSION, INDEX, group::RESOURCES, DRAIN_LAST_LABEL];
+const RESERVED_LABELS: [&str; 5] = [
+    VERSION,
+    INDEX,
+    group::RESOURCES,
+    DRAIN_LAST_LABEL,
+    team::LABEL,
+];
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
 type AssignedPorts = Vec<(Option<String>, u64)>;
@@ -53,6 +59,12 @@ pub(crate) fn place(id: &str) -> Option<Place> {
     let job = parts.next()?.parse().ok()?;
     parts.next()?;
     Some(Place { job, index, number })
+}
+
+/// Returns the name and the ID of the job of one of the runner's tasks, which may be a sidecar.
+pub fn job_of_task(id: &str) -> Option<(&str, JobId)> {
+    let main = group::main_task(id).unwrap_or(id);
+    Some((main.rsplitn(4, '.').last()?, place(main)?.job))
 }
 
 fn number_in(info: &TaskInfo, label: &str) -> Option<u32> {
@@ -258,6 +270,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         .iter()
         .filter(|(key, _)| !RESERVED_LABELS.contains(&key.as_str()));
     let mut labels: Vec<Label> = labels.map(label).collect();
+    labels.extend(team_label(spec));
     if job.is_service() {
         labels.push(label((&VERSION.to_owned(), &version.to_string())));
     }
@@ -302,6 +315,12 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     }
 }
 
+/// Returns the label by which masters and agents authorize access to a task or an executor.
+fn team_label(spec: &Spec) -> Option<Label> {
+    let (key, value) = (team::LABEL.to_owned(), Some(spec.team()?.to_owned()));
+    Some(Label { key, value })
+}
+
 /// Publishes the names of the ports, for service discovery and for the next leader.
 fn discovery(spec: &Spec, ports: &AssignedPorts) -> DiscoveryInfo {
     let port = |(name, number): &(Option<String>, u64)| Port {
@@ -343,6 +362,10 @@ fn command(spec: &Spec, (job, index): (JobId, Index), ports: &AssignedPorts) -> 
         ("CAPROCK_JOB_COUNT", spec.count.to_string()),
     ];
     variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    variables.extend(
+        spec.team()
+            .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),
+    );
     if !spec.image_user {
         // The agent adds HOME, because only it knows the user's home directory.
         variables.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), spec.user.clone())));

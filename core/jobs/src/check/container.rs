@@ -50,6 +50,10 @@ fn check_secrets(spec: &Spec) -> Result<(), Problem> {
         if count == ENTRIES_MAX {
             return problem(field, format!("a job can use up to {ENTRIES_MAX} secrets"));
         }
+        if name.contains('@') {
+            let text = format!("a job uses only the secrets of its team: remove '@' from '{name}'");
+            return problem(field, text);
+        }
         if let Err(error) = caprock_model::secrets::check_name(name) {
             return problem(field, error.to_string());
         }

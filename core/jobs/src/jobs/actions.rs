@@ -124,9 +124,12 @@ impl Jobs {
         self.jobs.get(&id)?.rollback_target(version)
     }
 
-    /// Returns the unfinished jobs that may still start a task with this secret.
+    /// Returns the unfinished jobs that may still start a task with this qualified secret.
     pub fn users_of_secret(&self, name: &str) -> Vec<JobId> {
-        let uses = |spec: &Arc<Spec>| spec.secret_names().any(|(_, used)| used == name);
+        let uses = |spec: &Arc<Spec>| {
+            let mut names = spec.secret_names();
+            names.any(|(_, used)| spec.qualified_secret(used) == name)
+        };
         let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());
         let jobs = jobs.filter(|job| job.specs().any(uses));
         jobs.map(|job| job.id).collect()
@@ -149,8 +152,12 @@ impl Jobs {
         if count == 0 {
             self.require_revision(JOBS_SCHEMA_2_REVISION, "scaling to zero")?;
         }
-        let owner = self.jobs.get(&id).map_or("", |job| job.owner());
-        self.check_limits(owner, 0, count.saturating_sub(spec.count) as usize)?;
+        let owner = self
+            .jobs
+            .get(&id)
+            .map(|job| job.owner())
+            .unwrap_or_default();
+        self.check_limits(&owner, 0, count.saturating_sub(spec.count) as usize)?;
         self.take_space_to_change(id, &scaled, Change::InPlace)?;
         if let Some(job) = self.jobs.get_mut(&id) {
             let fallback = job.fallback.iter_mut().map(|fallback| &mut fallback.spec);

@@ -57,8 +57,8 @@ impl Jobs {
         if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
             return None;
         }
-        let claim = self.claim(&spec.name, index)?;
-        let key = (spec.name.clone(), index);
+        let claim = self.claim(&spec.qualified_name(), index)?;
+        let key = (spec.qualified_name(), index);
         let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
         // If the agent was removed just after the launch, it may hold volumes that it never
         // reported.
@@ -70,7 +70,7 @@ impl Jobs {
     pub(super) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
         let mut demand = task::demand(spec);
         for (_, name, size) in spec.persistent_volumes() {
-            let key = (spec.name.clone(), index);
+            let key = (spec.qualified_name(), index);
             let exists = self.binding_claim(spec, index).is_some_and(|claim| {
                 let host = self.hosts.get(&claim.agent);
                 host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
@@ -91,7 +91,7 @@ impl Jobs {
             role: self.role_of(spec).to_owned(),
             created: self.binding_claim(spec, index).is_some(),
         };
-        self.set_claim((spec.name.clone(), index), Some(claim));
+        self.set_claim((spec.qualified_name(), index), Some(claim));
     }
 
     fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
@@ -148,14 +148,17 @@ impl Jobs {
             let text = "persistent volumes cannot be reserved for the role '*': set another role";
             return Err(invalid(spec, "role", text.to_owned()));
         }
-        if let Some((_, claim)) = self.claims_of(&spec.name).find(|it| it.1.role != role) {
+        if let Some((_, claim)) = self
+            .claims_of(&spec.qualified_name())
+            .find(|it| it.1.role != role)
+        {
             let text = format!(
                 "its volumes are reserved for the role '{}': keep that role, or use another name",
                 claim.role
             );
             return Err(invalid(spec, "role", text));
         }
-        for volume in self.volumes_of(&spec.name) {
+        for volume in self.volumes_of(&spec.qualified_name()) {
             let mut requested = spec.persistent_volumes();
             let requested = requested.find(|(_, name, _)| *name == volume.name);
             if let (Some((.., size)), Some(actual)) = (requested, volume.size_mb)
@@ -176,7 +179,7 @@ impl Jobs {
     /// Returns the persistent volumes of a service, including those that no instance uses.
     pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
         let service = self.jobs.get(&id).filter(|job| job.is_service());
-        service.map_or_else(Vec::new, |job| self.volumes_of(&job.spec.name))
+        service.map_or_else(Vec::new, |job| self.volumes_of(&job.spec.qualified_name()))
     }
 
     fn volumes_of(&self, name: &str) -> Vec<VolumeSummary> {
@@ -205,7 +208,7 @@ impl Jobs {
     /// Lets an instance whose agent is unavailable start elsewhere with empty volumes.
     pub(super) fn detach(&mut self, now: Millis, id: JobId, index: Index) -> Result<(), Refusal> {
         let job = self.jobs.get(&id);
-        let name = job.map(|job| job.spec.name.clone()).unwrap_or_default();
+        let name = job.map(|job| job.spec.qualified_name()).unwrap_or_default();
         let Some(claim) = self.claim(&name, index) else {
             return Err(Refusal::Conflict(format!(
                 "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"

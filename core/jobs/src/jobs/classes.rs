@@ -43,12 +43,12 @@ impl Class {
         }
         Self::Shared {
             priority: spec.priority,
-            owner: job.owner().to_owned(),
+            owner: job.owner().into_owned(),
             demand: task::demand(spec),
             constraints: spec.constraints.clone(),
             preemptible: spec.preemptible,
             durations: [spec.duration, spec.time_limit].map(|span| Some(span?.0.0)),
-            measured_as: is_measured.then(|| spec.name.clone()),
+            measured_as: is_measured.then(|| spec.qualified_name()),
         }
     }
 }
@@ -69,11 +69,12 @@ impl Classes {
             .entry(class.clone())
             .or_default()
             .insert(job.id);
-        self.by_job.insert((job.spec.name.clone(), job.id), class);
+        self.by_job
+            .insert((job.spec.qualified_name(), job.id), class);
     }
 
     pub fn remove(&mut self, job: &Job) {
-        if let Some(class) = self.by_job.remove(&(job.spec.name.clone(), job.id))
+        if let Some(class) = self.by_job.remove(&(job.spec.qualified_name(), job.id))
             && let Some(members) = self.members.get_mut(&class)
             && members.remove(&job.id)
             && members.is_empty()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_leader::{AgentState, Stock, Supply};
-use caprock_model::Millis;
+use caprock_model::{Millis, team};
 
 use super::plan::{STEPS_MIN, Tally, WORK_MAX};
 use super::{Explainer, Jobs};
@@ -14,6 +14,7 @@ use crate::job::{Index, JobId};
 pub struct Displaced {
     pub name: String,
     pub user: String,
+    pub team: Option<String>,
     pub tasks: usize,
     pub fate: Fate,
 }
@@ -50,7 +51,7 @@ impl Jobs {
         self.simulate_drain(now, agent, &ids);
 
         let explainer = Explainer::new(&self);
-        let mut counts = BTreeMap::<(Fate, &str, &str), usize>::new();
+        let mut counts = BTreeMap::<(Fate, String, &str), usize>::new();
         for (id, index, has_volumes) in places {
             let Some(job) = self.jobs.get(&id) else {
                 continue;
@@ -64,11 +65,12 @@ impl Jobs {
                 }
                 () => Fate::Moved,
             };
-            let key = (fate, job.spec.name.as_str(), job.spec.user.as_str());
+            let key = (fate, job.spec.qualified_name(), job.spec.user.as_str());
             *counts.entry(key).or_default() += 1;
         }
-        let displaced = |((fate, name, user), tasks): ((Fate, &str, &str), usize)| Displaced {
-            name: name.to_owned(),
+        let displaced = |((fate, name, user), tasks): ((Fate, String, &str), usize)| Displaced {
+            name: team::split(&name).0.to_owned(),
+            team: team::split(&name).1.map(str::to_owned),
             user: user.to_owned(),
             tasks,
             fate,

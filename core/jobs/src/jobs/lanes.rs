@@ -74,9 +74,9 @@ fn places(job: &Job, is_measured: bool) -> [(Lane, Position); 3] {
     let by_id = at(DurationMs::ZERO);
     let shortest_first = match (spec.duration, is_measured, spec.time_limit) {
         (Some(span), ..) | (None, false, Some(span)) => (Lane::Declared, at(span.0)),
-        (None, true, _) => (Lane::Measured(spec.name.clone()), by_id),
+        (None, true, _) => (Lane::Measured(spec.qualified_name()), by_id),
         (None, false, None) => (Lane::Unknown, by_id),
     };
-    let owner = Lane::Owner(job.owner().to_owned());
+    let owner = Lane::Owner(job.owner().into_owned());
     [(Lane::All, by_id), shortest_first, (owner, by_id)]
 }

@@ -30,11 +30,25 @@ impl Jobs {
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub fn plan(mut self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
+    pub fn plan(self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
+        self.plan_as(now, None, specs)
+    }
+
+    /// Works like [`Jobs::plan`] for the submission of a principal, whose share then applies.
+    ///
+    /// # Errors
+    /// The submission would be rejected.
+    pub fn plan_as(
+        mut self,
+        now: Millis,
+        principal: Option<String>,
+        specs: Vec<Spec>,
+    ) -> Result<Vec<Plan>, Refusal> {
         self.begin_planning(now);
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
         let submission = Submission {
             specs,
+            principal,
             ..Submission::default()
         };
         let ids = self.submit(now, submission)?;
@@ -136,10 +150,11 @@ impl Jobs {
     }
 
     fn compare(&self, spec: &Spec) -> Plan {
-        let job = self.updatable_named(&spec.name);
+        let job = self.updatable_named(&spec.qualified_name());
         let changes = job.map(|job| diff(&job.spec, spec));
         Plan {
             name: spec.name.clone(),
+            team: spec.team().map(str::to_owned),
             id: job.map(|job| job.id),
             action: match &changes {
                 None => PlannedAction::Create,

@@ -1,10 +1,10 @@
-//! Submission: validation, the resolution of dependencies, and the lookup of jobs by name.
+//! Submission: validation, and the resolution of dependencies.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
+use caprock_model::{Millis, team};
 use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
 
 use super::{Jobs, QueueLimits};
@@ -40,9 +40,9 @@ pub enum Refusal {
     #[error("{0}")]
     Conflict(String),
     #[error(
-        "the queue is full: it holds {jobs} unfinished jobs with {runs} tasks, and the limit is \
-         {} jobs with {} tasks (--max-queued-jobs, --max-queued-tasks). You have {} jobs with {} \
-         tasks; try again when some have finished",
+        "the queue is full for you: it holds {jobs} unfinished jobs with {runs} tasks, and owners \
+         share a limit of {} jobs with {} tasks (--max-queued-jobs, --max-queued-tasks). You have \
+         {} jobs with {} tasks; try again when some have finished",
         .limits.jobs, .limits.tasks, .own.0, .own.1
     )]
     Full {
@@ -54,8 +54,8 @@ pub enum Refusal {
     },
 }
 
-/// The positions of the jobs of a submission, by name.
-type Positions<'a> = BTreeMap<&'a str, Vec<usize>>;
+/// The positions of the jobs of a submission, by qualified name.
+type Positions = BTreeMap<String, Vec<usize>>;
 
 impl Jobs {
     /// Accepts jobs and returns their IDs. A service or a schedule with a known name is updated
@@ -75,10 +75,10 @@ impl Jobs {
         } = submission;
         let mut positions = Positions::new();
         for (at, spec) in specs.iter().enumerate() {
-            positions.entry(&spec.name).or_default().push(at);
+            positions.entry(spec.qualified_name()).or_default().push(at);
         }
         let ids = self.assign_ids(&specs, &positions)?;
-        self.check_roles(&specs)?;
+        self.check_roles(&specs, principal.as_deref())?;
         self.check_routes(&specs)?;
         let dependencies = (0..specs.len()).map(|at| self.resolve(at, &specs, &ids, &positions));
         let dependencies: Vec<Vec<Dependency>> = dependencies.collect::<Result<_, _>>()?;
@@ -122,20 +122,23 @@ impl Jobs {
         if submission.key.is_empty() || faults::is(Fault::SubmitAgain) {
             return None;
         }
-        let mut known: BTreeMap<&str, VecDeque<JobId>> = BTreeMap::new();
+        let mut known: BTreeMap<String, VecDeque<JobId>> = BTreeMap::new();
         let key = |id| (submission.key.clone(), id);
         let earlier = self.keys.range(key(JobId::MIN)..=key(JobId::MAX));
         for job in earlier.filter_map(|(_, id)| self.jobs.get(id)) {
-            known.entry(&job.spec.name).or_default().push_back(job.id);
+            known
+                .entry(job.spec.qualified_name())
+                .or_default()
+                .push_back(job.id);
         }
         let specs = submission.specs.iter();
-        let ids = specs.filter_map(|spec| known.get_mut(spec.name.as_str())?.pop_front());
+        let ids = specs.filter_map(|spec| known.get_mut(&spec.qualified_name())?.pop_front());
         let mut ids: Vec<JobId> = ids.collect();
         ids.extend(known.into_values().flatten());
         (!ids.is_empty()).then_some(ids)
     }
 
-    fn assign_ids(&self, specs: &[Spec], positions: &Positions<'_>) -> Result<Vec<JobId>, Refusal> {
+    fn assign_ids(&self, specs: &[Spec], positions: &Positions) -> Result<Vec<JobId>, Refusal> {
         let mut last_id = self.common.last_id;
         let mut ids = Vec::new();
         for (at, spec) in specs.iter().enumerate() {
@@ -146,7 +149,7 @@ impl Jobs {
             let (revision, feature) = revision::needed_by(spec);
             self.require_revision(revision, &feature)?;
             self.check_claims(spec)?;
-            let is_first = positions[spec.name.as_str()].first() == Some(&at);
+            let is_first = positions[&spec.qualified_name()].first() == Some(&at);
             if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
                 return Err(Refusal::Conflict(format!(
                     "the name '{}' appears twice in the submission: a service or a schedule needs \
@@ -163,15 +166,16 @@ impl Jobs {
 
     /// Returns the users whose service, schedule or volumes a specification would take over.
     pub fn users_of_replaced(&self, spec: &Spec) -> BTreeSet<&str> {
-        let job = self.updatable_named(&spec.name).map(|job| &job.spec.user);
-        let claims = self.claims_of(&spec.name).filter(|_| spec.is_stateful());
+        let name = spec.qualified_name();
+        let job = self.updatable_named(&name).map(|job| &job.spec.user);
+        let claims = self.claims_of(&name).filter(|_| spec.is_stateful());
         let users = claims.map(|(_, claim)| &claim.user).chain(job);
         users.map(String::as_str).collect()
     }
 
     /// Returns the service or schedule that a specification updates.
     fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
-        let Some(job) = self.updatable_named(&spec.name) else {
+        let Some(job) = self.updatable_named(&spec.qualified_name()) else {
             return Ok(None);
         };
         let kind = match job.is_service() {
@@ -187,11 +191,6 @@ impl Jobs {
         )))
     }
 
-    pub(super) fn updatable_named(&self, name: &str) -> Option<&Job> {
-        let job = self.jobs.get(self.updatable.get(name)?);
-        job.filter(|job| job.is_updatable())
-    }
-
     /// Resolves the `after` field of one job. A name means the nearest earlier job of the same
     /// submission, else the next one in it, else the newest job that already exists.
     fn resolve(
@@ -199,21 +198,21 @@ impl Jobs {
         at: usize,
         specs: &[Spec],
         ids: &[JobId],
-        positions: &Positions<'_>,
+        positions: &Positions,
     ) -> Result<Vec<Dependency>, Refusal> {
         let spec = &specs[at];
         let mut found = Vec::new();
-        for text in &spec.after {
-            let (name, any) = match text.strip_suffix(":any") {
-                Some(name) => (name.trim(), true),
-                None => (text.trim(), false),
-            };
-            let sibling = positions.get(name).and_then(|all| {
-                let (earlier, later) = all.split_at(all.partition_point(|other| *other < at));
-                let next = later.iter().find(|other| **other != at);
-                earlier.last().or(next).copied()
-            });
-            let existing = self.find(name).ok().and_then(|id| self.jobs.get(&id));
+        for (name, any) in spec.awaited() {
+            let sibling = positions
+                .get(&team::resolve(name, spec.team()))
+                .and_then(|all| {
+                    let (earlier, later) = all.split_at(all.partition_point(|other| *other < at));
+                    let next = later.iter().find(|other| **other != at);
+                    earlier.last().or(next).copied()
+                });
+            let existing = self
+                .find_awaited(spec, name)
+                .and_then(|id| self.jobs.get(&id));
             let (job, other, phase) = match (sibling, existing) {
                 (Some(sibling), _) => (ids[sibling], &specs[sibling], Phase::Active),
                 (None, Some(job)) => (job.id, &*job.spec, job.phase),
@@ -264,9 +263,9 @@ impl Jobs {
             }
         }
         let more_runs = added.saturating_sub(removed);
-        let owners: BTreeSet<&str> = jobs.iter().map(Job::owner).collect();
+        let owners: BTreeSet<_> = jobs.iter().map(Job::owner).collect();
         let mut owners = owners.into_iter();
-        owners.try_for_each(|owner| self.check_limits(owner, new_jobs, more_runs))
+        owners.try_for_each(|owner| self.check_limits(&owner, new_jobs, more_runs))
     }
 
     pub(super) fn require_enabled(&self) -> Result<(), Refusal> {
@@ -298,29 +297,6 @@ impl Jobs {
         self.enqueue(id);
         self.plan_start(id);
         self.wake_service(id);
-    }
-
-    /// Looks up a job by its ID, or the newest job with a name.
-    ///
-    /// # Errors
-    /// There is no such job.
-    pub fn find(&self, text: &str) -> Result<JobId, Refusal> {
-        let number = text.parse::<JobId>().ok();
-        let number = number.filter(|id| self.jobs.contains_key(id));
-        let id = number.or_else(|| self.names.get(text)?.last().copied());
-        id.ok_or_else(|| Refusal::Unknown(text.to_owned()))
-    }
-
-    /// Looks up the job that a change applies to. Unlike with [`Jobs::find`], the name of a
-    /// schedule means the schedule and not its latest run.
-    ///
-    /// # Errors
-    /// There is no such job.
-    pub fn find_to_change(&self, text: &str) -> Result<JobId, Refusal> {
-        match self.updatable_named(text) {
-            Some(job) => Ok(job.id),
-            None => self.find(text),
-        }
     }
 
     /// Returns the policy of the queue.

@@ -142,7 +142,11 @@ impl Jobs {
         if !job.stops_first() {
             return false;
         }
-        let namesakes = self.names.get(&job.spec.name).into_iter().flatten();
+        let namesakes = self
+            .names
+            .get(&job.spec.qualified_name())
+            .into_iter()
+            .flatten();
         let cancelled = namesakes.filter_map(|id| self.jobs.get(id));
         let cancelled = cancelled.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
         let surplus = job.surplus_runs().flat_map(|(_, run)| run.tasks());

@@ -115,6 +115,8 @@ pub(crate) struct SpecRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     role: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
+    team: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     secrets: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "is_default")]
     image_secret: Option<String>,
@@ -266,6 +268,7 @@ impl Stored for Arc<Spec> {
             every_agent: spec.every_agent,
             fetch_sha256,
             role: spec.role,
+            team: spec.team,
             secrets: spec.secrets,
             image_secret: spec.image_secret,
             text_files,
@@ -331,6 +334,7 @@ impl Stored for Arc<Spec> {
             one_per_agent: record.one_per_agent,
             every_agent: record.every_agent,
             role: record.role,
+            team: record.team,
             secrets: record.secrets,
             image_secret: record.image_secret,
             files: load_files(record.text_files, record.secret_files),

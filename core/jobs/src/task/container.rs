@@ -37,7 +37,7 @@ pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> 
     if let Some(image) = image {
         image.cached = spec.force_pull.then_some(false);
         if let Some(docker) = &mut image.docker {
-            docker.config = spec.image_secret.as_deref().map(reference);
+            docker.config = spec.image_secret.as_deref().map(|it| reference(spec, it));
         }
     }
     if spec.image_user {
@@ -46,7 +46,7 @@ pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> 
     let files = spec
         .files
         .iter()
-        .map(|(path, contents)| file(path, contents));
+        .map(|(path, contents)| file(spec, path, contents));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
     info.network_infos
         .extend(spec.own_network().map(|name| network(spec, name, ports)));
@@ -75,7 +75,7 @@ pub(super) fn secret_variables(spec: &Spec) -> impl Iterator<Item = Variable> {
     spec.secrets.iter().map(|(name, secret)| Variable {
         name: name.clone(),
         r#type: Some(variable::Type::Secret as i32),
-        secret: Some(reference(secret)),
+        secret: Some(reference(spec, secret)),
         value: None,
     })
 }
@@ -88,8 +88,8 @@ pub(super) fn inner_port(spec: &Spec, (name, number): &(Option<String>, u64)) ->
     })
 }
 
-fn reference(name: &str) -> Secret {
-    let name = name.to_owned();
+fn reference(spec: &Spec, name: &str) -> Secret {
+    let name = spec.qualified_secret(name);
     Secret {
         r#type: Some(secret::Type::Reference as i32),
         reference: Some(secret::Reference { name, key: None }),
@@ -99,9 +99,9 @@ fn reference(name: &str) -> Secret {
 
 /// Builds the volume for a file. Inline text is passed as a secret by value, which is the only way
 /// to pass a file in Mesos' API.
-fn file(path: &str, contents: &File) -> v1::Volume {
+fn file(spec: &Spec, path: &str, contents: &File) -> v1::Volume {
     let secret = match contents {
-        File::Secret(name) => reference(name),
+        File::Secret(name) => reference(spec, name),
         File::Text(text) => Secret {
             r#type: Some(secret::Type::Value as i32),
             value: Some(secret::Value {

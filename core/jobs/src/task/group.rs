@@ -82,6 +82,7 @@ pub(crate) fn launch(
                 spec.preemptible
                     .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
             )
+            .chain(super::team_label(spec))
             .collect();
         tasks.push(TaskInfo {
             name: format!("{}.{}", spec.name, sidecar.name),
@@ -112,7 +113,7 @@ pub(crate) fn launch(
         resources: [shared.to_protos(), volumes].concat(),
         container: network(spec, &ports),
         labels: Some(Labels {
-            labels: vec![order],
+            labels: [order].into_iter().chain(super::team_label(spec)).collect(),
         }),
         ..ExecutorInfo::default()
     };

@@ -54,7 +54,7 @@ pub(crate) fn take(
     let mut taken = Taken::default();
     for (volume, name, size) in spec.persistent_volumes() {
         let find = |resources: &Resources| {
-            let mut volumes = of_instance(resources, role, &spec.name, index);
+            let mut volumes = of_instance(resources, role, &spec.qualified_name(), index);
             volumes.find_map(|(found, entry)| (found == name).then(|| entry.clone()))
         };
         let (mut resource, is_new) = match (find(vacant), find(existing)) {
@@ -74,7 +74,7 @@ pub(crate) fn take(
         };
         let disk = resource.disk.get_or_insert_default();
         disk.persistence.get_or_insert_with(|| Persistence {
-            id: id_prefix(&spec.name, index) + name,
+            id: id_prefix(&spec.qualified_name(), index) + name,
             principal: None,
         });
         disk.volume = Some(v1::Volume {

@@ -56,6 +56,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("spread", r#""rack""#, r#"" ""#, &[]),
     ("one_per_agent", "true", ANY, &[Replaces]),
     ("every_agent", "true", "true", &[Replaces]),
+    ("team", r#""shop""#, r#""Shop""#, &[Replaces, Sidecar]),
     ("role", r#""ml""#, r#""..""#, &[Replaces]),
     ("secrets", r#"{"A":"b"}"#, r#"{"A":".."}"#, &[Replaces, Secret]),
     ("image_secret", r#""b""#, r#""..""#, &[Replaces, Sidecar, Secret]),

@@ -1,0 +1,77 @@
+//! Finds jobs by ID or by qualified name. Each team has its own names.
+
+use caprock_model::team;
+
+use super::{Jobs, Refusal};
+use crate::job::{Job, JobId};
+use crate::spec::Spec;
+
+impl Jobs {
+    /// Looks up a job by its ID, or the newest job with a qualified name.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn find(&self, text: &str) -> Result<JobId, Refusal> {
+        let id = self.find_where(text, |_| true);
+        id.ok_or_else(|| Refusal::Unknown(text.to_owned()))
+    }
+
+    /// Works like [`Jobs::find`] among some jobs, such as those of one user.
+    pub fn find_where(&self, text: &str, fits: impl Fn(&Spec) -> bool) -> Option<JobId> {
+        let named = self.names.get(text).into_iter().flatten().rev().copied();
+        let mut ids = text.parse().ok().into_iter().chain(named);
+        ids.find(|id| self.spec(*id).is_some_and(&fits))
+    }
+
+    /// Looks up the job that a change applies to. Unlike with [`Jobs::find`], the name of a
+    /// schedule means the schedule and not its latest run.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn find_to_change(&self, text: &str) -> Result<JobId, Refusal> {
+        let id = self.find_to_change_where(text, |_| true);
+        id.ok_or_else(|| Refusal::Unknown(text.to_owned()))
+    }
+
+    /// Works like [`Jobs::find_to_change`] among some jobs.
+    pub fn find_to_change_where(&self, text: &str, fits: impl Fn(&Spec) -> bool) -> Option<JobId> {
+        match self.updatable_named(text).filter(|job| fits(&job.spec)) {
+            Some(job) => Some(job.id),
+            None => self.find_where(text, fits),
+        }
+    }
+
+    /// Looks up an existing job that `after` names. All users of the default team share its names,
+    /// so their own jobs come first there.
+    pub fn find_awaited(&self, waiting: &Spec, text: &str) -> Option<JobId> {
+        let name = match text.parse::<JobId>() {
+            Ok(_) => text.to_owned(),
+            Err(_) => team::resolve(text, waiting.team()),
+        };
+        let own = self.find_where(&name, |it| it.team().is_some() || it.user == waiting.user);
+        own.or_else(|| self.find(&name).ok())
+    }
+
+    /// Returns the current definition of a job.
+    pub fn spec(&self, id: JobId) -> Option<&Spec> {
+        self.jobs.get(&id).map(|job| &*job.spec)
+    }
+
+    /// Returns the definition of the service or schedule that a submission would update.
+    pub fn spec_replaced_by(&self, spec: &Spec) -> Option<&Spec> {
+        let job = self.updatable_named(&spec.qualified_name());
+        job.map(|job| &*job.spec)
+    }
+
+    /// Returns one of a team's unfinished jobs.
+    pub fn unfinished_of_team(&self, team: &str) -> Option<JobId> {
+        let mut unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
+        let job = unfinished.find(|job| job.spec.team() == Some(team));
+        job.map(|job| job.id)
+    }
+
+    pub(super) fn updatable_named(&self, qualified_name: &str) -> Option<&Job> {
+        let job = self.jobs.get(self.updatable.get(qualified_name)?);
+        job.filter(|job| job.is_updatable())
+    }
+}
