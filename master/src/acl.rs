@@ -2,21 +2,46 @@
 //! agents (Mesos: src/authorizer/local/authorizer.cpp).
 
 mod agents;
+mod audience;
 mod changes;
+pub mod frameworks;
 mod operations;
+pub mod owners;
 mod secrets;
+pub mod selection;
 mod users;
+mod viewer;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
 use caprock_auth::acl::{self, Action, BadAcls, Common};
 use serde::Deserialize;
 
-pub use users::Viewer;
+use crate::published::Published;
+pub use audience::Audience;
+pub use selection::Selection;
+pub use viewer::Viewer;
 
-/// The ACLs of a master. If no ACLs are configured, everything is allowed.
+/// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,
+/// everything is allowed.
 #[derive(Debug, Default, Deserialize)]
-#[serde(transparent)]
+#[serde(from = "Common")]
 pub struct Acls {
-    pub common: Common,
+    file: ArcSwap<Common>,
+    reloads: AtomicU64,
+    published: Option<Arc<Published>>,
+}
+
+impl From<Common> for Acls {
+    fn from(file: Common) -> Self {
+        let file = ArcSwap::from_pointee(file);
+        Self {
+            file,
+            ..Self::default()
+        }
+    }
 }
 
 impl Acls {
@@ -25,19 +50,32 @@ impl Acls {
         acl::read(value)
     }
 
-    /// Returns whether this principal may subscribe a framework in this role.
-    pub fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
-        self.allows(Action::RegisterFrameworks, principal, Some(role))
+    /// Takes the teams from this registry.
+    #[must_use]
+    pub fn with_teams_of(self, published: &Arc<Published>) -> Self {
+        let published = Some(Arc::clone(published));
+        Self { published, ..self }
     }
 
-    /// Returns whether this principal may tear down a framework of the principal `owner`.
-    pub fn may_teardown(&self, principal: Option<&str>, owner: Option<&str>) -> bool {
-        self.allows(Action::TeardownFrameworks, principal, owner)
+    /// Replaces the file.
+    pub fn set_file(&self, file: Common) {
+        self.file.store(Arc::new(file));
+        self.reloads.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns whether this principal may set the weight of a role.
-    pub fn may_update_weight(&self, principal: Option<&str>, role: &str) -> bool {
-        self.allows(Action::UpdateWeights, principal, Some(role))
+    /// Returns how often the file was replaced, which outdates cached responses.
+    pub fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::SeqCst)
+    }
+
+    /// Returns the current rules. Keep them for one request only, because they do not follow later
+    /// changes.
+    pub fn common(&self) -> Common {
+        let file = self.file.load();
+        match &self.published {
+            Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
+            None => Common::clone(&file),
+        }
     }
 
     /// Returns whether this principal may see the quota of a role.
@@ -45,19 +83,27 @@ impl Acls {
         self.allows(Action::GetQuotas, principal, Some(role))
     }
 
-    /// Returns whether this principal may set or remove the quota of a role.
-    pub fn may_update_quota(&self, principal: Option<&str>, role: &str) -> bool {
-        self.allows(Action::UpdateQuotas, principal, Some(role))
-    }
-
     fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
-        self.common.allows(action, principal, object)
+        self.common().allows(action, principal, object)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use caprock_auth::acl::Owner;
+    use caprock_proto::mesos::v1::FrameworkInfo;
+
     use super::*;
+
+    impl Acls {
+        fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
+            self.allows(Action::RegisterFrameworks, principal, Some(role))
+        }
+
+        fn may_update_quota(&self, principal: Option<&str>, role: &str) -> bool {
+            self.allows(Action::UpdateQuotas, principal, Some(role))
+        }
+    }
 
     fn acls() -> Acls {
         serde_json::from_str(
@@ -81,15 +127,20 @@ mod tests {
         assert!(!acls.may_register(Some("bob"), "eng"));
         assert!(!acls.may_register(Some("bob"), "engine"));
         assert!(!acls.may_register(None, "qa"));
-        assert!(acls.may_teardown(Some("alice"), Some("bob")));
-        assert!(!acls.may_teardown(Some("bob"), Some("bob")));
+        let of_bob = FrameworkInfo {
+            principal: Some("bob".to_owned()),
+            ..FrameworkInfo::default()
+        };
+        assert!(acls.may_teardown(Some("alice"), &of_bob));
+        assert!(!acls.may_teardown(Some("bob"), &of_bob));
     }
 
     #[test]
     fn principal_that_may_run_no_framework_may_run_no_job() {
         let acls = acls();
-        assert!(acls.may_run_job(Some("bob"), "root"));
-        assert!(!acls.may_run_job(Some("eve"), "root"));
+        let (team, user) = (None, "root");
+        assert!(acls.may_run_job(Some("bob"), Owner { team, user }));
+        assert!(!acls.may_run_job(Some("eve"), Owner { team, user }));
     }
 
     #[test]
@@ -107,9 +158,9 @@ mod tests {
         assert!(!acls.may_update_quota(Some("alice"), "ops"));
         assert!(!acls.may_get_quota(Some("alice"), "eng"));
         assert!(acls.may_get_quota(Some("alice"), "ops"));
-        assert!(!acls.common.may_view_role(Some("bob"), "eng"));
-        assert!(acls.common.may_view_role(Some("alice"), "eng"));
-        assert!(!acls.may_update_weight(None, "eng"));
+        assert!(!acls.common().may_view_role(Some("bob"), "eng"));
+        assert!(acls.common().may_view_role(Some("alice"), "eng"));
+        assert!(!acls.allows(Action::UpdateWeights, None, Some("eng")));
     }
 
     #[test]

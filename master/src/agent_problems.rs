@@ -57,13 +57,13 @@ pub(crate) fn handle(
     parts: &Parts,
 ) -> Reply {
     let (registry, view) = (published.registry(), published.view());
-    let is_visible = |it: &Volume| acls.common.may_view_role(principal, &it.role);
+    let is_visible = |it: &Volume| acls.common().may_view_role(principal, &it.role);
     let rows = registry.agents().filter_map(|agent| {
         let mut row = problems_of(agent, &view)?;
         row.unclaimed_volumes.retain(is_visible);
         row.unreachable_volumes.retain(is_visible);
         row.unusable_volumes
-            .retain(|it| acls.common.may_view_role(principal, &it.role));
+            .retain(|it| acls.common().may_view_role(principal, &it.role));
         let volumes = row.unclaimed_volumes.len()
             + row.unreachable_volumes.len()
             + row.unusable_volumes.len();

@@ -1,7 +1,7 @@
 //! Carries out a request to one of Caprock's own routes at most once.
 //!
-//! An idempotency key belongs to one principal, method and path. The log entry that carries out the
-//! request also carries a receipt with a digest of its body and with its response. A retry gets
+//! An idempotency key belongs to one principal, method, path and team. The entry that carries out
+//! the request also carries a receipt with a digest of its body and with its response. A retry gets
 //! that response, at any later leader, and another body under the same key is rejected. The leader
 //! applies the same rules to operator calls.
 
@@ -53,6 +53,9 @@ impl Claim {
             return Ok(None);
         };
         let path = route::normalize(parts.uri.path())?;
+        let query = caprock_http::query::parse(parts.uri.query().unwrap_or_default());
+        // The same path names another object in each team.
+        let path = caprock_model::team::qualify(&path, query.get("team").map(String::as_str));
         let scope = [principal.unwrap_or_default(), parts.method.as_str(), &path];
         let scope = request_digest(&scope.map(str::as_bytes));
         let key = format!("/request/{scope:x}/{key}");

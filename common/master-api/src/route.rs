@@ -54,6 +54,7 @@ pub enum Endpoint {
     Services,
     JobPlan,
     Secrets,
+    Teams,
     Audit,
     Clients,
     Events,

@@ -122,6 +122,16 @@ pub const ROUTES: &[Route] = &[
     leader(PUT, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]), "Set a secret"),
     leader(DELETE, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]),
         "Delete a secret"),
+    leader(GET, "/teams", E::Teams, Query, Filter(&[ManageTeams, ViewTasks]),
+        "List teams. Members see their own"),
+    leader(POST, "/teams", E::Teams, Jobs, Require(ManageTeams), "Create a team"),
+    leader(PUT, "/teams/{team}", E::Teams, Jobs, Require(ManageTeams),
+        "Set the roles and users of a team"),
+    leader(DELETE, "/teams/{team}", E::Teams, Jobs, Require(ManageTeams), "Delete a team"),
+    leader(PUT, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
+        "Add a member, or set its permissions. The team's administrators may too"),
+    leader(DELETE, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
+        "Remove a member. The team's administrators may too"),
 
     leader(ANY, "/state", E::State, ReadOnly,
         Filter(&[ViewFrameworks, ViewTasks, ViewExecutors, ViewFlags]), "State of the cluster"),
@@ -266,7 +276,7 @@ const FORWARDERS: &[Role] = &[Role::Master, Role::Gateway];
 const AGENTS: &[Role] = &[Role::Agent];
 const OPERATORS: &[Role] = &[Role::Operator, Role::Master];
 
-/// gRPC methods.
+/// gRPC methods. Those that an operator may call also accept a password instead of a certificate.
 #[rustfmt::skip]
 pub const GRPC: &[Grpc] = &[
     grpc("/caprock.raft.Raft/Append", MASTERS, Public, Open),
@@ -286,6 +296,10 @@ pub const GRPC: &[Grpc] = &[
 
     // Each call of a batch is then checked like a forwarded HTTP request.
     grpc("/caprock.gateway.Forwarding/Forward", FORWARDERS, Public, Open),
+
+    grpc("/caprock.access.Access/Teams", AGENTS, Public, PerObject(&[RegisterAgents])),
+    grpc("/caprock.access.Access/RecordSession", &[Role::Agent, Role::Master], Public,
+        PerObject(&[RegisterAgents])),
 
     grpc("/caprock.secrets.Secrets/Resolve", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),

@@ -2,57 +2,65 @@
 //! weights_handler.cpp). An entry for agents or machines applies to all of them.
 
 use caprock_auth::acl::Action;
-use caprock_model::FrameworkId;
+use caprock_auth::policy::Denied;
+use caprock_model::{FrameworkId, team};
 use caprock_proto::call::OperatorChange;
 use caprock_registry::Registry;
 
 use super::Acls;
 
 impl Acls {
-    /// Returns whether this principal may make the change.
-    pub fn may_change(
+    /// Checks that this principal may make the change.
+    pub fn check_change(
         &self,
         principal: Option<&str>,
         change: &OperatorChange,
         registry: &Registry,
-    ) -> bool {
+    ) -> Result<(), Denied> {
         use OperatorChange as C;
 
-        let may = |action| self.allows(action, principal, None);
-        let may_update_quota = |role: &str| self.may_update_quota(principal, role);
+        let require = |action, object: Option<&str>| match self.allows(action, principal, object) {
+            true => Ok(()),
+            false => Err(Denied::new(principal, action)),
+        };
+        let may = |action| require(action, None);
+        let quota = |role: &str| require(Action::UpdateQuotas, Some(role));
         let operations = self.operations(principal);
         match change {
             C::UpdateWeights(call) => {
-                let mut infos = call.weight_infos.iter();
-                infos.all(|info| self.may_update_weight(principal, info.role().trim()))
+                let mut roles = call.weight_infos.iter().map(|info| info.role().trim());
+                roles.try_for_each(|role| require(Action::UpdateWeights, Some(role)))
             }
-            C::UpdateQuota(call) => {
-                let mut configs = call.quota_configs.iter();
-                configs.all(|config| may_update_quota(&config.role))
-            }
-            C::SetQuota(call) => may_update_quota(call.quota_request.role()),
-            C::RemoveQuota(call) => may_update_quota(&call.role),
+            C::UpdateQuota(call) => call.quota_configs.iter().try_for_each(|it| quota(&it.role)),
+            C::SetQuota(call) => quota(call.quota_request.role()),
+            C::RemoveQuota(call) => quota(&call.role),
             C::ReserveResources(call) => {
-                operations.may_reserve(&call.resources) && operations.may_unreserve(&call.source)
+                operations.reserve_as_operator(&call.resources)?;
+                operations.unreserve(&call.source)
             }
-            C::UnreserveResources(call) => operations.may_unreserve(&call.resources),
-            C::CreateVolumes(call) => operations.may_create(&call.volumes),
-            C::DestroyVolumes(call) => operations.may_destroy(&call.volumes),
-            C::GrowVolume(call) => operations.may_resize(&call.volume),
-            C::ShrinkVolume(call) => operations.may_resize(&call.volume),
+            C::UnreserveResources(call) => operations.unreserve(&call.resources),
+            C::CreateVolumes(call) => operations.create(&call.volumes),
+            C::DestroyVolumes(call) => operations.destroy(&call.volumes),
+            C::GrowVolume(call) => operations.resize(&call.volume),
+            C::ShrinkVolume(call) => operations.resize(&call.volume),
             C::UpdateMaintenanceSchedule(_) => may(Action::UpdateMaintenanceSchedules),
             C::StartMaintenance(_) => may(Action::StartMaintenances),
             C::StopMaintenance(_) => may(Action::StopMaintenances),
-            C::DrainAgent(call) => {
-                may(Action::DrainAgents) && (!call.mark_gone() || may(Action::MarkAgentsGone))
+            C::DrainAgent(call) if call.mark_gone() => {
+                may(Action::DrainAgents).and_then(|()| may(Action::MarkAgentsGone))
             }
+            C::DrainAgent(_) => may(Action::DrainAgents),
             C::DeactivateAgent(_) => may(Action::DeactivateAgents),
             C::ReactivateAgent(_) => may(Action::ReactivateAgents),
             C::MarkAgentGone(_) => may(Action::MarkAgentsGone),
             C::Teardown(call) => {
                 let framework = registry.framework(&FrameworkId::from(&call.framework_id));
-                framework
-                    .is_some_and(|it| self.may_teardown(principal, it.info.principal.as_deref()))
+                let info = framework.map(|it| &*it.info);
+                let is_allowed = info.is_some_and(|info| self.may_teardown(principal, info));
+                let team = info.and_then(team::of_framework);
+                is_allowed
+                    .then_some(())
+                    .ok_or_else(|| Denied::in_team(principal, Action::TeardownFrameworks, team))
             }
         }
     }
@@ -83,12 +91,21 @@ mod tests {
                 ..call::DrainAgent::default()
             })
         };
-        assert!(acls.may_change(Some("alice"), &drain(true), &registry));
-        assert!(acls.may_change(Some("bob"), &drain(false), &registry));
-        assert!(!acls.may_change(Some("bob"), &drain(true), &registry));
-        assert!(!acls.may_change(None, &drain(false), &registry));
+        assert!(
+            acls.check_change(Some("alice"), &drain(true), &registry)
+                .is_ok()
+        );
+        assert!(
+            acls.check_change(Some("bob"), &drain(false), &registry)
+                .is_ok()
+        );
+        assert!(
+            acls.check_change(Some("bob"), &drain(true), &registry)
+                .is_err()
+        );
+        assert!(acls.check_change(None, &drain(false), &registry).is_err());
         let gone = OperatorChange::MarkAgentGone(call::MarkAgentGone::default());
-        assert!(!acls.may_change(Some("bob"), &gone, &registry));
-        assert!(Acls::default().may_change(None, &gone, &registry));
+        assert!(acls.check_change(Some("bob"), &gone, &registry).is_err());
+        assert!(Acls::default().check_change(None, &gone, &registry).is_ok());
     }
 }

@@ -1,32 +1,26 @@
 //! Authorizes reservations and persistent volumes.
 
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Common};
+use caprock_auth::policy::Denied;
 use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::Type;
 
 use super::Acls;
+use super::owners::{role_of, team_of_resource};
 
 /// The permissions of one principal.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct Operations<'a> {
-    acls: &'a Acls,
+    acls: Common,
     principal: Option<&'a str>,
 }
 
 impl Acls {
     /// Returns this principal's permissions for operations on resources.
     pub fn operations<'a>(&'a self, principal: Option<&'a str>) -> Operations<'a> {
-        let acls = self;
+        let acls = self.common();
         Operations { acls, principal }
-    }
-}
-
-/// Returns the role that a resource is reserved to, in either format.
-fn role_of(resource: &Resource) -> &str {
-    match resource.reservations.last() {
-        Some(last) => last.role(),
-        None => resource.role(),
     }
 }
 
@@ -44,37 +38,61 @@ fn creator_of(resource: &Resource) -> Option<&str> {
 }
 
 impl Operations<'_> {
-    fn allows(&self, action: Action, object: Option<&str>) -> bool {
-        self.acls.allows(action, self.principal, object)
+    /// Checks an action for each resource. `object` returns what the action's list names.
+    fn check(
+        &self,
+        action: Action,
+        resources: &[Resource],
+        object: fn(&Resource) -> Option<&str>,
+    ) -> Result<(), Denied> {
+        resources.iter().try_for_each(|resource| {
+            let team = team_of_resource(self.acls.teams(), resource);
+            // A volume's ID must not make it look like one of another team than its role's.
+            let of_role = self.acls.teams().of_role(role_of(resource));
+            let is_new = matches!(action, Action::ReserveResources | Action::CreateVolumes);
+            let allows =
+                |team| (self.acls).allows_in(action, self.principal, team, object(resource));
+            let mut teams = [team].into_iter().chain(is_new.then_some(of_role));
+            match teams.find(|team| !allows(*team)) {
+                Some(team) => Err(Denied::in_team(self.principal, action, team)),
+                None => Ok(()),
+            }
+        })
     }
 
-    /// Returns whether all of these resources may be reserved for the roles that they name.
-    pub fn may_reserve(&self, resources: &[Resource]) -> bool {
+    /// Checks that offered resources may be reserved for the roles that they name.
+    fn reserve(&self, resources: &[Resource]) -> Result<(), Denied> {
+        self.check(Action::ReserveResources, resources, |it| Some(role_of(it)))
+    }
+
+    /// Checks a reservation without an offer. No quota limits it, so a membership is not enough.
+    pub fn reserve_as_operator(&self, resources: &[Resource]) -> Result<(), Denied> {
+        let action = Action::ReserveResources;
         let mut roles = resources.iter().map(role_of);
-        roles.all(|role| self.allows(Action::ReserveResources, Some(role)))
+        let is_allowed = roles.all(|role| {
+            let team = self.acls.teams().of_role(role);
+            (self.acls).file_allows(action, self.principal, team, Some(role))
+        });
+        is_allowed
+            .then_some(())
+            .ok_or_else(|| Denied::new(self.principal, action))
     }
 
-    /// Returns whether the reservations of all of these resources may be removed.
-    pub fn may_unreserve(&self, resources: &[Resource]) -> bool {
-        let mut reservers = resources.iter().map(reserver_of);
-        reservers.all(|reserver| self.allows(Action::UnreserveResources, reserver))
+    pub fn unreserve(&self, resources: &[Resource]) -> Result<(), Denied> {
+        self.check(Action::UnreserveResources, resources, reserver_of)
     }
 
-    /// Returns whether all of these volumes may be created.
-    pub fn may_create(&self, volumes: &[Resource]) -> bool {
-        let mut roles = volumes.iter().map(role_of);
-        roles.all(|role| self.allows(Action::CreateVolumes, Some(role)))
+    pub fn create(&self, volumes: &[Resource]) -> Result<(), Denied> {
+        self.check(Action::CreateVolumes, volumes, |it| Some(role_of(it)))
     }
 
-    /// Returns whether all of these volumes may be destroyed.
-    pub fn may_destroy(&self, volumes: &[Resource]) -> bool {
-        let mut creators = volumes.iter().map(creator_of);
-        creators.all(|creator| self.allows(Action::DestroyVolumes, creator))
+    pub fn destroy(&self, volumes: &[Resource]) -> Result<(), Denied> {
+        self.check(Action::DestroyVolumes, volumes, creator_of)
     }
 
-    /// Returns whether the volume may grow or shrink.
-    pub fn may_resize(&self, volume: &Resource) -> bool {
-        self.allows(Action::ResizeVolumes, Some(role_of(volume)))
+    pub fn resize(&self, volume: &Resource) -> Result<(), Denied> {
+        let volumes = std::slice::from_ref(volume);
+        self.check(Action::ResizeVolumes, volumes, |it| Some(role_of(it)))
     }
 
     /// Returns why an operation of an ACCEPT is denied, if it is. Launches are checked elsewhere.
@@ -82,32 +100,33 @@ impl Operations<'_> {
         let (allowed, what) = match operation.r#type() {
             Type::Reserve => {
                 let reserve = operation.reserve.as_ref();
-                let allowed = reserve.is_none_or(|reserve| self.may_reserve(&reserve.resources));
+                let allowed =
+                    reserve.is_none_or(|reserve| self.reserve(&reserve.resources).is_ok());
                 (allowed, "reserve resources")
             }
             Type::Unreserve => {
                 let unreserve = operation.unreserve.as_ref();
-                let may = unreserve.is_none_or(|one| self.may_unreserve(&one.resources));
+                let may = unreserve.is_none_or(|one| self.unreserve(&one.resources).is_ok());
                 (may, "unreserve resources")
             }
             Type::Create => {
                 let create = operation.create.as_ref();
-                let allowed = create.is_none_or(|create| self.may_create(&create.volumes));
+                let allowed = create.is_none_or(|create| self.create(&create.volumes).is_ok());
                 (allowed, "create persistent volumes")
             }
             Type::Destroy => {
                 let destroy = operation.destroy.as_ref();
-                let allowed = destroy.is_none_or(|destroy| self.may_destroy(&destroy.volumes));
+                let allowed = destroy.is_none_or(|destroy| self.destroy(&destroy.volumes).is_ok());
                 (allowed, "destroy persistent volumes")
             }
             Type::GrowVolume => {
                 let grow = operation.grow_volume.as_ref();
-                let allowed = grow.is_none_or(|grow| self.may_resize(&grow.volume));
+                let allowed = grow.is_none_or(|grow| self.resize(&grow.volume).is_ok());
                 (allowed, "grow a volume")
             }
             Type::ShrinkVolume => {
                 let shrink = operation.shrink_volume.as_ref();
-                let allowed = shrink.is_none_or(|shrink| self.may_resize(&shrink.volume));
+                let allowed = shrink.is_none_or(|shrink| self.resize(&shrink.volume).is_ok());
                 (allowed, "shrink a volume")
             }
             Type::Unknown
@@ -150,15 +169,15 @@ mod tests {
         )
         .unwrap();
         let alice = acls.operations(Some("alice"));
-        assert!(alice.may_reserve(&reserved("eng", "alice")));
-        assert!(!alice.may_reserve(&reserved("ops", "alice")));
-        assert!(alice.may_unreserve(&reserved("ops", "bob")));
-        assert!(!alice.may_unreserve(&reserved("ops", "alice")));
+        assert!(alice.reserve(&reserved("eng", "alice")).is_ok());
+        assert!(alice.reserve(&reserved("ops", "alice")).is_err());
+        assert!(alice.unreserve(&reserved("ops", "bob")).is_ok());
+        assert!(alice.unreserve(&reserved("ops", "alice")).is_err());
         assert!(
-            !acls
-                .operations(Some("bob"))
-                .may_reserve(&reserved("eng", "bob"))
+            acls.operations(Some("bob"))
+                .reserve(&reserved("eng", "bob"))
+                .is_err()
         );
-        assert!(alice.may_create(&reserved("ops", "alice")), "no list");
+        assert!(alice.create(&reserved("ops", "alice")).is_ok(), "no list");
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use caprock_auth::acl::Action;
-use caprock_model::TaskId;
 use caprock_model::secrets::HasSecrets;
+use caprock_model::{TaskId, team};
+use caprock_proto::mesos::v1::Secret;
 use caprock_proto::mesos::v1::offer::Operation;
 
 use super::Acls;
@@ -20,25 +21,39 @@ impl Acls {
         self.allows(Action::ManageSecrets, principal, Some(name))
     }
 
-    /// Returns the tasks of an ACCEPT that refer to a secret which this principal may not use, and
-    /// why.
-    pub fn tasks_with_denied_secrets(
+    /// Makes the secrets of an ACCEPT refer to those of the framework's team. Returns the tasks
+    /// with a secret that this principal may not use there, and why.
+    pub fn resolve_secrets(
         &self,
         principal: Option<&str>,
-        operations: &[Operation],
+        team: Option<&str>,
+        operations: &mut [Operation],
     ) -> BTreeMap<TaskId, String> {
-        let mut denied = BTreeMap::new();
-        if self.common.allows_all(Action::UseSecrets, principal) {
-            return denied;
-        }
+        let (acls, mut denied) = (self.common(), BTreeMap::new());
+        let first_denied = |message: &mut dyn HasSecrets| {
+            let mut found = None;
+            message.visit_secrets(&mut |secret: &mut Secret| {
+                let Some(reference) = &mut secret.reference else {
+                    return;
+                };
+                reference.name = team::resolve(&reference.name, team);
+                let name = reference.name.as_str();
+                let is_allowed = team::split(name).1 == team
+                    && acls.allows(Action::UseSecrets, principal, Some(name));
+                if !is_allowed {
+                    found.get_or_insert_with(|| name.to_owned());
+                }
+            });
+            found
+        };
         for operation in operations {
-            let group = operation.launch_group.as_ref();
-            let shared = group.map(|group| group.executor.clone()).secret_names();
-            let alone = operation.launch.iter().flat_map(|it| &it.task_infos);
-            for task in alone.chain(group.iter().flat_map(|it| &it.task_group.tasks)) {
-                let own = task.clone().secret_names();
-                let mut names = own.iter().chain(&shared);
-                if let Some(name) = names.find(|name| !self.may_use_secret(principal, name)) {
+            let group = operation.launch_group.as_mut();
+            let shared = group.and_then(|group| first_denied(&mut group.executor));
+            let alone = operation.launch.iter_mut();
+            let alone = alone.flat_map(|it| &mut it.task_infos);
+            let grouped = operation.launch_group.iter_mut();
+            for task in alone.chain(grouped.flat_map(|it| &mut it.task_group.tasks)) {
+                if let Some(name) = first_denied(task).or_else(|| shared.clone()) {
                     let id = TaskId::from(&task.task_id);
                     let text = format!("Task '{id}' is not authorized to use the secret '{name}'");
                     denied.insert(id, text);
@@ -76,12 +91,13 @@ mod tests {
         for (operation, is_allowed) in [
             (alone("ann/db"), true),
             (alone("db"), false),
+            (alone("ann/db@shop"), false),
             (group("ann/db", "ann/db"), true),
             (group("db", "ann/db"), false),
             (group("ann/db", "db"), false),
         ] {
             let parsed = Operation::from_json(operation.to_string().as_bytes()).unwrap();
-            let denied = acls.tasks_with_denied_secrets(Some("ann"), &[parsed]);
+            let denied = acls.resolve_secrets(Some("ann"), None, &mut [parsed]);
             assert_eq!(denied.is_empty(), is_allowed, "{operation}");
         }
     }

@@ -1,13 +1,11 @@
-//! Authorizes running tasks as a user, and viewing a user's frameworks, tasks and executors.
+//! Authorizes running tasks and jobs as a user.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Common, Owner};
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
-use caprock_registry::{Executor, Framework, Task};
 
 use super::Acls;
 
@@ -16,9 +14,10 @@ impl Acls {
     pub fn denied_tasks(
         &self,
         principal: Option<&str>,
-        framework_user: &str,
+        framework: Owner<'_>,
         operations: &[Operation],
     ) -> BTreeMap<TaskId, String> {
+        let (acls, team) = (self.common(), framework.team);
         let launches = operations.iter().flat_map(|operation| &operation.launch);
         let groups = operations
             .iter()
@@ -30,13 +29,13 @@ impl Acls {
             tasks.map(move |task| (task, Some(&group.executor)))
         });
         let denied = alone.chain(grouped).filter_map(|(task, executor)| {
-            let inherited = executor.and_then(executor_user).unwrap_or(framework_user);
+            let inherited = executor.and_then(executor_user).unwrap_or(framework.user);
             // A custom executor runs its own command, whichever user its tasks name.
             let is_custom = executor.is_some_and(|executor| executor.command.is_some());
             let user = [user_of(task).unwrap_or(inherited)]
                 .into_iter()
                 .chain(is_custom.then_some(inherited))
-                .find(|user| !self.may_run_as(principal, user))?;
+                .find(|user| !may_run_as(&acls, principal, Owner { team, user }))?;
             let id = &task.task_id;
             let text = format!(
                 "Task '{}' is not authorized to launch as user '{user}'",
@@ -47,29 +46,37 @@ impl Acls {
         denied.collect()
     }
 
-    /// Returns whether this principal may run and change the jobs of a user. A file without
-    /// `run_tasks` may rely on `register_frameworks` to keep a principal from running anything.
-    pub fn may_run_job(&self, principal: Option<&str>, user: &str) -> bool {
-        let acls = &self.common;
-        self.may_run_as(principal, user)
-            && (acls.mentions(Action::RunTasks)
-                || acls.allows_some(Action::RegisterFrameworks, principal))
+    /// Returns whether this principal may submit a job with this owner.
+    pub fn may_run_job(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        let acls = self.common();
+        may_run_as(&acls, principal, owner) && may_use_jobs(&acls, principal, owner)
     }
 
-    /// Returns whether this principal may run tasks as a user. Agents also accept a user ID, so `0`
-    /// must not bypass an entry for `root`.
-    fn may_run_as(&self, principal: Option<&str>, user: &str) -> bool {
-        let allows = |user: &str| self.allows(Action::RunTasks, principal, Some(user));
-        allows(user) && (user != "0" || allows("root"))
+    /// Returns whether this principal may change and cancel the jobs of an owner. Members may do so
+    /// even if their team has lost the job's user.
+    pub fn may_change_job(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
+        is_submitter(&self.common(), principal, owner) || self.may_run_job(principal, owner)
     }
+}
 
-    /// Returns the principal's restrictions, or `None` if it may see everything.
-    pub fn viewer(self: &Arc<Self>, principal: Option<&str>) -> Option<Viewer> {
-        (!self.common.hides_nothing()).then(|| Viewer {
-            acls: Arc::clone(self),
-            principal: principal.map(str::to_owned),
-        })
-    }
+fn is_submitter(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
+    let permissions = principal.and_then(|it| acls.teams().permissions(owner.team, it));
+    permissions >= Action::RunTasks.needed_in_team()
+}
+
+/// A file without `run_tasks` may rely on `register_frameworks` to keep a principal from running
+/// anything.
+fn may_use_jobs(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
+    acls.mentions(Action::RunTasks)
+        || acls.allows_some(Action::RegisterFrameworks, principal)
+        || is_submitter(acls, principal, owner)
+}
+
+/// Returns whether this principal may run tasks as a user. Agents also accept a user ID, so `0`
+/// must not bypass an entry for `root`.
+fn may_run_as(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
+    let allows = |user| acls.allows_start(Action::RunTasks, principal, Owner { user, ..owner });
+    allows(owner.user) && (owner.user != "0" || allows("root"))
 }
 
 /// Returns the user that the task itself specifies, if any.
@@ -85,46 +92,18 @@ fn executor_user(info: &ExecutorInfo) -> Option<&str> {
     info.command.as_ref()?.user.as_deref()
 }
 
-/// A reader from whom the ACLs hide something.
-#[derive(Debug, Clone)]
-pub struct Viewer {
-    acls: Arc<Acls>,
-    principal: Option<String>,
-}
-
-impl Viewer {
-    fn principal(&self) -> Option<&str> {
-        self.principal.as_deref()
-    }
-
-    /// Returns whether the reader may see a framework at all.
-    pub fn sees_framework(&self, framework: &Framework) -> bool {
-        let user = &framework.info.user;
-        self.acls.common.may_view_framework(self.principal(), user)
-    }
-
-    /// Returns whether the reader may see a task of a framework that it sees.
-    pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
-        let user = task.info.user();
-        let user = user.as_ref().unwrap_or(&framework.info.user);
-        self.acls.common.may_view_task(self.principal(), user)
-    }
-
-    /// Returns whether the reader may see an executor of a framework that it sees.
-    pub fn sees_executor(&self, framework: &Framework, executor: &Executor) -> bool {
-        let user = executor_user(&executor.info).unwrap_or(&framework.info.user);
-        self.acls.common.may_view_executor(self.principal(), user)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use caprock_proto::MesosMessage;
 
     use super::*;
 
-    fn acls(json: &str) -> Arc<Acls> {
-        Arc::new(serde_json::from_str(json).unwrap())
+    fn acls(json: &str) -> Acls {
+        serde_json::from_str(json).unwrap()
+    }
+
+    fn of_user(user: &str) -> Owner<'_> {
+        Owner { team: None, user }
     }
 
     #[test]
@@ -153,7 +132,7 @@ mod tests {
         for kind in ["LAUNCH", "LAUNCH_GROUP"] {
             let denied = |principal: &str, user: &str| {
                 let operations = [operation(kind, user)];
-                acls.denied_tasks(Some(principal), "root", &operations)
+                acls.denied_tasks(Some(principal), of_user("root"), &operations)
                     .len()
             };
             assert_eq!(denied("ops", ""), 0);
@@ -185,7 +164,7 @@ mod tests {
                 "agent_id":{{"value":"a"}},"command":{task}}}]}}}}}}"#
             );
             let operations = [Operation::from_json(json.as_bytes()).unwrap()];
-            let denied = acls.denied_tasks(Some("ann"), framework, &operations);
+            let denied = acls.denied_tasks(Some("ann"), of_user(framework), &operations);
             assert_eq!(denied.is_empty(), is_allowed, "{framework}: {json}");
         }
     }
@@ -194,15 +173,7 @@ mod tests {
     fn user_id_zero_counts_as_root() {
         let acls =
             acls(r#"{"run_tasks":[{"principals":{"type":"NONE"},"users":{"values":["root"]}}]}"#);
-        assert!(acls.may_run_job(None, "nobody"));
-        assert!(!acls.may_run_job(None, "0"));
-    }
-
-    #[test]
-    fn without_lists_nothing_is_hidden() {
-        assert!(acls("{}").viewer(Some("a")).is_none());
-        assert!(acls(r#"{"permissive":false}"#).viewer(None).is_some());
-        let some = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
-        assert!(acls(some).viewer(None).is_some());
+        assert!(acls.may_run_job(None, of_user("nobody")));
+        assert!(!acls.may_run_job(None, of_user("0")));
     }
 }

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use caprock_auth::acl::permissions_name;
 use caprock_model::Resources;
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{AgentDescription, IdentityRole, Launch};
+use caprock_proto::caprock::registry::{
+    AgentDescription, ChangeTeam, IdentityRole, Launch, TeamSettings,
+};
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{FrameworkInfo, MachineId, Resource, WeightInfo, value};
@@ -26,7 +29,9 @@ pub enum Kind {
     Quota,
     Reservation,
     Secret,
+    Session,
     Task,
+    Team,
     Token,
     Volume,
     Weight,
@@ -121,6 +126,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             (Kind::Secret, format!("set {}", list(names)))
         }
         Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
+        Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
         Command::Import(it) if !it.incomplete && it.agents.len() + it.frameworks.len() == 0 => (
             Kind::Migration,
             format!("completed the import from {}", it.source),
@@ -149,6 +155,28 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         | Command::ResealSecrets(_)
         | Command::WriteJobs(_) => return Vec::new(),
     }]
+}
+
+fn team_change(call: &ChangeTeam) -> String {
+    use caprock_proto::caprock::registry::change_team::Change as C;
+
+    let team = &call.name;
+    let settings = |verb: &str, it: &TeamSettings| {
+        let lists = [("roles", &it.roles), ("users", &it.users)];
+        let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
+        let lists = lists.map(|(name, items)| format!("; {name} {}", items.join(", ")));
+        format!("{verb} {team}{}", lists.collect::<String>())
+    };
+    match &call.change {
+        Some(C::Create(it)) => settings("created", it),
+        Some(C::Update(it)) => settings("updated", it),
+        Some(C::PutMember(it)) => {
+            let permissions = permissions_name(it.permissions());
+            format!("added {} to {team} as {permissions}", it.principal)
+        }
+        Some(C::RemoveMember(principal)) => format!("removed {principal} from {team}"),
+        Some(C::Delete(_)) | None => format!("deleted {team}"),
+    }
 }
 
 fn list<T: ToString>(items: impl Iterator<Item = T>) -> String {

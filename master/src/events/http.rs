@@ -79,7 +79,8 @@ fn encode(page: &Page) -> String {
 }
 
 fn read(timeline: &Timeline, principal: Option<&str>, query: &Query) -> Page {
-    let reader = Reader::new(&timeline.acls.common, principal);
+    let acls = timeline.acls.common();
+    let reader = Reader::new(&acls, principal);
     Page {
         epoch: timeline.store.epoch(),
         member: timeline.member.id,

@@ -26,7 +26,8 @@ pub(crate) fn annotate(registry: &Registry, records: &[Record], audit: &mut Vec<
 
 fn about(id: JobId, label: &Label, notice: Notice) -> Notice {
     let notice = notice.with("job_id", &id).with("job", &label.name);
-    notice.with("user", &label.user)
+    let team = label.team.as_deref().unwrap_or_default();
+    notice.with("user", &label.user).with("team", team)
 }
 
 /// Adds the job's name to a text such as "scaled 7 to 3", in which the first number is the job. A

@@ -65,6 +65,10 @@ impl Notice {
         self.with("framework_id", id)
             .with("framework", &info.name)
             .with("framework_user", &info.user)
+            .with(
+                "team",
+                caprock_model::team::of_framework(info).unwrap_or_default(),
+            )
     }
 
     pub fn stored_as(self, history: &'static str) -> Self {

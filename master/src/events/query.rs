@@ -31,7 +31,7 @@ pub(super) enum InvalidQuery {
     },
     #[error(
         "Unknown parameter '{0}': expecting after, before, since, until, kind, severity, agent, \
-         framework, task, job, search, limit, epoch or follow"
+         framework, task, job, team, search, limit, epoch or follow"
     )]
     Unknown(String),
     #[error("'follow' cannot be combined with 'before' or 'until'")]
@@ -49,6 +49,8 @@ pub(super) struct Query {
     kinds: Vec<String>,
     severity: Severity,
     objects: Vec<([&'static str; 2], String)>,
+    /// Omits the events of other teams' jobs, frameworks and tasks.
+    team: Option<String>,
     /// The search text, in lower case.
     search: Option<String>,
     limit: Option<usize>,
@@ -91,6 +93,7 @@ impl Query {
                     let severity = Severity::from_str(&value, true);
                     query.severity = severity.map_err(|_| invalid("info, warning or error"))?;
                 }
+                "team" => query.team = Some(value),
                 "search" => query.search = Some(value.to_lowercase()),
                 "follow" => query.follow = !matches!(value.as_str(), "false" | "0"),
                 // This parameter has no effect, because every member answers from its own copy.
@@ -124,12 +127,17 @@ impl Query {
             let contains = |text: &str| text.to_lowercase().contains(word);
             contains(&event.message()) || event.values().any(|value| contains(value))
         };
+        let is_of_team = |team: &String| match event.attribute("team") {
+            Some(owner) => owner == team,
+            None => team == caprock_model::team::DEFAULT || event.attribute("user").is_none(),
+        };
         self.before.is_none_or(|before| record.index < before)
             && self.since_ms.is_none_or(|since| record.time_ms >= since)
             && self.until_ms.is_none_or(|until| record.time_ms <= until)
             && self.wants_kind(event)
             && event.severity() >= self.severity
             && self.objects.iter().all(is_about)
+            && self.team.as_ref().is_none_or(is_of_team)
             && self.search.as_ref().is_none_or(mentions)
     }
 

@@ -1,7 +1,7 @@
 //! Decides which events a caller may see. An event is visible to callers who may see its object. An
 //! event that names no user is visible only to callers who may read the audit trail.
 
-use caprock_auth::acl::{Action, Common};
+use caprock_auth::acl::{Action, Common, Owner};
 
 use super::page::Stored;
 
@@ -34,7 +34,10 @@ impl<'a> Reader<'a> {
             return true;
         }
         let allows = |action, attribute| match event.attribute(attribute) {
-            Some(user) => self.acls.allows(action, self.principal, Some(user)),
+            Some(user) => {
+                let team = event.attribute("team");
+                (self.acls).allows_on(action, self.principal, Owner { team, user })
+            }
             None => self.sees_all_tasks,
         };
         let sees_framework = || allows(Action::ViewFrameworks, "framework_user");

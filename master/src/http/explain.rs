@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_auth::acl::Action;
+use caprock_auth::policy::Denied;
 use caprock_explain::answer::FrameworkAnswer;
 use caprock_explain::simulate::Start;
 use caprock_explain::{Answer, ClusterView, Question, explain, explain_task, simulate};
@@ -86,7 +88,7 @@ struct Visible<'a> {
 
 impl Visible<'_> {
     fn role(&self, role: &str) -> bool {
-        self.acls.common.may_view_role(self.principal, role)
+        self.acls.common().may_view_role(self.principal, role)
     }
 
     fn known_framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
@@ -182,10 +184,14 @@ fn task(
 
 /// Omits the roles and frameworks that the caller may not see.
 fn hide(answer: &mut Answer, visible: &Visible<'_>) -> Result<(), Box<Reply>> {
-    let refused = || Err(Box::new(reply::status_line(StatusCode::FORBIDDEN)));
+    let refused = |role: &str| {
+        let acls = visible.acls.common();
+        let team = acls.teams().of_role(role);
+        Err(Denied::in_team(visible.principal, Action::ViewRoles, team).into())
+    };
     match answer {
-        Answer::Role(answer) if !visible.role(&answer.role) => return refused(),
-        Answer::Task(answer) if !visible.role(&answer.role) => return refused(),
+        Answer::Role(answer) if !visible.role(&answer.role) => return refused(&answer.role),
+        Answer::Task(answer) if !visible.role(&answer.role) => return refused(&answer.role),
         Answer::Role(answer) => {
             let frameworks = &mut answer.frameworks;
             frameworks.retain(|line| visible.framework(&line.framework_id));

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::answer;
 use crate::acl::Acls;
+use crate::acl::owners::TaskOwner;
 use crate::driver::{Answer, DriverHandle};
 use crate::events::Notice;
 use crate::published::Published;
@@ -74,9 +75,12 @@ fn admit(
             task.or_else(|| completed.find(|it| it.id == id))?,
         ))
     });
-    let acls = &acls.common;
+    let acls = &acls.common();
     let forbidden = || {
-        let text = format!("Not authorized to kill task {id}: it needs kill_nested_containers");
+        let text = format!(
+            "Not authorized to kill task {id}: it needs kill_nested_containers, or the permissions \
+             'submitter' in the task's team"
+        );
         Err((StatusCode::FORBIDDEN, text))
     };
     let Some((framework, task)) = found else {
@@ -87,9 +91,9 @@ fn admit(
         let text = format!("Framework {} has no task {id}", request.framework_id);
         return Err((StatusCode::NOT_FOUND, text));
     };
-    let user = task.info.user();
-    let user = user.as_deref().unwrap_or(&framework.info.user);
-    if !acls.allows(Action::KillNestedContainers, principal, Some(user)) {
+    let owner = TaskOwner::of(framework, task);
+    let owner = owner.get();
+    if !acls.allows_on(Action::KillNestedContainers, principal, owner) {
         return forbidden();
     }
     if framework.unreachable_tasks.contains_key(&id) {
@@ -110,7 +114,8 @@ fn admit(
     let notice = Notice::new("task", "killed", message)
         .with("task_id", &id)
         .with("task", &task.info.name())
-        .with("user", user)
+        .with("user", owner.user)
+        .with("team", owner.team.unwrap_or_default())
         .with("agent_id", &task.agent_id)
         .with("hostname", hostname)
         .of_framework(framework.id.as_str(), &framework.info);

@@ -118,6 +118,11 @@ async fn dispatch(
                 .map(|answer| answer.unwrap_or_else(|refused| *refused))
                 .boxed()
         }
+        Endpoint::Teams => {
+            crate::teams::handle(&routes.job_context, principal.as_deref(), parts, &body)
+                .map(|answer| answer.unwrap_or_else(|refused| *refused))
+                .boxed()
+        }
         Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan => {
             jobs::http::handle(&routes.job_context, endpoint, principal, parts, body).boxed()
         }

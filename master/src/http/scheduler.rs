@@ -15,13 +15,13 @@ use caprock_master_api::headers::{
     self, FORWARDED_BY, FRAMEWORK_REMOVED, RESUMES, STREAM_ID, SUBSCRIBE_ERROR, TERM,
     VOUCHED_ACCEPT,
 };
-use caprock_model::{FrameworkId, TaskId, roles_of};
+use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::call::ApiCall;
 use caprock_proto::caprock::gateway::VouchedAccept;
 use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
-use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::{self, TaskInfo};
 use caprock_proto::{MediaType, footprint};
 use futures::FutureExt;
 use http::header::HeaderValue;
@@ -31,10 +31,13 @@ use prost::Message;
 
 use super::batches::QueueNotice;
 use super::leadership::{self, Proof};
+use super::revocation::Tenure;
+use super::scheduler_stream::Counted;
 use super::{answer, scheduler_stream};
-use crate::access::{self, Access};
-use crate::acl::Acls;
-use crate::admission::Admission;
+use crate::acl::{Acls, owners};
+use crate::admission::{Admission, Arrival};
+use crate::audit::Requester;
+use crate::auth::Authenticator;
 use crate::config::{FollowerMode, MasterConfig};
 use crate::driver::{Answer, DriverHandle, EventStream};
 use crate::framework_metrics::FrameworkMetrics;
@@ -50,8 +53,8 @@ pub(crate) struct SchedulerApi {
     pub published: Arc<Published>,
     pub driver: DriverHandle,
     pub gateway: Gateway,
-    pub access: Arc<Access>,
     pub acls: Arc<Acls>,
+    pub authenticator: Arc<Authenticator>,
     pub admission: Arc<Admission>,
     pub framework_metrics: Arc<FrameworkMetrics>,
     pub requests: Arc<Requests>,
@@ -59,11 +62,13 @@ pub(crate) struct SchedulerApi {
     pub open_calls: Tally<(Option<String>, String)>,
 }
 
+type OpenCall = Place<(Option<String>, String)>;
+
 /// Handles one request.
 pub async fn handle<B>(
-    api: &SchedulerApi,
+    api: &Arc<SchedulerApi>,
     principal: Option<String>,
-    parts: Parts,
+    mut parts: Parts,
     body: B,
 ) -> Result<Reply, Box<Reply>>
 where
@@ -72,7 +77,33 @@ where
 {
     let (call, from_body, body) = read(&parts.headers, body, &api.config.limits).await?;
     let caller = caller(principal, &parts.headers, from_body)?;
-    pass_to_leader(api, caller, parts, body, call).await
+    let place = admit(api, &caller, &call)?;
+    let principal = caller.principal.as_deref();
+    let arrival = (api.admission).arrive(&api.published.registry(), principal, &call)?;
+    // The calls behind a delayed one are read too, so that they count towards the limit's capacity.
+    let must_wait = |pipeline: &&Pipeline| arrival.is_delayed() || pipeline.has_deferred();
+    let pipeline = parts.extensions.get::<Pipeline>().filter(must_wait);
+    let Some(pipeline) = pipeline.filter(|_| may_be_deferred(&call)).cloned() else {
+        return pass_to_leader(api, caller, parts, body, call, (place, arrival)).await;
+    };
+    let (api, requester) = (Arc::clone(api), Requester::current());
+    let deferred = pipeline.defer(move |pipeline| {
+        parts.extensions.insert(pipeline);
+        let answer = requester.resume(async move {
+            let answer = pass_to_leader(&api, caller, parts, body, call, (place, arrival));
+            answer.await.unwrap_or_else(|refused| *refused)
+        });
+        answer.boxed()
+    });
+    Ok(deferred.boxed().await)
+}
+
+/// Returns whether the response to a call is 202 or an error.
+fn may_be_deferred(call: &Call) -> bool {
+    !matches!(
+        call.r#type(),
+        call::Type::Subscribe | call::Type::ReconcileOperations | call::Type::UpdateFramework
+    )
 }
 
 /// Reads the call, and the extra data in Caprock's own media types: the offers that a gateway
@@ -144,7 +175,8 @@ async fn pass_to_leader(
     mut caller: Caller,
     parts: Parts,
     body: Bytes,
-    call: Call,
+    mut call: Call,
+    (place, arrival): (OpenCall, Arrival),
 ) -> Result<Reply, Box<Reply>> {
     let kind = call.r#type();
     // All other calls get only a status and an optional text.
@@ -160,12 +192,7 @@ async fn pass_to_leader(
     {
         pipeline.settled().await;
     }
-    let place = admit(api, &caller, &call)?;
-    let principal = caller.principal.as_deref();
-    let turn = api
-        .admission
-        .call(&api.published.registry(), principal, &call);
-    let slot = (place, turn.await?);
+    let slot = (place, api.admission.turn(arrival).await?);
     // A deposed leader would report tasks that it does not know as lost.
     let is_read = matches!(
         kind,
@@ -182,8 +209,7 @@ async fn pass_to_leader(
         api.requests.received(metric);
     }
     api.framework_metrics.count_call(&call);
-    access::check_framework_update(&api.access, &call, caller.principal.as_deref())?;
-    deny(api, &call, &mut caller);
+    authorize(api, &mut call, &mut caller)?;
     if kind == call::Type::Subscribe && call.subscribe.is_some() {
         return Ok(subscribe(api, caller, parts, call, media, slot)
             .boxed()
@@ -264,6 +290,12 @@ async fn subscribe(
     let framework_id = call.framework_id.map(|id| id.value);
     let framework_id = framework_id.filter(|id| !id.is_empty());
     let subscribe = call.subscribe.unwrap_or_default();
+    let tenure = Tenure {
+        authenticator: Arc::clone(&api.authenticator),
+        acls: Arc::clone(&api.acls),
+        published: Arc::clone(&api.published),
+        principal: caller.principal.clone(),
+    };
     let answer = api.driver.subscribe(caller, framework_id, subscribe).await;
     drop(slot);
     match (answer, kept) {
@@ -271,7 +303,7 @@ async fn subscribe(
             api.gateway.repeat_subscribe(parts, kept).await
         }
         (Answer::Reply(verdict), _) => answer::reply(verdict),
-        (Answer::Stream(events), kept) => streaming(api, parts, kept, events, media),
+        (Answer::Stream(events), kept) => streaming(api, parts, kept, events, media, tenure),
     }
 }
 
@@ -300,11 +332,7 @@ fn relies_on_earlier_calls(api: &SchedulerApi, call: &Call) -> bool {
 }
 
 /// Counts a call against the limits until it is answered. A known framework may always resubscribe.
-fn admit(
-    api: &SchedulerApi,
-    caller: &Caller,
-    call: &Call,
-) -> Result<Place<(Option<String>, String)>, Box<Reply>> {
+fn admit(api: &SchedulerApi, caller: &Caller, call: &Call) -> Result<OpenCall, Box<Reply>> {
     let too_many = |text| Box::new(reply::too_many(text));
     let id = call.framework_id.as_ref().map_or("", |id| &id.value);
     if call.r#type() == call::Type::Subscribe
@@ -322,39 +350,39 @@ fn admit(
     place.ok_or_else(|| too_many("Too many concurrent calls (--max-calls-per-framework)"))
 }
 
-/// Records which parts of a call the ACLs deny. A framework acts as the principal that it
-/// subscribed with.
-fn deny(api: &SchedulerApi, call: &Call, caller: &mut Caller) {
-    if let Some(subscribe) = &call.subscribe {
-        let info = &subscribe.framework_info;
-        let principal = info.principal.as_deref().or(caller.principal.as_deref());
-        let denied = roles_of(info)
-            .into_iter()
-            .find(|role| !api.acls.may_register(principal, role.as_str()));
-        caller.denied_subscription =
-            denied.map(|role| format!("Not authorized to use role '{role}'"));
-    }
-    let (Some(accept), Some(id)) = (&call.accept, &call.framework_id) else {
-        return;
-    };
+/// Records which parts of a call the ACLs deny, and binds the call to the framework's team. A
+/// framework acts as the principal that it subscribed with.
+fn authorize(api: &SchedulerApi, call: &mut Call, caller: &mut Caller) -> Result<(), Box<Reply>> {
     let registry = api.published.registry();
-    let Some(framework) = registry.framework(&FrameworkId::from(id)) else {
-        return;
+    let find = |id: Option<&v1::FrameworkId>| Some(&*registry.framework(&id?.into())?.info);
+    let sender = caller.principal.as_deref();
+    if let Some(subscribe) = &mut call.subscribe {
+        let info = &mut subscribe.framework_info;
+        let (claimed, known) = (info.principal.clone(), find(info.id.as_ref()));
+        let admitted = (api.acls).admit_framework(claimed.as_deref().or(sender), known, info);
+        caller.denied_subscription = admitted.err().map(|error| error.0);
+    }
+    let Some(known) = find(call.framework_id.as_ref()) else {
+        return Ok(());
     };
-    let own = framework.info.principal.as_deref();
-    let principal = own.or(caller.principal.as_deref());
-    let acls = api.acls.operations(principal);
+    let principal = known.principal.as_deref().or(sender);
+    if let Some(update) = &mut call.update_framework {
+        let info = &mut update.framework_info;
+        let admitted = api.acls.admit_framework(principal, Some(known), info);
+        admitted.map_err(|error| reply::text(StatusCode::FORBIDDEN, error.0))?;
+    }
+    let Some(accept) = &mut call.accept else {
+        return Ok(());
+    };
+    let (acls, owner) = (api.acls.operations(principal), owners::of_info(known));
     let operations = accept.operations.iter().enumerate();
-    let denied = operations
+    caller.denied_operations = operations
         .filter_map(|(place, operation)| Some((place, acls.refusal(operation)?)))
         .collect();
-    let user = &framework.info.user;
-    let tasks = api.acls.denied_tasks(principal, user, &accept.operations);
-    caller.denied_operations = denied;
-    caller.denied_tasks = api
-        .acls
-        .tasks_with_denied_secrets(principal, &accept.operations);
+    let tasks = api.acls.denied_tasks(principal, owner, &accept.operations);
+    caller.denied_tasks = (api.acls).resolve_secrets(principal, owner.team, &mut accept.operations);
     caller.denied_tasks.extend(tasks);
+    Ok(())
 }
 
 /// Builds the response with a scheduler's event stream, and the headers that gateways need.
@@ -365,18 +393,20 @@ fn streaming(
     kept: Option<tracked::Subscribe>,
     events: EventStream,
     media: MediaType,
+    tenure: Tenure,
 ) -> Reply {
     let stream_id = HeaderValue::from_str(&events.stream_id).expect("a UUID is visible ASCII");
     let error = events.error;
     let term = api.store.current_leadership().leading_term();
-    let (config, metrics) = (&api.config, &api.framework_metrics);
+    let config = &api.config;
+    let events = Counted::new(events, &api.framework_metrics, tenure, &parts.headers);
     let mut reply = match kept.filter(|_| error.is_none()) {
         Some(kept) => {
             let term = term.unwrap_or_default();
-            let stream = scheduler_stream::direct(config, metrics, events, media, term);
+            let stream = scheduler_stream::direct(config, events, media, term);
             api.gateway.keep_open(parts, kept, stream)
         }
-        None => scheduler_stream::open(config, metrics, &parts, events, media),
+        None => scheduler_stream::open(config, &parts, events, media),
     };
     let headers = reply.headers_mut();
     headers.insert(STREAM_ID, stream_id);

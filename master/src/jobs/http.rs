@@ -13,12 +13,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_auth::acl::{self, Owner};
+use caprock_auth::policy::Denied;
 use caprock_http::{Reply, path, query, reply};
 use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission, read};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_api::route::Endpoint;
+use caprock_model::team;
 use caprock_registry::{JOBS_REVISION, RECEIPTS_REVISION};
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -28,6 +31,8 @@ use serde_json::{Value, json};
 
 use super::access::JobAccess;
 use super::{JobContext, Trace};
+use crate::acl::selection::check_exists;
+use crate::acl::{Selection, owners};
 use crate::audit::{Kind, Requester};
 use crate::idempotency::Claim;
 
@@ -51,7 +56,12 @@ pub async fn handle(
     parts: &Parts,
     body: Bytes,
 ) -> Reply {
+    let selection = match master.acls.selected_team(principal.as_deref(), parts) {
+        Ok(selection) => selection,
+        Err(refused) => return *refused,
+    };
     let request = Request {
+        selection,
         master,
         principal,
         parts,
@@ -68,6 +78,7 @@ struct Request<'a> {
     master: &'a Arc<JobContext>,
     principal: Option<String>,
     parts: &'a Parts,
+    selection: Selection,
 }
 
 impl Request<'_> {
@@ -88,29 +99,75 @@ impl Request<'_> {
         let parameters = query::parse(self.parts.uri.query().unwrap_or_default());
         let all = parameters.contains_key("all");
         let mut jobs = self.ask(move |jobs, _| jobs.list(all)).await?;
-        jobs.retain(|job| self.may_see(&job.user));
+        let access = self.access();
+        jobs.retain(|it| {
+            self.selection.lists(it.team.as_deref()) && access.may_see(owners::of_job(it))
+        });
         Ok(self.json(&jobs))
     }
 
     async fn show(&self, name: String) -> Answered {
-        let detail = self.ask(move |jobs, _| jobs.detail(&name)).await?;
-        let mut detail = detail.map_err(|refusal| refused(&refusal))?;
+        let (access, name) = (self.access(), self.qualify(name, acl::Action::ViewTasks)?);
+        let detail = self.ask(move |jobs, _| jobs.detail(&access.find(jobs, &name)?.to_string()));
+        let mut detail = detail.await?.map_err(|refusal| refused(&refusal))?;
         super::limits::annotate(self.master, &mut detail);
-        match self.may_see(&detail.summary.user) {
+        let (owner, principal) = (owners::of_job(&detail.summary), self.principal.as_deref());
+        match self.access().may_see(owner) {
             true => Ok(self.json(&detail)),
-            false => Err(Box::new(reply::status_line(StatusCode::FORBIDDEN))),
+            false => Err(Denied::in_team(principal, acl::Action::ViewTasks, owner.team).into()),
+        }
+    }
+
+    /// Returns the ID or the qualified name of the job in a path. Access to another team than the
+    /// default one is checked first, so that the response does not reveal which names it has.
+    fn qualify(&self, text: String, action: acl::Action) -> Result<String, Box<Reply>> {
+        if text.parse::<JobId>().is_ok() {
+            return Ok(text);
+        }
+        let (name, principal) = (self.selection.resolve(&text), self.principal.as_deref());
+        let (acls, team) = (self.master.acls.common(), team::split(&name).1);
+        match team.is_none() || acls.allows_in(action, principal, team, None) {
+            true => Ok(name),
+            false => Err(Denied::in_team(principal, action, team).into()),
         }
     }
 
     /// Parses a submission, and makes the checks that do not need the runner's state.
     fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
-        let specs = specs(body)?;
-        for spec in &specs {
-            self.check_user(&spec.user)?;
+        let mut specs = specs(body)?;
+        let access = self.access();
+        for spec in &mut specs {
+            self.assign_team(spec)?;
+            access.check_user(owners::of_spec(spec))?;
             self.check_secrets_exist(spec)?;
         }
         self.check_revision()?;
         Ok(specs)
+    }
+
+    /// Stores the job's team in it, and the team's role and user unless it names its own.
+    fn assign_team(&self, spec: &mut Spec) -> Result<(), Box<Reply>> {
+        let selected = self.selection.team();
+        if spec.team.is_some() && self.selection.is_explicit() && spec.team() != selected {
+            let [own, selected] = [spec.team(), selected].map(|it| it.unwrap_or(team::DEFAULT));
+            return Err(bad(format!(
+                "job '{}': team: the job names the team '{own}', but '{selected}' is selected: \
+                 remove the field, or select its team",
+                spec.name
+            )));
+        }
+        let name = spec.team.as_deref().map_or(selected, team::stored);
+        let acls = self.master.acls.common();
+        check_exists(acls.teams(), name)?;
+        let team = acls.teams().get(name);
+        spec.team = name.map(str::to_owned);
+        if let Some(team) = team {
+            spec.role = spec.role.take().or_else(|| team.roles.first().cloned());
+            if spec.user.is_empty() {
+                spec.user = team.users.first().cloned().unwrap_or_default();
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the job's secrets exist. A secret that the caller may not use is left to the
@@ -118,9 +175,12 @@ impl Request<'_> {
     fn check_secrets_exist(&self, spec: &Spec) -> Result<(), Box<Reply>> {
         let (registry, acls) = (self.master.published.registry(), &self.master.acls);
         let mut missing = spec.secret_names().filter(|(_, name)| {
-            registry.secret(name).is_none() && acls.may_use_secret(self.principal.as_deref(), name)
+            let name = spec.qualified_secret(name);
+            registry.secret(&name).is_none()
+                && acls.may_use_secret(self.principal.as_deref(), &name)
         });
         missing.next().map_or(Ok(()), |(field, name)| {
+            let name = spec.qualified_secret(name);
             Err(bad(format!(
                 "job '{}': {field}: there is no secret '{name}'; create it with 'caprock secret \
                  set {name}'",
@@ -134,20 +194,20 @@ impl Request<'_> {
         let (mut jobs, now) = self.ask(|jobs, now| (jobs.clone(), now)).await?;
         let access = self.access();
         let mut hidden = Vec::new();
+        access.check_specs(&jobs, &specs)?;
         for spec in &specs {
-            access.check_spec(&jobs, spec)?;
-            let mut owners = jobs.users_of_replaced(spec).into_iter();
-            hidden.push(owners.any(|user| !self.may_see(user)));
+            let (mut users, team) = (jobs.users_of_replaced(spec).into_iter(), spec.team());
+            hidden.push(users.any(|user| !access.may_see(Owner { team, user })));
         }
         let network = |spec: &Spec| spec.own_network().map(str::to_owned);
         let networks: Vec<Option<String>> = specs.iter().map(network).collect();
         let published = &self.master.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
-        let submitted = specs.clone();
+        let (submitted, principal) = (specs.clone(), self.principal.clone());
         let planned = tokio::task::spawn_blocking(move || {
             // An idle runner does not track which agents are silent.
             AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
-            jobs.plan(now, specs)
+            jobs.plan_as(now, principal, specs)
         });
         let planned = planned.await.map_err(|error| {
             let text = format!("Cannot compute the plan: {error}");
@@ -177,9 +237,7 @@ impl Request<'_> {
         };
         let access = self.access();
         self.change(move |jobs, now| {
-            for spec in &submission.specs {
-                access.check_spec(jobs, spec)?;
-            }
+            access.check_specs(jobs, &submission.specs)?;
             let ids = jobs.submit(now, submission).map_err(|it| refused(&it))?;
             Ok((describe_submission(&ids), json!({ "ids": ids })))
         })
@@ -230,7 +288,10 @@ impl Request<'_> {
         let access = self.access();
         let target = self.ask(move |jobs, _| {
             let spec = jobs.rollback_spec(id, version);
-            spec.map(|spec| access.check_spec(jobs, &spec).map(|()| spec))
+            spec.map(|spec| {
+                access.check_user(owners::of_spec(&spec))?;
+                access.check_spec(jobs, &spec).map(|()| spec)
+            })
         });
         let target = target.await?.transpose()?;
         target.map_or(Ok(()), |spec| self.check_secrets_exist(&spec))
@@ -243,15 +304,17 @@ impl Request<'_> {
         name: String,
         action: Option<Action>,
     ) -> Result<JobId, Box<Reply>> {
-        let found = self.ask(move |jobs, _| {
-            let id = jobs.find_to_cancel(&name);
-            id.map(|id| (id, jobs.users_of(id, action)))
+        let (access, name) = (self.access(), self.qualify(name, acl::Action::RunTasks)?);
+        let found = self.ask(move |jobs, _| -> Result<JobId, Box<Reply>> {
+            let id = access
+                .find_to_change(jobs, &name)
+                .map_err(|it| refused(&it))?;
+            let team = jobs.spec(id).and_then(Spec::team);
+            let mut users = jobs.users_of(id, action).into_iter();
+            users.try_for_each(|user| access.check_change(Owner { team, user: &user }))?;
+            Ok(id)
         });
-        let (id, users) = found.await?.map_err(|refusal| refused(&refusal))?;
-        for user in &users {
-            self.check_user(user)?;
-        }
-        Ok(id)
+        found.await?
     }
 
     async fn queue(&self, body: &Bytes) -> Answered {
@@ -334,15 +397,6 @@ impl Request<'_> {
 
     fn access(&self) -> JobAccess {
         JobAccess::new(self.master, self.principal.clone())
-    }
-
-    fn check_user(&self, user: &str) -> Result<(), Box<Reply>> {
-        Ok(self.access().check_user(user)?)
-    }
-
-    fn may_see(&self, user: &str) -> bool {
-        let acls = &self.master.acls.common;
-        acls.may_view_task(self.principal.as_deref(), user)
     }
 
     fn json(&self, value: &impl Serialize) -> Reply {

@@ -15,7 +15,7 @@ pub fn agents(snapshot: &Snapshot) -> GetAgents {
             .collect(),
         recovered_agents: snapshot
             .awaited_agents()
-            .map(|agent| agent.whole_info())
+            .map(|agent| snapshot.shown_agent_info(agent))
             .collect(),
     }
 }
@@ -23,16 +23,16 @@ pub fn agents(snapshot: &Snapshot) -> GetAgents {
 /// Converts one agent to its GET_AGENTS form.
 pub fn agent(snapshot: &Snapshot, agent: &Agent) -> get_agents::Agent {
     get_agents::Agent {
-        agent_info: agent.whole_info(),
+        agent_info: snapshot.shown_agent_info(agent),
         active: snapshot.is_active(agent),
         deactivated: Some(agent.deactivated),
         version: agent.version.to_string(),
         pid: Some(pid(agent)),
         registered_time: Some(agent.registered_at.to_proto()),
         reregistered_time: snapshot.reregistered_at(agent).map(|at| at.to_proto()),
-        total_resources: snapshot.view.total_of(agent).to_protos_for_endpoints(),
-        allocated_resources: agent.used.to_protos_for_endpoints(),
-        offered_resources: snapshot.offered_on(&agent.id).to_protos_for_endpoints(),
+        total_resources: snapshot.shown_resources(&snapshot.view.total_of(agent)),
+        allocated_resources: snapshot.shown_resources(&agent.used),
+        offered_resources: snapshot.shown_resources(&snapshot.offered_on(&agent.id)),
         capabilities: agent.capabilities.to_protos(),
         resource_providers: Vec::new(),
         drain_info: agent.drain.map(|drain| drain.to_info()),

@@ -25,7 +25,7 @@ pub fn framework(snapshot: &Snapshot, framework: &Framework) -> get_frameworks::
     let connected = snapshot.is_connected(framework);
     let offers = snapshot.offers_of(&framework.id);
     get_frameworks::Framework {
-        framework_info: (*framework.info).clone(),
+        framework_info: snapshot.shown_framework_info(framework),
         active: connected,
         connected,
         recovered: is_recovered(framework),
@@ -34,8 +34,8 @@ pub fn framework(snapshot: &Snapshot, framework: &Framework) -> get_frameworks::
         unregistered_time: framework.unregistered_at.map(|at| at.to_proto()),
         offers: offers.iter().map(|offer| offer.to_proto()).collect(),
         inverse_offers: snapshot.inverse_offers_of(&framework.id),
-        allocated_resources: snapshot.used_by(&framework.id).to_protos_for_endpoints(),
-        offered_resources: snapshot.offered_to(&framework.id).to_protos_for_endpoints(),
+        allocated_resources: snapshot.shown_resources(&snapshot.used_by(&framework.id)),
+        offered_resources: snapshot.shown_resources(&snapshot.offered_to(&framework.id)),
         offer_constraints: framework.constraints.as_deref().cloned(),
     }
 }

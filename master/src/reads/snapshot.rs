@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use caprock_leader::{LeaderView, OfferView};
 use caprock_model::{AgentId, FrameworkId, Millis, Resources};
-use caprock_proto::mesos::v1::InverseOffer;
+use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource};
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
 use crate::acl::Viewer;
@@ -83,6 +83,38 @@ impl Snapshot {
         framework.is_some_and(|framework| {
             viewer.sees_framework(framework) && viewer.sees_executor(framework, executor)
         })
+    }
+
+    /// Returns whether the reader sees a role and its reservations.
+    pub fn shows_role(&self, role: &str) -> bool {
+        self.viewer.as_ref().is_none_or(|it| it.sees_role(role))
+    }
+
+    /// Converts resources to the form of the APIs, without what the reader may not see.
+    pub fn shown_resources(&self, resources: &Resources) -> Vec<Resource> {
+        let mut shown = resources.to_protos_for_endpoints();
+        if let Some(viewer) = &self.viewer {
+            viewer.conceal(&mut shown);
+        }
+        shown
+    }
+
+    /// Returns an agent's description, without the reservations that the reader may not see.
+    pub fn shown_agent_info(&self, agent: &Agent) -> AgentInfo {
+        let mut info = agent.whole_info();
+        if let Some(viewer) = &self.viewer {
+            viewer.conceal(&mut info.resources);
+        }
+        info
+    }
+
+    /// Returns a framework's description, without the roles that the reader may not see.
+    pub fn shown_framework_info(&self, framework: &Framework) -> FrameworkInfo {
+        let mut info = (*framework.info).clone();
+        if let Some(viewer) = &self.viewer {
+            viewer.conceal_roles(&mut info);
+        }
+        info
     }
 
     fn sum_up_offers(&mut self) {

@@ -1,8 +1,12 @@
 //! `GET /secrets`, `PUT /secrets/NAME` and `DELETE /secrets/NAME`. No route returns a value.
 
+use caprock_auth::acl::Action;
+use caprock_auth::policy::Denied;
 use caprock_http::{Reply, path, query, reply};
 use caprock_master_api::headers::idempotency_key;
+use caprock_model::account::{self, Share, Work};
 use caprock_model::secrets::check_name;
+use caprock_model::team;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret};
@@ -14,10 +18,13 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::{SecretError, SecretStore, keyring, propose, sharing};
+use crate::acl::Selection;
+use crate::acl::selection::check_exists;
 use crate::audit::Requester;
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
+/// The limit that all owners share.
 const SECRETS_MAX: usize = 1_000;
 const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
                       read their traffic can obtain secrets";
@@ -34,6 +41,7 @@ pub(crate) async fn handle(
         secrets,
         principal,
         parts,
+        selection: secrets.acls.selected_team(principal, parts)?,
     };
     let answer = match parts.method {
         Method::PUT => Box::pin(request.set(&request.name()?, body)).await?,
@@ -63,6 +71,7 @@ struct Request<'a> {
     secrets: &'a SecretStore,
     principal: Option<&'a str>,
     parts: &'a Parts,
+    selection: Selection,
 }
 
 impl Request<'_> {
@@ -81,26 +90,32 @@ impl Request<'_> {
             acls.may_use_secret(self.principal, &secret.name)
                 || acls.may_manage_secret(self.principal, &secret.name)
         });
-        let rows = visible.map(|it| {
-            json!({"name": it.name, "version": it.version, "updated_at": it.updated_ms,
-                   "principal": it.principal, "readable": readable.contains(&it.key_id)})
+        let listed = visible.filter(|it| self.selection.lists(team::split(&it.name).1));
+        let rows = listed.map(|it| {
+            let (name, team) = team::split(&it.name);
+            let mut row = json!({"name": name, "version": it.version, "updated_at": it.updated_ms,
+                   "principal": it.principal, "readable": readable.contains(&it.key_id)});
+            if let Some(team) = team {
+                row["team"] = team.into();
+            }
+            row
         });
         rows.collect()
     }
 
-    /// Returns the name in the path, if the caller may manage that secret.
+    /// Returns the qualified name in the path, if the caller may manage that secret.
     fn name(&self) -> Answered<String> {
         let normal = path::normalize(self.parts.uri.path(), "master").unwrap_or_default();
         let name = normal.strip_prefix("/secrets/").unwrap_or_default();
-        let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
+        let name = (self.selection).resolve(&percent_decode_str(name).decode_utf8_lossy());
+        let team = team::split(&name).1;
         check_name(&name).map_err(|error| refuse(StatusCode::BAD_REQUEST, error.to_string()))?;
         if !self.secrets.acls.may_manage_secret(self.principal, &name) {
-            let text = format!(
-                "Not authorized to change the secret '{name}': ask for the ACL action \
-                 'manage_secrets'"
-            );
+            let denied = Denied::in_team(self.principal, Action::ManageSecrets, team);
+            let text = format!("Not authorized to change the secret '{name}': {denied}");
             return Err(refuse(StatusCode::FORBIDDEN, text));
         }
+        check_exists(self.secrets.acls.common().teams(), team)?;
         Ok(name)
     }
 
@@ -118,18 +133,8 @@ impl Request<'_> {
         }
         let _writing = secrets.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
-        if registry.secret(name).is_none() && registry.secrets().len() >= SECRETS_MAX {
-            let text = format!("The cluster has {SECRETS_MAX} secrets, the maximum: delete one");
-            return Err(refuse(StatusCode::CONFLICT, text));
-        }
-        if registry.secret(name).is_none()
-            && let Err(full) =
-                crate::state_size::space(&secrets.config, &secrets.published).admit(value.len())
-        {
-            let term = secrets.store.status().term;
-            secrets.published.state_refusals.add(term, 1);
-            let text = format!("No space for a new secret: {full}");
-            return Err(refuse(StatusCode::CONFLICT, text));
+        if registry.secret(name).is_none() {
+            self.admit(&registry, name, value.len())?;
         }
         let key = sharing::current_key(secrets).await;
         let key = key.map_err(|error| failed(name, &error))?;
@@ -157,6 +162,32 @@ impl Request<'_> {
             .await
             .map_err(|error| failed(name, &error))?;
         Ok(answer(version(&secrets.published.registry())))
+    }
+
+    /// Checks that the owner of a new secret has space for it.
+    fn admit(&self, registry: &Registry, name: &str, size: usize) -> Answered<()> {
+        let secrets = self.secrets;
+        let owner = account::of_secret(name, self.principal.unwrap_or_default());
+        let owners = registry
+            .secrets()
+            .map(|it| account::of_secret(&it.name, &it.principal));
+        let (used, limit) = (owners.len(), SECRETS_MAX);
+        let own = owners.filter(|other| *other == owner).count();
+        if !(Share { own, used, limit }).fits(1, Work::New) {
+            let text = format!(
+                "The owner '{owner}' has {own} of the cluster's {used} secrets, which is its share \
+                 of the limit of {limit}: delete one"
+            );
+            return Err(refuse(StatusCode::CONFLICT, text));
+        }
+        let quota = secrets.config.sizes.max_state_size;
+        let share = registry.accounts().share(&owner, quota);
+        caprock_model::sizes::admit(&owner, share, size, Work::New).map_err(|full| {
+            let term = secrets.store.status().term;
+            secrets.published.state_refusals.add(term, 1);
+            let text = format!("No space for a new secret: {full}");
+            refuse(StatusCode::CONFLICT, text)
+        })
     }
 
     async fn delete(&self, name: &str) -> Answered<Value> {

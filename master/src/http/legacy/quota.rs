@@ -83,7 +83,7 @@ pub(super) async fn weights(
     body: &Bytes,
 ) -> Reply {
     if parts.method != Method::PUT {
-        let may_view = |role: &str| api.acls.common.may_view_role(asker.principal, role);
+        let may_view = |role: &str| api.acls.common().may_view_role(asker.principal, role);
         let infos = reads::weight_infos(&api.published.registry(), may_view);
         return json_reply(parts, parameters, &resources::messages(&infos));
     }

@@ -1,6 +1,6 @@
 //! `/slaves`, and an agent as `/state` and `/state-summary` show it.
 
-use caprock_model::Resources;
+use caprock_model::{Resources, Role};
 use caprock_proto::mesos::v1::{Attribute, value};
 use caprock_registry::Agent;
 use serde_json::Value;
@@ -16,10 +16,14 @@ pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
     let awaited = snapshot.awaited_agents().filter(|agent| wanted(agent));
     json::object(|o| {
         o.list("slaves", reachable, |o, agent| {
+            // These lists hold messages, with both the old and the new reservation fields.
+            let full = |o: &mut Object<'_>, name: &str, resources: &Resources| {
+                o.field(name, snapshot.shown_resources(resources));
+            };
             fields(o, snapshot, agent);
             o.object("reserved_resources_full", |o| {
-                for (role, of) in &agent.total.reservations() {
-                    full(o, role.as_str(), of);
+                for (role, of) in shown_reservations(snapshot, agent) {
+                    full(o, role.as_str(), &of);
                 }
             });
             full(
@@ -35,9 +39,12 @@ pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
     })
 }
 
-/// Writes resources as a list of messages, with both the old and the new reservation fields.
-fn full(o: &mut Object<'_>, name: &str, resources: &Resources) {
-    o.field(name, resources.to_protos_for_endpoints());
+fn shown_reservations(
+    snapshot: &Snapshot,
+    agent: &Agent,
+) -> impl Iterator<Item = (Role, Resources)> {
+    let reservations = agent.total.reservations().into_iter();
+    reservations.filter(|(role, _)| snapshot.shows_role(role))
 }
 
 /// Writes an agent that has not reregistered since the election.
@@ -70,8 +77,8 @@ pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, agent: &Agent) {
         resources::write(o, &snapshot.offered_on(&agent.id));
     });
     o.object("reserved_resources", |o| {
-        for (role, of) in &agent.total.reservations() {
-            o.object(role.as_str(), |o| resources::write(o, of));
+        for (role, of) in shown_reservations(snapshot, agent) {
+            o.object(role.as_str(), |o| resources::write(o, &of));
         }
     });
     o.object("unreserved_resources", |o| {

@@ -10,7 +10,7 @@ use crate::reads;
 
 /// Returns whether the principal may read the schedule, or the status.
 pub fn may_read(acls: &Acls, principal: Option<&str>, action: Action) -> bool {
-    acls.common.allows(action, principal, None)
+    acls.common().allows(action, principal, None)
 }
 
 /// Handles GET_MAINTENANCE_SCHEDULE. A principal that may see no machines gets an empty schedule.

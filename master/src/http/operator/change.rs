@@ -38,8 +38,8 @@ pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorCha
             false => unknown(id),
         };
     }
-    if !api.acls.may_change(asker.principal, &change, &registry) {
-        return reply::empty(StatusCode::FORBIDDEN);
+    if let Err(denied) = api.acls.check_change(asker.principal, &change, &registry) {
+        return reply::text(StatusCode::FORBIDDEN, denied.to_string());
     }
     drop(registry);
     let bytes = change.payload_len();

@@ -18,8 +18,14 @@ use crate::published::Shown;
 use crate::reads::{self, Snapshot};
 
 /// Returns the events of a change, in order.
-pub(super) fn of(change: &Change, view: &Arc<LeaderView>, shown: Shown) -> Vec<Event> {
+pub(super) fn of(
+    change: &Change,
+    view: &Arc<LeaderView>,
+    shown: Shown,
+    viewer: Option<&Viewer>,
+) -> Vec<Event> {
     let maker = Maker {
+        viewer,
         change,
         view,
         shown,
@@ -84,7 +90,9 @@ pub(super) fn is_shown(event: &Event, change: &Change, viewer: &Viewer) -> bool 
     let of_task = |framework: &v1::FrameworkId, task: &v1::TaskId| {
         find(framework).is_some_and(|framework| {
             let task = find_task(framework, &TaskId::from(task));
-            let seen = task.is_none_or(|task| viewer.sees_task(framework, task));
+            // A task that has left the history may be that of any owner of the job runner.
+            let unknown = !caprock_model::team::is_shared(&framework.info);
+            let seen = task.map_or(unknown, |task| viewer.sees_task(framework, task));
             viewer.sees_framework(framework) && seen
         })
     };
@@ -111,12 +119,14 @@ struct Maker<'a> {
     change: &'a Change,
     view: &'a Arc<LeaderView>,
     shown: Shown,
+    viewer: Option<&'a Viewer>,
 }
 
 impl Maker<'_> {
     fn snapshot(&self) -> Snapshot {
         let after = Arc::new(self.change.after.clone());
         Snapshot::without_sums(after, Arc::clone(self.view), self.shown)
+            .seen_by(self.viewer.cloned())
     }
 
     /// Returns AGENT_ADDED or AGENT_REMOVED if the agent's reachability changed.

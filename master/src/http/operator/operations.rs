@@ -17,7 +17,7 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
     let principal = context.principal.clone();
     let built = tokio::task::spawn_blocking(move || {
         let snapshot = Snapshot::take(&api.published);
-        let may_view = |role: &str| api.acls.common.may_view_role(principal.as_deref(), role);
+        let may_view = |role: &str| api.acls.common().may_view_role(principal.as_deref(), role);
         let mut shown = of_type(response::Type::GetOperations);
         shown.get_operations = Some(reads::operations(&snapshot, may_view));
         let bytes = reads::write_response(media, &shown);

@@ -43,7 +43,7 @@ fn build(
     kind: call::Type,
 ) -> Response {
     let (acls, registry) = (&api.acls, &snapshot.registry);
-    let may_view = |role: &str| acls.common.may_view_role(principal, role);
+    let may_view = |role: &str| acls.common().may_view_role(principal, role);
     match kind {
         call::Type::GetRoles => {
             let mut roles = reads::roles(snapshot, api.config.roles.as_deref());

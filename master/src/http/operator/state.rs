@@ -8,13 +8,16 @@ use crate::reads::{self, Question, Snapshot};
 
 /// Handles GET_STATE, and the calls that return a part of it.
 pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
-    let (media, viewer) = (context.media, context.viewer());
+    let (media, acls) = (context.media, std::sync::Arc::clone(&context.api.acls));
+    let principal = context.principal.clone();
     let question = Question {
-        call: format!("{kind:?} {media:?}"),
+        call: format!("{kind:?} {media:?} {}", acls.reloads()),
         principal: context.principal.clone(),
         zip: accept::allows_gzip(context.headers),
     };
     let write = move |snapshot: Snapshot| {
+        // The response is cached, so its teams must not be older than its state.
+        let viewer = acls.viewer(principal.as_deref());
         let answer = build(&snapshot.seen_by(viewer), kind);
         Ok(reads::write_response(media, &answer))
     };

@@ -12,7 +12,6 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{Context, OperatorApi, events};
-use crate::acl::Viewer;
 use crate::admission::{Kind, Permit};
 use crate::change::Change;
 use crate::reads::{self, Snapshot};
@@ -32,7 +31,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
     };
     let limit = api.config.max_operator_event_stream_subscribers;
     let dismissed = api.streams.admit(limit);
-    let viewer = context.viewer();
+    let principal = context.principal.clone();
     let account = api.config.limits.account_of(context.extensions);
     let (outbox, opened) = Outbox::open(account, context.media.as_str(), EVENT_BUFFER);
     // Subscribe before taking the snapshot, so that no change is missed.
@@ -42,7 +41,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
         let to_reader = ToReader {
             outbox,
             media,
-            viewer,
+            principal,
         };
         tokio::select! {
             _ = run(&api, &to_reader, changes, permit) => {}
@@ -56,8 +55,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
 struct ToReader {
     outbox: Outbox,
     media: MediaType,
-    /// The reader, if ACLs hide anything from it.
-    viewer: Option<Viewer>,
+    principal: Option<String>,
 }
 
 impl ToReader {
@@ -108,8 +106,9 @@ async fn run(
                 Ok(change) if change.index <= begun_at => {}
                 Ok(change) => {
                     let view = api.published.view();
-                    let viewer = to_reader.viewer.as_ref();
-                    let events = events::of(&change, &view, api.published.shown);
+                    let viewer = api.acls.viewer(to_reader.principal.as_deref());
+                    let viewer = viewer.as_ref();
+                    let events = events::of(&change, &view, api.published.shown, viewer);
                     let shown = |event: &Event| {
                         viewer.is_none_or(|viewer| events::is_shown(event, &change, viewer))
                     };
@@ -130,7 +129,10 @@ async fn run(
 /// Sends the first event, and returns the log index of the state in it.
 async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit) -> Option<u64> {
     let api = Arc::clone(api);
-    let (media, viewer) = (to_reader.media, to_reader.viewer.clone());
+    let (media, viewer) = (
+        to_reader.media,
+        api.acls.viewer(to_reader.principal.as_deref()),
+    );
     let built = tokio::task::spawn_blocking(move || {
         let snapshot = Snapshot::take(&api.published).seen_by(viewer);
         (

@@ -1,0 +1,105 @@
+//! Decides which frameworks, tasks, executors and reservations a reader sees.
+
+use caprock_auth::acl::{Action, Common};
+use caprock_model::team;
+use caprock_proto::mesos::v1::{FrameworkInfo, Resource};
+use caprock_registry::{Executor, Framework, Task};
+
+use super::Acls;
+use super::owners::{self, TaskOwner};
+
+/// A reader from whom the ACLs may hide something.
+#[derive(Debug, Clone)]
+pub struct Viewer {
+    acls: Common,
+    principal: Option<String>,
+    is_member: bool,
+    /// Without teams, every reader of the state sees all reservations, as before they existed.
+    sees_all_roles: bool,
+}
+
+impl Acls {
+    /// Returns the principal's restrictions, or `None` if it may see everything.
+    pub fn viewer(&self, principal: Option<&str>) -> Option<Viewer> {
+        let acls = self.common();
+        if acls.hides_nothing() {
+            return None;
+        }
+        let teams = acls.teams();
+        Some(Viewer {
+            is_member: principal.is_some_and(|it| teams.of_member(it).next().is_some()),
+            sees_all_roles: teams.is_empty() || acls.allows_all(Action::ViewRoles, principal),
+            principal: principal.map(str::to_owned),
+            acls,
+        })
+    }
+}
+
+impl Viewer {
+    fn principal(&self) -> Option<&str> {
+        self.principal.as_deref()
+    }
+
+    /// Returns whether the reader may see a framework at all. The members of all teams see the job
+    /// runner, because it holds their tasks.
+    pub fn sees_framework(&self, framework: &Framework) -> bool {
+        let owner = owners::of_framework(framework);
+        (self.is_member && team::is_shared(&framework.info))
+            || self.acls.may_view_framework(self.principal(), owner)
+    }
+
+    /// Returns whether the reader may see a task of a framework that it sees.
+    pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
+        let owner = TaskOwner::of(framework, task);
+        self.acls.may_view_task(self.principal(), owner.get())
+    }
+
+    /// Returns whether the reader may see an executor of a framework that it sees.
+    pub fn sees_executor(&self, framework: &Framework, executor: &Executor) -> bool {
+        let owner = TaskOwner::of_executor(framework, executor);
+        self.acls.may_view_executor(self.principal(), owner.get())
+    }
+
+    /// Returns whether the state names a role and its reservations.
+    pub fn sees_role(&self, role: &str) -> bool {
+        self.sees_all_roles || role == "*" || self.acls.may_view_role(self.principal(), role)
+    }
+
+    /// Removes the roles that the reader may not see from the job runner's description.
+    pub fn conceal_roles(&self, info: &mut FrameworkInfo) {
+        if team::is_shared(info) {
+            info.roles.retain(|role| self.sees_role(role));
+        }
+    }
+
+    /// Removes the roles and volumes of other teams from resources. The amounts stay, so that the
+    /// reader still sees how full an agent is.
+    pub fn conceal(&self, resources: &mut [Resource]) {
+        for resource in resources.iter_mut().filter(|_| !self.sees_all_roles) {
+            (resource.allocation_info).take_if(|info| !self.sees_role(info.role()));
+            let role = owners::role_of(resource);
+            let team = owners::team_of_resource(self.acls.teams(), resource);
+            let may_view =
+                || (self.acls).allows_in(Action::ViewRoles, self.principal(), team, Some(role));
+            if role != "*" && !may_view() {
+                resource.reservations.clear();
+                (resource.reservation, resource.shared, resource.disk) = (None, None, None);
+                resource.role = resource.role.take().map(|_| "*".to_owned());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_lists_nothing_is_hidden() {
+        let acls = |json| serde_json::from_str::<Acls>(json).unwrap();
+        assert!(acls("{}").viewer(Some("a")).is_none());
+        assert!(acls(r#"{"permissive":false}"#).viewer(None).is_some());
+        let some = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
+        assert!(acls(some).viewer(None).is_some());
+    }
+}
