@@ -1,6 +1,6 @@
 //! Parses `POST /jobs/JOB/ACTION`.
 
-use caprock_jobs::Action;
+use caprock_jobs::{Action, Index, JobId};
 use serde::Deserialize;
 
 /// Why a request names no action.
@@ -30,7 +30,7 @@ struct Rollback {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Detach {
-    index: u32,
+    index: Index,
 }
 
 pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
@@ -52,7 +52,7 @@ pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
 }
 
 /// Returns the text of the audit record.
-pub(super) fn describe(action: Action, job: u64) -> String {
+pub(super) fn describe(action: Action, job: JobId) -> String {
     match action {
         Action::Scale(count) => format!("scaled {job} to {count}"),
         Action::Restart => format!("restarted {job}"),

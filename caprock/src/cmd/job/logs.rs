@@ -100,7 +100,7 @@ fn selected(detail: &Detail, flags: &LogsFlags) -> anyhow::Result<Vec<Task>> {
     if flags.index.is_some_and(|index| index as usize >= count) {
         bail!("job {job} has {count} tasks, counted from 0");
     }
-    let is_selected = |task: &&Task| flags.index.is_none_or(|index| index == task.index);
+    let is_selected = |task: &&Task| flags.index.is_none_or(|index| index == task.index.0);
     let runs = detail.runs.iter().filter(is_selected);
     let mut tasks = match flags.previous {
         true => previous_attempts(runs),
