@@ -525,6 +525,22 @@ fn job_in_a_subrole_has_the_guarantee_and_the_limit_of_its_parent() {
 }
 
 #[test]
+fn borrower_stays_if_the_eviction_for_a_limit_also_makes_room() {
+    let mut rig = ClusterRig::new(&[AGENT], &idle());
+    rig.set_quota("a", "", "cpus:2");
+    start(&mut rig, spot("a", 1, 2.0));
+    start(&mut rig, spot("a", 1, 2.0));
+    let borrows: Vec<bool> = rig.processes.iter().map(|it| it.is_revocable).collect();
+    assert_eq!(borrows, [false, true]);
+    let mut urgent = firm("a", 1, 2.0);
+    urgent.priority = 9;
+    let id = start(&mut rig, urgent);
+    rig.run(20.0);
+    assert_eq!(detail(&rig, id).summary.state, State::Running);
+    assert_eq!(stopped(&rig), ["a.1.0.1"]);
+}
+
+#[test]
 fn preemptible_tasks_yield_to_the_guarantee_of_a_framework() {
     let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
     let id = start(&mut rig, spot("b", 4, 1.0));

@@ -5,6 +5,7 @@
 //! evicted unless the whole run then fits, under the same rules as a start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_model::faults::{self, Fault};
@@ -282,8 +283,11 @@ impl<'a> Round<'a> {
                 .iter()
                 .for_each(|(victim, _)| self.set_evicted(*victim, true));
             promise.victims.extend(victims);
+            let for_room = before..promise.victims.len();
             if let Some(claimed) = self.claim_later(search, (form, evicts, &wanted), node, promise)
             {
+                let spared = self.spare(search, (form, &wanted), node, promise, for_room);
+                let claimed = spared.unwrap_or(claimed);
                 self.set_promised(&search.need, node, &claimed, true);
                 promise.tasks.push((node, claimed));
                 let host = self.nodes[node].host;
@@ -360,6 +364,40 @@ impl<'a> Round<'a> {
             }
         }
         Some(claimed)
+    }
+
+    /// Gives back the victims that were taken for room, if those that were then taken for quota
+    /// free enough of it. Returns the task's new resources if it has spared any victim.
+    fn spare(
+        &mut self,
+        search: &Search<'a>,
+        (form, wanted): (Form, &Quantities),
+        node: usize,
+        promise: &mut Promise,
+        for_room: Range<usize>,
+    ) -> Option<Resources> {
+        let for_quota = &promise.victims[for_room.end..];
+        if for_quota.is_empty() {
+            return None;
+        }
+        let is_owed = (for_quota.iter()).any(|(_, ground)| matches!(ground, Ground::Guarantee));
+        let mut claimed = None;
+        for at in for_room.rev() {
+            let victim = promise.victims[at].0;
+            // With this task, the role might no longer be within its guarantee.
+            if is_owed && self.victims()[victim].role.top_level() == search.need.role.top_level() {
+                continue;
+            }
+            self.set_evicted(victim, false);
+            match self.claim_later(search, (form, false, wanted), node, promise) {
+                Some(resources) => {
+                    promise.victims.remove(at);
+                    claimed = Some(resources);
+                }
+                None => self.set_evicted(victim, true),
+            }
+        }
+        claimed
     }
 
     fn options(&mut self, search: &Search<'a>, form: Form) -> BTreeSet<Choice> {
