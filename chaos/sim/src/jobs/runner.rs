@@ -200,7 +200,7 @@ impl World {
         }
         let now = state.process.clock.read(self.now);
         let cluster = Cluster(&state.registry, &state.leader);
-        runner.core.jobs.set_state_space(space);
+        runner.core.jobs.set_state_space(space.0.clone(), space.1);
         runner
             .core
             .jobs
@@ -226,7 +226,7 @@ impl World {
         runner.has_stepped = true;
         let ended = runner.session.take_if(|_| !runner.core.is_subscribed());
         if let (Some(specs), Some((_, answer))) = (new_jobs, &answer) {
-            self.judge_job_admission(&specs, space, answer);
+            self.judge_job_admission(&specs, &space, answer);
         }
         // A deposed runner may refuse a request that its successor has accepted. The user has given
         // up on that attempt by then.
@@ -254,6 +254,8 @@ impl World {
             return;
         };
         let effects = runner.core.take_effects();
+        let kills = effects.calls.iter().filter_map(|call| call.kill.as_ref());
+        let kills: Vec<String> = kills.map(|kill| kill.task_id.value.clone()).collect();
         let invariants = runner.core.jobs.check_invariants();
         runner.write = Some(Write {
             log_length,
@@ -265,6 +267,7 @@ impl World {
             self.fail(property::JOBS, broken.join("; "));
         }
         self.note_borrowers(&effects.claims);
+        self.note_replacements(member, &kills);
         if effects.records.is_empty() {
             return self.finish_step(member);
         }

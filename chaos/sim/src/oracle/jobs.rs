@@ -49,6 +49,8 @@ pub struct JobHistory {
     agents: BTreeMap<String, String>,
     /// The tasks that the runner has asked to kill.
     killed: BTreeSet<String>,
+    /// The tasks that had a replacement when the runner last decided to kill them.
+    replaced: BTreeSet<String>,
     /// The machine on which each instance with a volume first started, by job name and index.
     homes: BTreeMap<(String, u32), usize>,
     /// The service tasks with a volume that the runner has killed and whose replacement has not
@@ -246,6 +248,48 @@ impl World {
         }
     }
 
+    /// Records which tasks have a replacement when the runner decides to kill them. It makes the
+    /// calls only after its write, and an agent's removal may end a replacement in between.
+    pub fn note_replacements(&mut self, member: usize, tasks: &[String]) {
+        if !self.is_in_office(member) {
+            return;
+        }
+        for task in tasks {
+            match self.has_replacement(member, task) {
+                true => self.oracles.jobs.replaced.insert(task.clone()),
+                false => self.oracles.jobs.replaced.remove(task),
+            };
+        }
+    }
+
+    /// Returns whether a member's registry has another task that has run in the place of this one.
+    fn has_replacement(&self, member: usize, task: &str) -> bool {
+        let state = &self.members[member];
+        let id = state.runner.as_ref().map(|it| it.core.jobs.framework_id());
+        let framework = id.and_then(|id| state.registry.framework(&FrameworkId::from(id)));
+        let (Some(framework), Some((_, slot))) = (framework, parse(task)) else {
+            return false;
+        };
+        // The runner cannot know that a replacement has died before it receives the update. Also, a
+        // task that was replaced while it was unreachable is killed when it returns.
+        let all = framework
+            .tasks
+            .values()
+            .chain(framework.unreachable_tasks.values());
+        let mut others = all.filter(|other| other.id.as_str() != task);
+        others.any(|other| {
+            // A stand-in replaces the old instance beside a canary, and has an index of its own.
+            let info = other.info.without_resources();
+            let stands_in = label_of(&info, "caprock_job_index") == Some(&slot.1.to_string());
+            parse(other.id.as_str())
+                .is_some_and(|(_, other)| other == slot || (other.0 == slot.0 && stands_in))
+                && other
+                    .statuses
+                    .iter()
+                    .any(|status| status.state() == TaskState::TaskRunning)
+        })
+    }
+
     /// Checks a call of the runner. It may kill the last running task of an instance only if the
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
@@ -277,24 +321,8 @@ impl World {
                 && one.is_alive()
                 && one.program() == Some(Program::Serves)
         });
-        // The runner cannot know that a replacement has died before it receives the update. Also, a
-        // task that was replaced while it was unreachable is killed when it returns.
-        let all = framework
-            .tasks
-            .values()
-            .chain(framework.unreachable_tasks.values());
-        let mut others = all.filter(|other| other.id.as_str() != task);
-        let is_replaced = others.any(|other| {
-            // A stand-in replaces the old instance beside a canary, and has an index of its own.
-            let info = other.info.without_resources();
-            let stands_in = label_of(&info, "caprock_job_index") == Some(&slot.1.to_string());
-            parse(other.id.as_str())
-                .is_some_and(|(_, other)| other == slot || (other.0 == slot.0 && stands_in))
-                && other
-                    .statuses
-                    .iter()
-                    .any(|status| status.state() == TaskState::TaskRunning)
-        });
+        let is_replaced =
+            self.oracles.jobs.replaced.contains(task) || self.has_replacement(member, task);
         let victim = framework.tasks.values().find(|one| one.id.as_str() == task);
         let is_available = victim.is_some_and(|victim| {
             victim.state == TaskState::TaskRunning
