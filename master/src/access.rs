@@ -7,17 +7,16 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use caprock_auth::policy;
-use caprock_http::{Reply, accept, reply};
+use caprock_http::{Reply, accept};
 use caprock_master_api::headers::{
     DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
 };
 use caprock_master_api::table;
-use caprock_model::{AgentId, FrameworkId, roles_of};
-use caprock_proto::mesos::v1::scheduler;
+use caprock_model::AgentId;
 use caprock_tls::Tls;
 use caprock_tls::{Identity, NotAllowed, Peer, Role};
+use http::Request;
 use http::request::Parts;
-use http::{Request, StatusCode};
 use tonic::Status;
 
 use crate::acl::Acls;
@@ -73,27 +72,35 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
     if parts.headers.contains_key(FORWARDED_BY) {
         return Err(deny("gRPC is not forwarded: connect to a master".into()));
     }
+    let principal = access.authenticator.identify(parts);
+    let log_in = || {
+        Status::unauthenticated(
+            "this command requires authentication: run `caprock login` first, or pass a valid \
+             --principal and --secret-file",
+        )
+    };
     if !method.roles.is_empty() {
-        let checked = peer.check_role(method.roles);
-        checked.map_err(|error| match error {
-            NotAllowed::Nobody { .. } if method.roles.contains(&Role::Operator) => {
-                deny(format!("{error}; run `caprock login` first"))
+        match peer.check_role(method.roles) {
+            Ok(()) => {}
+            // A user is an operator, however it authenticates. The ACLs decide what it may do.
+            Err(error @ NotAllowed::Nobody { .. }) if method.roles.contains(&Role::Operator) => {
+                if principal.is_none() {
+                    access.tls.note_refusal(peer, &error.to_string());
+                    return Err(log_in());
+                }
             }
-            _ => deny(error.to_string()),
-        })?;
+            Err(error) => return Err(deny(error.to_string())),
+        }
     }
     // ACLs do not apply to masters, because a master's key can sign any certificate. This also lets
     // an administrator who is locked out by the ACLs regain access.
     if peer.identity().map(Identity::role) == Some(Role::Master) {
         return Ok(peer.principal());
     }
-    let principal = access.authenticator.identify(parts);
     if principal.is_none() && access.authenticator.requires(method.rule.realm) {
-        return Err(Status::unauthenticated(
-            "this command requires authentication: run `caprock login` first",
-        ));
+        return Err(log_in());
     }
-    let acls = &access.acls.common;
+    let acls = &access.acls.common();
     let authorized = method.rule.authorize(acls, principal.as_deref(), path);
     authorized.map_err(|denied| deny(denied.to_string()))?;
     Ok(principal)
@@ -111,35 +118,8 @@ pub fn check_call(
     let rule = policy::rule_of_call(table::CALLS, name)?;
     rule.check_origin(&parts.extensions)?;
     let principal = access.authenticator.authenticate(rule.realm, parts)?;
-    rule.authorize(&access.acls.common, principal.as_deref(), name)?;
+    rule.authorize(&access.acls.common(), principal.as_deref(), name)?;
     Ok(principal)
-}
-
-/// Checks that UPDATE_FRAMEWORK adds only roles that the framework could have subscribed with.
-///
-/// # Errors
-/// Returns a 403 response if the ACLs deny a role.
-pub fn check_framework_update(
-    access: &Access,
-    call: &scheduler::Call,
-    caller: Option<&str>,
-) -> Result<(), Box<Reply>> {
-    let (Some(update), Some(id)) = (&call.update_framework, &call.framework_id) else {
-        return Ok(());
-    };
-    let registry = access.published.registry();
-    let Some(framework) = registry.framework(&FrameworkId::from(id)) else {
-        return Ok(());
-    };
-    let principal = framework.info.principal.as_deref().or(caller);
-    let mut roles = roles_of(&update.framework_info).into_iter();
-    match roles.find(|role| !access.acls.may_register(principal, role.as_str())) {
-        Some(role) => {
-            let text = format!("Not authorized to use role '{role}'");
-            Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.

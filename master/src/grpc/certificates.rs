@@ -53,18 +53,23 @@ fn peer<T>(request: &Request<T>) -> Result<&Peer, Status> {
 }
 
 /// Returns the principal of a caller that must be an operator. A master's certificate also
-/// qualifies.
+/// qualifies, and so does a password over TLS.
 fn operator<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = peer(request)?;
     let denied = |error: String| Status::permission_denied(error);
-    match peer.identity() {
-        Some(identity) => {
+    let requester = crate::audit::Requester::current();
+    let user = requester.authenticated().filter(|_| peer.is_encrypted);
+    match (peer.identity(), user) {
+        (None, Some(user)) => Ok(user.to_owned()),
+        (Some(identity), _) => {
             let allowed = peer.check_role(&[Role::Operator, Role::Master]);
             allowed.map_err(|error| denied(error.to_string()))?;
             Ok(principal(identity))
         }
-        None if peer.is_local && peer.mode != caprock_tls::Mode::Require => Ok(String::new()),
-        None => Err(denied(
+        (None, None) if peer.is_local && peer.mode != caprock_tls::Mode::Require => {
+            Ok(String::new())
+        }
+        (None, None) => Err(denied(
             "only operators may do this: log in with `caprock login`, or run the command on a \
              master's machine, as a user who can read its data directory"
                 .to_owned(),
