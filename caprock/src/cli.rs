@@ -18,6 +18,7 @@ mod quorum;
 mod secret;
 mod service;
 mod snapshot;
+mod team;
 mod ui;
 
 use std::net::{IpAddr, SocketAddr};
@@ -44,6 +45,7 @@ pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
+pub use team::{TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
 pub use ui::UiFlags;
 
 use crate::output::Format;
@@ -112,6 +114,11 @@ pub enum Command {
     /// Secrets are encrypted in the replicated log. No command shows a value: only the tasks that
     /// refer to a secret receive it.
     Secret(SecretFlags),
+    /// Manage the teams that share the cluster, and their members
+    ///
+    /// A team owns jobs, secrets, volumes, DNS names and resource roles. Its members can use these,
+    /// and no others. A change takes effect on all masters and agents immediately.
+    Team(TeamFlags),
     /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
     /// Obtain an operator certificate, which later commands use automatically
@@ -191,7 +198,7 @@ pub enum Command {
     Bench(BenchFlags),
     /// List the roles with their weights
     Roles(QueryFlags),
-    /// List the clients of the leader, starting with the one that causes the most load
+    /// List the clients of the leader by their load, and the owners by their share of the state
     Clients(QueryFlags),
     /// List outstanding offers
     Offers(QueryFlags),
@@ -333,7 +340,7 @@ pub struct ExecFlags {
     /// ID or name of the framework, if several have a task with this name
     #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
-    /// ID, name or unique ID prefix of the task
+    /// ID, name or unique ID prefix of the task; NAME@TEAM is a task of another team
     #[arg(value_name = "TASK")]
     pub task: String,
     /// Command to run, and its arguments
@@ -371,10 +378,10 @@ pub struct RunFlags {
     /// Disk space per instance, in MB
     #[arg(long, default_value_t = 0.0)]
     pub disk: f64,
-    /// Role to receive offers for
-    #[arg(long, default_value = "*")]
-    pub role: String,
-    /// User to run the command as; defaults to the current user
+    /// Role to receive offers for; defaults to the team's first role, or else *
+    #[arg(long)]
+    pub role: Option<String>,
+    /// User to run the command as; defaults to the team's first user, or else the current user
     #[arg(long)]
     pub user: Option<String>,
     /// Environment variable for the command; may be repeated

@@ -40,6 +40,7 @@ pub mod snapshot;
 pub mod status;
 pub mod task;
 pub mod tasks;
+pub mod team;
 pub mod teardown;
 pub mod token;
 pub mod top;

@@ -1,4 +1,4 @@
-//! The flags that every command with `--masters` has: which context, and which credentials.
+//! The flags that every command with `--masters` has: which context, credentials and team.
 //!
 //! A flag overrides the environment, which overrides the current context. A context that is named
 //! with `--context` overrides the environment, so that a forgotten variable cannot redirect it.
@@ -20,6 +20,7 @@ use crate::contexts::{self, Context, Contexts, Login};
 
 const CONTEXT: &str = "context";
 const MASTERS: &str = "masters";
+const TEAM: &str = "selected_team";
 const WATCH: &str = "watch_output";
 /// The environment variable for the password. There is no flag, because other users can read the
 /// arguments of a process.
@@ -41,6 +42,25 @@ const WATCHABLE: [&str; 13] = [
     "top",
 ];
 
+/// The commands that act in a team, with all their subcommands.
+const IN_A_TEAM: [&str; 15] = [
+    "events",
+    "exec",
+    "explain",
+    "framework",
+    "frameworks",
+    "job",
+    "reserve",
+    "run",
+    "secret",
+    "service",
+    "task",
+    "tasks",
+    "top",
+    "unreserve",
+    "volume",
+];
+
 static CURRENT: OnceLock<Connection> = OnceLock::new();
 
 /// How this command reaches its cluster.
@@ -51,6 +71,8 @@ pub struct Connection {
     /// The addresses from `--masters` or the context. It is empty for the default.
     pub masters: Vec<String>,
     pub login: Login,
+    /// The team that the user has selected. Its name is valid.
+    pub team: Option<String>,
     /// Whether a master was given as `https://`. If so, all masters that it refers to must use TLS
     /// too.
     pub requires_tls: bool,
@@ -93,7 +115,17 @@ pub fn add_flags(command: Command) -> Command {
     if command.get_name() == "bench" {
         return command;
     }
-    let command = command.mut_subcommands(add_flags);
+    let is_in_a_team = IN_A_TEAM.contains(&command.get_name());
+    with_flags(command, is_in_a_team)
+}
+
+fn with_flags(command: Command, is_in_a_team: bool) -> Command {
+    // `team list` marks the team that the other commands would act in.
+    let is_team = command.get_name() == "team";
+    let command = command.mut_subcommands(|inner| {
+        let lists_teams = is_team && inner.get_name() == "list";
+        with_flags(inner, is_in_a_team || lists_teams)
+    });
     if !has(&command, MASTERS) || !has(&command, "timeout") {
         return command;
     }
@@ -110,6 +142,11 @@ pub fn add_flags(command: Command) -> Command {
             "Directory of the certificate from `caprock login`, or none",
         ),
     ];
+    if is_in_a_team {
+        let help = "Team to act in [default: the context's team, your only team, or default]";
+        let team = flag(TEAM, "NAME", help).long("team");
+        flags.push(team.value_parser(crate::cli::team_name));
+    }
     // `login` has flags of its own for the credentials that it exchanges for a certificate.
     if command.get_name() != "login" {
         flags.extend([
@@ -166,6 +203,15 @@ impl<'a> Given<'a> {
         from(ValueSource::CommandLine).or_else(variable)
     }
 
+    /// Returns the selected team. `CAPROCK_TEAM` yields only to the team of a context that the
+    /// command line names, because ignoring it would make a command act in another team.
+    fn team(&self, of_context: Option<String>) -> anyhow::Result<Option<String>> {
+        let context_wins = of_context.is_some() && self.get::<String>(CONTEXT, false).is_some();
+        let team = self.get(TEAM, !context_wins).or(of_context);
+        let checked = team.as_deref().map(crate::cli::team_name).transpose();
+        checked.context("the context is invalid")
+    }
+
     fn login(&self, environment: bool) -> Login {
         Login {
             identity: self.get("identity", environment),
@@ -211,6 +257,7 @@ pub fn parse(command: Command, words: &[OsString], matches: &ArgMatches) -> Resu
     let addresses = masters.as_ref().map(Masters::addresses);
     let masters = addresses.unwrap_or(&context.masters).to_vec();
     cli.connection = Connection {
+        team: given.team(context.team).map_err(Failure::File)?,
         context: name,
         requires_tls: masters
             .iter()
@@ -271,12 +318,24 @@ pub fn hide_password(mut error: clap::Error) -> clap::Error {
 
 /// Prefixes an authentication or TLS error with advice for the user.
 pub fn explain(error: anyhow::Error) -> anyhow::Error {
-    let problem = error.chain().find_map(|cause| {
+    let cause = error.chain().find_map(|cause| {
         let cause = cause.downcast_ref::<ClientError>()?;
-        cause.access_problem()
+        Some((cause, cause.access_problem()?))
     });
-    match problem {
-        Some(problem) => error.context(advice(problem)),
+    match cause {
+        Some((
+            ClientError::Status {
+                address,
+                status: 403,
+                text,
+            },
+            problem,
+        )) if text.trim().is_empty() => anyhow::anyhow!(
+            "{}: {address} answered 403 without a reason, as older releases do; ask an \
+             administrator to check its --acls",
+            advice(problem)
+        ),
+        Some((_, problem)) => error.context(advice(problem)),
         None => error,
     }
 }
@@ -311,6 +370,19 @@ pub fn advice(problem: AccessProblem) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_keeps_its_reason_or_says_that_it_has_none() {
+        for (text, end) in [("needs 'run_tasks'", "needs 'run_tasks'"), ("", "--acls")] {
+            let error = ClientError::Status {
+                address: "m:1".to_owned(),
+                status: 403,
+                text: text.to_owned(),
+            };
+            let message = format!("{:#}", explain(error.into()));
+            assert!(message.ends_with(end), "{message}");
+        }
+    }
 
     #[test]
     fn the_current_context_applies_only_to_its_own_masters() {

@@ -47,6 +47,8 @@ impl Login {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Context {
     pub masters: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     #[serde(flatten)]
     pub login: Login,
 }

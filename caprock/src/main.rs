@@ -20,6 +20,7 @@ mod output;
 #[cfg(test)]
 mod reference;
 mod stop;
+mod teams;
 mod user;
 mod wrong_port;
 
@@ -126,6 +127,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Job(flags) => cmd::job::run(&flags),
         Command::Service(flags) => cmd::service::run(&flags),
         Command::Secret(flags) => cmd::secret::run(&flags),
+        Command::Team(flags) => cmd::team::run(&flags),
         Command::Quorum(flags) => cmd::quorum::run(&flags),
         Command::Login(flags) => cmd::login::run(&flags),
         Command::Context(flags) => cmd::context::run(&flags),

@@ -23,8 +23,16 @@ pub enum Format {
 pub trait Row: Serialize {
     /// Column titles.
     const TITLES: &'static [&'static str];
+    /// The position of the column TEAM, which a table has only if one of its rows has a team.
+    const TEAM_COLUMN: usize = 1;
+    /// The cell in that column of a row without a team.
+    const NO_TEAM: &'static str = caprock_model::team::DEFAULT;
     /// Returns one cell per title.
     fn cells(&self) -> Vec<String>;
+    /// Returns the team that owns the item, unless that is the default team.
+    fn team(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Prints the rows. If there are none, a notice goes to stderr, so that a pipe receives nothing.
@@ -126,9 +134,18 @@ fn table<R: Row>(rows: &[R]) -> Table {
     table
         .load_preset(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(R::TITLES);
+    let has_teams = rows.iter().any(|row| row.team().is_some());
+    let mut titles = R::TITLES.to_vec();
+    if has_teams {
+        titles.insert(R::TEAM_COLUMN, "TEAM");
+    }
+    table.set_header(titles);
     for row in rows {
-        table.add_row(row.cells().iter().map(|cell| visible(cell)));
+        let mut cells = row.cells();
+        if has_teams {
+            cells.insert(R::TEAM_COLUMN, row.team().unwrap_or(R::NO_TEAM).to_owned());
+        }
+        table.add_row(cells.iter().map(|cell| visible(cell)));
     }
     table
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use caprock_jobs::spec::{Service, say_unknown};
-use caprock_jobs::{Spec, check};
+use caprock_jobs::{Problem, Spec};
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
@@ -35,7 +35,7 @@ pub fn read_all(paths: &[PathBuf], user: &str) -> anyhow::Result<Vec<Spec>> {
     Ok(specs)
 }
 
-/// Reads the jobs of a file. A job without a `user` field runs as `user`.
+/// Reads the jobs of a file. A job without a `user` field runs as `user`, which may be empty.
 pub fn read(path: &Path, user: &str) -> anyhow::Result<Vec<Spec>> {
     let (name, text) = source::read_argument(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => {
@@ -91,6 +91,21 @@ fn parse_jobs(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
     Ok(specs)
 }
 
+/// Checks a job that may still lack its user, which depends on the team that it goes to.
+///
+/// # Errors
+/// The first problem.
+pub fn check(spec: &Spec) -> Result<(), Problem> {
+    if !spec.user.is_empty() {
+        return caprock_jobs::check(spec);
+    }
+    let user = "nobody".to_owned();
+    caprock_jobs::check(&Spec {
+        user,
+        ..spec.clone()
+    })
+}
+
 /// Finds a field such as `service.health.http` in the job that starts at line `begins`.
 fn line_of(text: &str, begins: usize, field: &str) -> usize {
     let name = field.rsplit('.').next().unwrap_or(field);
@@ -130,6 +145,12 @@ mod tests {
     fn job(fields: &str) -> Spec {
         let text = format!("name: a\n{fields}\n");
         parse(&text, "me").unwrap().remove(0)
+    }
+
+    #[test]
+    fn user_may_be_left_to_the_team() {
+        assert_eq!(parse("name: a\ncommand: x\n", "").unwrap()[0].user, "");
+        assert!(parse("name: a\ncommand: x\ncpus: 0\n", "").is_err());
     }
 
     #[test]

@@ -53,6 +53,12 @@ pub struct SetContextFlags {
     /// Masters or gateways of the cluster
     #[arg(long, value_name = "HOST:PORT,...")]
     pub masters: Option<Masters>,
+    /// Team that commands act in
+    #[arg(long, value_name = "NAME", value_parser = super::team_name)]
+    pub team: Option<String>,
+    /// Select no team, as a new context does
+    #[arg(long, conflicts_with = "team")]
+    pub no_team: bool,
     /// Directory of the certificate [default: one that belongs to this context]
     #[arg(long, value_name = "DIR")]
     pub identity: Option<PathBuf>,

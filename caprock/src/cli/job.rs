@@ -25,8 +25,8 @@ A service is kept running. Submitting it again starts a rolling update:
   caprock job submit --service --name web --count 3 --ports 1 --health-http / \\
     --command 'python3 -m http.server $PORT0'
 
-Refer to a job by its ID or its name. A name means the newest job with that name. The queue is
-replicated and survives the failure of a master.";
+Refer to a job by its ID or its name. A name means the newest job with that name in your team, and
+NAME@TEAM that of another team. The queue is replicated and survives the failure of a master.";
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
@@ -163,7 +163,7 @@ pub struct PlanFlags {
     /// Files with jobs in YAML or JSON; - is standard input
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
-    /// User to run as; defaults to the current user
+    /// User to run as; defaults to the team's first user, or else the current user
     #[arg(long)]
     pub user: Option<String>,
     #[command(flatten)]
@@ -212,7 +212,7 @@ pub struct SubmitFlags {
     /// Container image to run it in, such as debian:13
     #[arg(long, requires = "command")]
     pub image: Option<String>,
-    /// User to run as; defaults to the current user
+    /// User to run as; defaults to the team's first user, or else the current user
     #[arg(long)]
     pub user: Option<String>,
     /// CPUs per task, such as 2, 0.5 or 500m
@@ -263,7 +263,7 @@ pub struct SubmitFlags {
     /// Environment variable whose value is a secret; repeatable
     #[arg(long = "secret-env", requires = "command", value_name = "NAME=SECRET")]
     pub secret_variables: Vec<String>,
-    /// Role whose share, quota and reservations the tasks use [default: jobs]
+    /// Role whose share, quota and reservations the tasks use [default: the team's first, or jobs]
     #[arg(long, requires = "command")]
     pub role: Option<String>,
     /// File or archive to download into the sandbox; repeatable

@@ -249,9 +249,9 @@ pub enum WeightCommand {
 pub struct ReserveFlags {
     #[command(flatten)]
     pub agent: OneAgent,
-    /// Role that the resources are reserved for
+    /// Role that the resources are reserved for; defaults to the team's first role
     #[arg(long)]
-    pub role: String,
+    pub role: Option<String>,
     /// Resources, such as cpus:2;mem:1024;ports:[8000-8010]
     #[arg(long)]
     pub resources: String,
@@ -323,9 +323,9 @@ pub struct CreateVolumeFlags {
     pub agent: OneAgent,
     /// ID of the volume
     pub volume: String,
-    /// Role that the disk is reserved for
+    /// Role that the disk is reserved for; defaults to the team's first role
     #[arg(long)]
-    pub role: String,
+    pub role: Option<String>,
     /// Size in MB
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     pub size: u32,

@@ -21,6 +21,12 @@ struct ContextRow {
 
 impl Row for ContextRow {
     const TITLES: &'static [&'static str] = &["CURRENT", "NAME", "MASTERS", "LOGIN"];
+    const TEAM_COLUMN: usize = 4;
+    const NO_TEAM: &'static str = "-";
+
+    fn team(&self) -> Option<&str> {
+        self.context.team.as_deref()
+    }
 
     fn cells(&self) -> Vec<String> {
         let login = &self.context.login;
@@ -82,6 +88,8 @@ fn set(flags: &SetContextFlags) -> anyhow::Result<()> {
             context.masters = masters.addresses().to_vec();
         }
         ensure!(!context.masters.is_empty(), "a new context needs --masters");
+        let kept = context.team.take().filter(|_| !flags.no_team);
+        context.team = flags.team.clone().or(kept);
         context.login = login.or(context.login.clone());
         if is_first {
             all.current = Some(name.clone());

@@ -8,6 +8,7 @@ use anyhow::Context;
 use caprock_client::ClientError;
 use caprock_client::http::{Http, body_of, expect_status};
 use caprock_client::lines::Lines;
+use caprock_client::retry_after::RetryAfter;
 use caprock_master::events::{Event, Incomplete, Page};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -113,6 +114,10 @@ fn warn_of_evictions(
 /// Builds the path of a request from the user's filters and these parameters.
 fn path(flags: &EventsFlags, mut parameters: Vec<String>) -> String {
     let age = |age: Duration| format!("{}ms", age.as_millis());
+    let (job, team) = match flags.job.as_deref().and_then(|it| it.rsplit_once('@')) {
+        Some((job, team)) => (Some(job), Some(team)),
+        None => (flags.job.as_deref(), crate::teams::named()),
+    };
     let filters = [
         (
             "kind",
@@ -123,7 +128,8 @@ fn path(flags: &EventsFlags, mut parameters: Vec<String>) -> String {
         ("agent", flags.agent.clone()),
         ("framework", flags.framework.clone()),
         ("task", flags.task.clone()),
-        ("job", flags.job.clone()),
+        ("job", job.map(str::to_owned)),
+        ("team", team.map(str::to_owned)),
         ("search", flags.search.clone()),
     ];
     for (name, value) in filters {
@@ -164,10 +170,14 @@ async fn history(flags: &EventsFlags) -> anyhow::Result<Page> {
 /// log index.
 async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
     let (started, http) = (Instant::now(), Http::default());
+    let (addresses, retry_after) = (target.masters.addresses(), RetryAfter::default());
     loop {
         let (mut best, mut failure): (Option<Page>, _) = (None, None);
-        for address in target.masters.addresses() {
-            match get(&http, address, path).await {
+        for address in addresses {
+            if !retry_after.remaining(address).is_zero() {
+                continue;
+            }
+            match get(&http, address, path, &retry_after).await {
                 Ok(body) => {
                     let page = parse(address, &body)?;
                     if page.has_leader {
@@ -179,25 +189,32 @@ async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
                 Err(error) => return Err(error.into()),
             }
         }
+        let wait = retry_after.earliest(addresses);
         match (best, failure) {
             (Some(page), _) => return Ok(page),
             (None, Some(error @ ClientError::Status { status: 404, .. })) => {
                 return Err(error).context("events need masters and gateways of 0.3.0 or later");
             }
-            (None, Some(error)) if started.elapsed() >= target.timeout => {
+            (None, Some(error)) if started.elapsed() + wait >= target.timeout => {
                 return Err(error).context("cannot reach any master");
             }
-            (None, _) => tokio::time::sleep(PAUSE).await,
+            (None, _) => tokio::time::sleep(wait.max(PAUSE)).await,
         }
     }
 }
 
-async fn get(http: &Http, address: &str, path: &str) -> Result<bytes::Bytes, ClientError> {
+async fn get(
+    http: &Http,
+    address: &str,
+    path: &str,
+    retry_after: &RetryAfter,
+) -> Result<bytes::Bytes, ClientError> {
     let response = tokio::time::timeout(SILENCE_MAX, http.get(address, path)).await;
     let (address, response) = response.map_err(|_| ClientError::Broken {
         address: address.to_owned(),
         reason: "the request timed out".to_owned(),
     })??;
+    retry_after.note(&address, &response);
     let response = expect_status(&address, response, &[http::StatusCode::OK]).await?;
     body_of(&address, response).await
 }
@@ -217,9 +234,11 @@ fn is_passing(error: &ClientError) -> bool {
 async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
     // An outage is reported once. A master that was down from the start is not reported.
     let (mut is_current, mut has_streamed) = (last.has_leader, false);
+    let retry_after = RetryAfter::default();
     for address in flags.query.target.masters.addresses().iter().cycle() {
         let position = format!("follow&after={}&epoch={}", last.index, last.epoch);
-        let mut lines = Lines::open(address, &path(flags, vec![position]), SILENCE_MAX).await;
+        let path = path(flags, vec![position]);
+        let mut lines = Lines::reopen(address, &path, SILENCE_MAX, &retry_after).await;
         let error = loop {
             let line = match &mut lines {
                 Ok(lines) => lines.next().await,

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::lookup::{self, State};
 use crate::block_on;
 use crate::cli::ExecFlags;
+use crate::teams::Selection;
 
 /// The offset that shells add to a signal number in an exit status.
 const SIGNALLED: i32 = 128;
@@ -74,10 +75,18 @@ async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
 
 /// Finds the task's agent and container.
 async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
-    let state = State::fetch(&lookup::operator(&flags.target)).await?;
+    let operator = lookup::operator(&flags.target);
+    let selection = Selection::fetch(&operator).await?;
+    let state = State::fetch(&operator).await?;
     let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
     let framework = flags.framework.as_deref();
-    let task = state.task("running task", &flags.task, framework, is_running)?;
+    let task = state.task(
+        &selection,
+        "running task",
+        &flags.task,
+        framework,
+        is_running,
+    )?;
     let container = lookup::container_of(task);
     let container = container.context("the task has not reported its container yet; try again")?;
     Ok((state.agent_of(task, &flags.target), container.clone()))

@@ -16,6 +16,7 @@ use super::lookup::{self, Named, NoMatch, State};
 use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
 use crate::output::{Format, number, visible_lines, write_out};
+use crate::teams::Selection;
 
 /// The maximum number of printed lines of each type. The rest are only counted.
 const LINES: usize = 10;
@@ -38,29 +39,39 @@ pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Fetches an explanation. The master finds objects by ID or name, and any other text is looked up
-/// as an ID prefix.
+/// as an ID prefix. Where teams may use the same names, that lookup comes first.
 async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<bytes::Bytes> {
-    let unknown = match operator.get_path(&path(flags, &flags.name)).await {
-        Err(error @ ClientError::Status { status: 404, .. }) => error,
-        answer => return Ok(answer?),
-    };
+    let selection = Selection::fetch(operator).await?;
+    let as_given = path(flags, &flags.name, flags.framework.as_deref());
+    let is_owned = matches!(flags.kind, Kind::Framework | Kind::Task) && selection.sees_teams();
+    if !is_owned {
+        match operator.get_path(&as_given).await {
+            Err(ClientError::Status { status: 404, .. }) if !matches!(flags.kind, Kind::Role) => {}
+            answer => return Ok(answer?),
+        }
+    }
     let (cluster, word) = (State::fetch(operator).await?, &flags.name);
-    let id = match flags.kind {
-        Kind::Framework => lookup::find("framework", word, &cluster.frameworks).map(Named::id),
-        Kind::Agent => lookup::find("agent", word, &cluster.agents).map(Named::id),
+    let of_id = |id: &str| path(flags, id, None);
+    let found = match flags.kind {
+        Kind::Framework => {
+            lookup::framework(&selection, word, &cluster.frameworks).map(|it| of_id(it.id()))
+        }
+        Kind::Agent => lookup::find("agent", word, &cluster.agents).map(|it| of_id(it.id())),
         Kind::Task => cluster
-            .task("task", word, flags.framework.as_deref(), |_| true)
-            .map(Named::id),
-        Kind::Role => return Err(unknown.into()),
+            .task(&selection, "task", word, flags.framework.as_deref(), |_| {
+                true
+            })
+            .map(|it| path(flags, it.id(), Some(&it.framework_id.value))),
+        Kind::Role => Ok(of_id(word)),
     };
-    match id {
-        Ok(id) => Ok(operator.get_path(&path(flags, id)).await?),
-        Err(NoMatch::Unknown { .. }) => Err(unknown.into()),
-        Err(ambiguous) => Err(ambiguous.into()),
+    match found {
+        Ok(path) => Ok(operator.get_path(&path).await?),
+        Err(NoMatch::Unknown { .. }) => Ok(operator.get_path(&as_given).await?),
+        Err(other) => Err(other.into()),
     }
 }
 
-fn path(flags: &ExplainFlags, name: &str) -> String {
+fn path(flags: &ExplainFlags, name: &str, framework: Option<&str>) -> String {
     let kind = match flags.kind {
         Kind::Framework => "framework",
         Kind::Role => "role",
@@ -69,7 +80,7 @@ fn path(flags: &ExplainFlags, name: &str) -> String {
     };
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let mut path = format!("/explain?{kind}={name}");
-    if let (Kind::Task, Some(framework)) = (flags.kind, &flags.framework) {
+    if let (Kind::Task, Some(framework)) = (flags.kind, framework) {
         let framework = utf8_percent_encode(framework, NON_ALPHANUMERIC);
         path.push_str(&format!("&framework={framework}"));
     }

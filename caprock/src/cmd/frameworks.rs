@@ -10,12 +10,15 @@ use crate::block_on;
 use crate::cli::FrameworksFlags;
 use crate::cmd::agents::summary;
 use crate::output::{self, Row, ago, now_ms};
+use crate::teams::Selection;
 
 /// One framework in the output.
 #[derive(Debug, Serialize)]
 struct FrameworkRow {
     id: String,
     name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<String>,
     user: String,
     roles: Vec<String>,
     state: &'static str,
@@ -35,6 +38,11 @@ impl Row for FrameworkRow {
         "OFFERED",
         "AGE",
     ];
+    const TEAM_COLUMN: usize = 2;
+
+    fn team(&self) -> Option<&str> {
+        self.team.as_deref()
+    }
 
     fn cells(&self) -> Vec<String> {
         let age = self
@@ -56,12 +64,16 @@ impl Row for FrameworkRow {
 pub fn run(flags: &FrameworksFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.query.target;
     let operator = Operator::new(target.masters.clone(), target.timeout);
-    let response = block_on(operator.get(call::Type::GetFrameworks))??;
+    let (selection, response) = block_on(async {
+        let selection = Selection::if_named(&operator).await?;
+        anyhow::Ok((selection, operator.get(call::Type::GetFrameworks).await?))
+    })??;
     let all = response.get_frameworks.unwrap_or_default();
     let mut rows: Vec<FrameworkRow> = all.frameworks.iter().map(|f| row(f, false)).collect();
     if flags.all {
         rows.extend(all.completed_frameworks.iter().map(|f| row(f, true)));
     }
+    rows.retain(|row| selection.lists(row.team()));
     output::print(flags.query.output, &rows, "frameworks")?;
     Ok(ExitCode::SUCCESS)
 }
@@ -85,6 +97,7 @@ fn row(framework: &response::get_frameworks::Framework, completed: bool) -> Fram
             .map(|id| id.value.clone())
             .unwrap_or_default(),
         name: info.name.clone(),
+        team: caprock_model::team::of_framework(info).map(str::to_owned),
         user: info.user.clone(),
         roles,
         state,

@@ -5,6 +5,7 @@ mod convert;
 mod history;
 mod list;
 mod logs;
+mod owner;
 mod plan;
 mod policy;
 mod schema;
@@ -17,17 +18,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use caprock_client::{ClientError, Operator};
-use caprock_jobs::view::Detail;
+use caprock_jobs::view::{Detail, Summary};
 use caprock_master::job_file as file;
+use caprock_model::team;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use tokio::sync::OnceCell;
 
 use crate::block_on;
 use crate::cli::{JobCommand, JobFlags, JobTarget, QueryFlags, Target};
 use crate::output::{self, Format};
+use crate::teams::Selection;
 
 /// The timeout of commands that wait, which is long enough for a failover.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,22 +103,51 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// A client of the leader's JSON routes.
-pub(super) struct Client(Operator);
+/// A client of the leader's JSON routes. Its requests name the team that the user has selected.
+pub(super) struct Client {
+    operator: Operator,
+    selection: OnceCell<Selection>,
+}
 
 impl Client {
     pub(super) fn new(target: &Target) -> Self {
-        Self(Operator::new(target.masters.clone(), target.timeout))
+        Self::with_timeout(target, target.timeout)
+    }
+
+    /// Creates a client for requests that do not depend on the selected team.
+    pub(super) fn for_cluster(target: &Target) -> Self {
+        Self {
+            selection: Selection::default().into(),
+            ..Self::new(target)
+        }
     }
 
     /// Creates a client whose timeout outlasts a failover.
     fn with_failover_timeout(target: &Target) -> Self {
-        let timeout = target.timeout.max(WAIT_TIMEOUT);
-        Self(Operator::new(target.masters.clone(), timeout))
+        Self::with_timeout(target, target.timeout.max(WAIT_TIMEOUT))
+    }
+
+    fn with_timeout(target: &Target, timeout: Duration) -> Self {
+        Self {
+            operator: Operator::new(target.masters.clone(), timeout),
+            selection: OnceCell::new(),
+        }
+    }
+
+    async fn in_team(&self, path: &str) -> anyhow::Result<String> {
+        let fetch = || Box::pin(Selection::if_named(&self.operator));
+        Ok(self.selection.get_or_try_init(fetch).await?.add_to(path))
+    }
+
+    /// Returns the team in which the leader puts a job that names none.
+    async fn team(&self) -> anyhow::Result<Option<&str>> {
+        let fetch = || Box::pin(Selection::fetch(&self.operator));
+        Ok(self.selection.get_or_try_init(fetch).await?.team())
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        read(&self.0.get_path(path).await.map_err(plain)?)
+        let path = self.in_team(path).await?;
+        read(&self.operator.get_path(&path).await.map_err(plain)?)
     }
 
     pub(super) async fn send<T: DeserializeOwned>(
@@ -123,7 +156,9 @@ impl Client {
         path: &str,
         json: String,
     ) -> anyhow::Result<T> {
-        read(&self.0.send_json(method, path, json).await.map_err(plain)?)
+        let path = self.in_team(path).await?;
+        let sent = self.operator.send_json(method, &path, json);
+        read(&sent.await.map_err(plain)?)
     }
 
     pub(super) async fn put_bytes<T: DeserializeOwned>(
@@ -131,9 +166,10 @@ impl Client {
         path: &str,
         body: Vec<u8>,
     ) -> anyhow::Result<T> {
-        let sent = self
-            .0
-            .send_bytes(Method::PUT, path, "application/octet-stream", body.into());
+        let path = self.in_team(path).await?;
+        let sent =
+            self.operator
+                .send_bytes(Method::PUT, &path, "application/octet-stream", body.into());
         read(&sent.await.map_err(plain)?)
     }
 
@@ -158,6 +194,11 @@ fn plain(error: ClientError) -> anyhow::Error {
 
 fn read<T: DeserializeOwned>(answer: &[u8]) -> anyhow::Result<T> {
     serde_json::from_slice(answer).context("cannot parse the master's response")
+}
+
+/// Returns the name of a job, with its team.
+pub(super) fn name_of(job: &Summary) -> String {
+    team::qualify(&job.name, job.team.as_deref())
 }
 
 fn path_of(job: &str) -> String {

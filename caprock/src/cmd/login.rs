@@ -12,6 +12,7 @@ use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::LoginFlags;
 use crate::cmd::retry::until_answered;
+use crate::teams::Listing;
 use crate::{block_on, operator};
 
 pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
@@ -24,7 +25,31 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
         crate::output::utc(ms(own.ends)),
         directory.path().display()
     );
+    // The certificate is stored at this point, so a failed query must not fail the command.
+    if let Err(error) = report_rights(flags, own) {
+        eprintln!("warning: cannot check your rights: {error:#}");
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Names the user's team, and warns if neither the ACLs nor a team give the user any rights.
+fn report_rights(flags: &LoginFlags, own: LocalCertificate) -> anyhow::Result<()> {
+    let name = own.identity.id().to_owned();
+    operator::share_own(Some(own))?;
+    let operator = super::lookup::operator(&flags.target);
+    let Some(listing) = block_on(Listing::fetch(&operator))?? else {
+        return Ok(());
+    };
+    if listing.teams.is_empty() && !listing.sees_all_tasks {
+        eprintln!(
+            "warning: '{name}' has no rights in this cluster, and later commands use this login. \
+             Ask an administrator to run 'caprock team add TEAM {name}', or log in with the --name \
+             of an administrator in the masters' --acls"
+        );
+    } else if let Some(team) = caprock_model::team::stored(&listing.current) {
+        eprintln!("your team is '{}'", crate::output::visible(team));
+    }
+    Ok(())
 }
 
 async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {

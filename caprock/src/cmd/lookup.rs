@@ -1,14 +1,19 @@
 //! Finds agents, frameworks and tasks by id, by name or by a unique prefix of the id. Agents are
-//! also found by their address, and by their host name without its domain.
+//! also found by their address, and by their host name without its domain. Frameworks and tasks are
+//! found in the selected team, or in another one as `NAME@TEAM`.
+
+use std::collections::BTreeMap;
 
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError, Operator};
 use caprock_model::task::is_terminal;
+use caprock_model::team;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::master::response::{get_agents, get_frameworks};
-use caprock_proto::mesos::v1::{ContainerId, Task};
+use caprock_proto::mesos::v1::{ContainerId, FrameworkInfo, Task};
 
 use crate::cli::Target;
+use crate::teams::Selection;
 
 /// How many candidates an error lists.
 const LISTED: usize = 5;
@@ -19,8 +24,20 @@ pub type FrameworkState = get_frameworks::Framework;
 /// The reason why an argument does not identify exactly one object.
 #[derive(Debug)]
 pub enum NoMatch {
-    Unknown { kind: &'static str, word: String },
-    Ambiguous { word: String, matches: Vec<String> },
+    Unknown {
+        kind: &'static str,
+        word: String,
+    },
+    Ambiguous {
+        word: String,
+        matches: Vec<String>,
+    },
+    InOtherTeam {
+        kind: &'static str,
+        word: String,
+        selected: String,
+        other: String,
+    },
 }
 
 impl std::fmt::Display for NoMatch {
@@ -35,6 +52,16 @@ impl std::fmt::Display for NoMatch {
                 let count = matches.len();
                 write!(f, "'{word}' has {count} matches; name one by id: {listed}")
             }
+            Self::InOtherTeam {
+                kind,
+                word,
+                selected,
+                other,
+            } => write!(
+                f,
+                "there is no {kind} '{word}' in the team '{selected}', but there is one in the \
+                 team '{other}': write '{word}@{other}'"
+            ),
         }
     }
 }
@@ -141,6 +168,74 @@ pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Resul
     only(kind, word, &matching(word, all.iter()))
 }
 
+/// Splits `NAME@TEAM`. The names of frameworks and their tasks may contain `@`, so the suffix counts
+/// only if it is the team of one of the objects.
+fn split<'w, T>(word: &'w str, all: &[(T, Option<&str>)]) -> (&'w str, Option<Option<&'w str>>) {
+    let (name, named) = team::split(word);
+    match name != word && (named.is_none() || all.iter().any(|(_, team)| *team == named)) {
+        true => (name, Some(named)),
+        false => (word, None),
+    }
+}
+
+/// Returns the objects that match `word` in the named team, or else in the selected one. A whole ID
+/// also finds an object of another team, unless the user has chosen a team.
+fn matching_in<'a, T: Named>(
+    selection: &Selection,
+    kind: &'static str,
+    (word, named): (&str, Option<Option<&str>>),
+    all: &[(&'a T, Option<&str>)],
+) -> Result<Vec<&'a T>, NoMatch> {
+    let selected = named.unwrap_or(selection.team());
+    let own = all.iter().filter(|(_, team)| *team == selected);
+    let mut found = matching(word, own.map(|(item, _)| *item));
+    if found.is_empty() && named.is_none() {
+        let listed = all.iter().filter(|(_, team)| selection.lists(*team));
+        found.extend(listed.map(|(item, _)| *item).filter(|it| it.id() == word));
+    }
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let name = |team: Option<&str>| team.unwrap_or(team::DEFAULT).to_owned();
+    let matches = |item: &T| !matching(word, std::iter::once(item)).is_empty();
+    match all.iter().find(|(item, _)| matches(item)) {
+        Some((_, other)) => Err(NoMatch::InOtherTeam {
+            kind,
+            word: word.to_owned(),
+            selected: name(selected),
+            other: name(*other),
+        }),
+        None => Ok(found),
+    }
+}
+
+/// Returns the single framework that `word` identifies.
+pub fn framework<'a>(
+    selection: &Selection,
+    word: &str,
+    all: &'a [FrameworkState],
+) -> Result<&'a FrameworkState, NoMatch> {
+    let with_team = |it: &'a FrameworkState| (it, team::of_framework(&it.framework_info));
+    let all: Vec<_> = all.iter().map(with_team).collect();
+    let found = matching_in(selection, "framework", split(word, &all), &all)?;
+    only("framework", word, &found)
+}
+
+/// Finds the teams of tasks, which depend on their frameworks.
+pub struct Owners<'a>(BTreeMap<&'a str, &'a FrameworkInfo>);
+
+impl<'a> Owners<'a> {
+    pub fn new(frameworks: &'a [FrameworkState]) -> Self {
+        let infos = frameworks.iter().map(|it| (it.id(), &it.framework_info));
+        Self(infos.collect())
+    }
+
+    pub fn team_of(&self, task: &'a Task) -> Option<&'a str> {
+        let framework = self.0.get(task.framework_id.value.as_str())?;
+        team::of_task(framework, task.labels.as_ref())
+    }
+}
+
 /// Creates a client of the operator API.
 pub fn operator(target: &Target) -> Operator {
     Operator::new(target.masters.clone(), target.timeout)
@@ -206,6 +301,7 @@ impl State {
     /// terminal ones.
     pub fn task(
         &self,
+        selection: &Selection,
         kind: &'static str,
         word: &str,
         framework: Option<&str>,
@@ -218,8 +314,11 @@ impl State {
         };
         let tasks = self.tasks.iter();
         let tasks = tasks.filter(|task| is_eligible(task) && is_of_framework(task));
-        let tasks = tasks.filter(|task| !self.names_main_task_of(task, word));
-        let mut found = matching(word, tasks);
+        let owners = Owners::new(&self.frameworks);
+        let mut tasks: Vec<_> = tasks.map(|task| (task, owners.team_of(task))).collect();
+        let (name, named) = split(word, &tasks);
+        tasks.retain(|(task, _)| !self.names_main_task_of(task, name));
+        let mut found = matching_in(selection, kind, (name, named), &tasks)?;
         if found.iter().any(|task| !is_terminal(task.state())) {
             found.retain(|task| !is_terminal(task.state()));
         }
@@ -314,13 +413,61 @@ mod tests {
                     task("web.0.abc", "web", main),
                 ],
             };
-            let id = |word| state.task("task", word, None, |_| true).map(Named::id);
+            let selection = Selection::default();
+            let id = |word| {
+                state
+                    .task(&selection, "task", word, None, |_| true)
+                    .map(Named::id)
+            };
             assert_eq!(id("web.0").unwrap(), "web.0.abc");
             assert_eq!(id("web.0.abc.p").unwrap(), "web.0.abc.proxy");
             assert_eq!(id("web.proxy").unwrap(), "web.0.abc.proxy");
             let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
-            let running = state.task("running task", "web.0.abc", None, is_running);
+            let running = state.task(&selection, "running task", "web.0.abc", None, is_running);
             assert_eq!(running.is_ok(), main == TaskState::TaskRunning);
+        }
+    }
+
+    #[test]
+    fn name_means_the_task_of_the_selected_team() {
+        let mut runner = FrameworkState::default();
+        runner.framework_info.id = Some("caprock-jobs-1".into());
+        let task = |id: &str, name: &str, team| {
+            let mut task = Task {
+                task_id: id.into(),
+                framework_id: "caprock-jobs-1".into(),
+                name: name.to_owned(),
+                ..Task::default()
+            };
+            team::set_label(&mut task.labels, team);
+            task
+        };
+        let state = State {
+            agents: Vec::new(),
+            frameworks: vec![runner],
+            tasks: vec![
+                task("web.1", "web", None),
+                task("web.2", "web", Some("shop")),
+                task("db.3", "db", Some("shop")),
+                task("mail.4", "me@home", None),
+            ],
+        };
+        for (team, is_named, word, expected) in [
+            ("default", false, "web", Some("web.1")),
+            ("shop", false, "web", Some("web.2")),
+            ("default", true, "web@shop", Some("web.2")),
+            ("shop", true, "web@default", Some("web.1")),
+            ("default", false, "db.3", Some("db.3")),
+            ("default", false, "me@home", Some("mail.4")),
+            ("default", false, "db", None),
+            ("default", false, "db.3@default", None),
+            ("shop", true, "web.1", None),
+        ] {
+            let selection = Selection::of_name(team, is_named);
+            match state.task(&selection, "task", word, None, |_| true) {
+                Err(NoMatch::InOtherTeam { .. }) => assert_eq!(expected, None, "{word}"),
+                found => assert_eq!(Some(found.unwrap().id()), expected, "{word}"),
+            }
         }
     }
 
@@ -341,7 +488,12 @@ mod tests {
                 task("webhook.1", "hook", TaskState::TaskRunning),
             ],
         };
-        let id = |word| state.task("task", word, None, |_| true).map(Named::id);
+        let selection = Selection::default();
+        let id = |word| {
+            state
+                .task(&selection, "task", word, None, |_| true)
+                .map(Named::id)
+        };
         assert_eq!(id("web.1").unwrap(), "web.1");
         assert_eq!(id("web").unwrap(), "web.10");
         assert_eq!(id("webh").unwrap(), "webhook.1");

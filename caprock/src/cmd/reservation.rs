@@ -15,6 +15,7 @@ use super::lookup::{AgentState, Named};
 use super::manage_agent::find;
 use super::resource_names;
 use crate::cli::operate::{ReserveFlags, UnreserveFlags};
+use crate::teams::Selection;
 use crate::{block_on, operator};
 
 /// Returns the role that a resource is reserved for.
@@ -104,10 +105,14 @@ pub fn reserve_call(agent: &AgentState, resources: Vec<Resource>) -> Call {
 }
 
 pub fn reserve(flags: &ReserveFlags) -> anyhow::Result<ExitCode> {
-    let resources = reserved(&flags.resources, &flags.role, &flags.labels.labels)?;
+    let wanted = parse(&flags.resources)?;
     block_on(async {
         let (operator, agent) = find(&flags.agent).await?;
-        check_names(&parse(&flags.resources)?, &agent)?;
+        let role = Selection::fetch(&operator)
+            .await?
+            .required_role(flags.role.as_deref())?;
+        let resources = reserved(&flags.resources, &role, &flags.labels.labels)?;
+        check_names(&wanted, &agent)?;
         operator.call(reserve_call(&agent, resources)).await?;
         report(
             flags.agent.query.output,
@@ -128,10 +133,13 @@ pub fn unreserve(flags: &UnreserveFlags) -> anyhow::Result<ExitCode> {
     let wanted = parse(text)?;
     block_on(async {
         let (operator, agent) = find(named).await?;
+        let role = Selection::fetch(&operator)
+            .await?
+            .required_role(role.as_deref())?;
         check_names(&wanted, &agent)?;
         let mut total = resources_of(&agent)?;
         total.retain(|resource| has_labels(resource, &labels.labels));
-        let resources = reserved_parts(&total, role, wanted)?;
+        let resources = reserved_parts(&total, &role, wanted)?;
         let action = format!("release {text} of role {role} on {}", agent.name());
         confirm(flags.confirmation.yes, &action)?;
         let call = Call {

@@ -11,12 +11,23 @@ use caprock_process::open_files;
 
 use crate::block_on;
 use crate::cli::RunFlags;
+use crate::teams::Selection;
 use framework::{Framework, Verdict};
 
 /// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
-pub fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
+/// Takes the role and the user from the team, unless flags name them. The role decides which team
+/// the framework belongs to.
+fn act_in_team(flags: &mut RunFlags, selection: &Selection) -> anyhow::Result<()> {
+    flags.role = selection.role(flags.role.as_deref())?;
+    let owner = flags.role.as_ref().and_then(|it| selection.owner_of(it));
+    let first_user = owner.and_then(|team| team.users.first().cloned());
+    flags.user = flags.user.take().or(first_user);
+    Ok(())
+}
+
+pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
     for pair in &flags.environment {
         anyhow::ensure!(pair.contains('='), "--env '{pair}' is not NAME=VALUE");
     }
@@ -24,6 +35,9 @@ pub fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     if let Err(error) = open_files::raise() {
         eprintln!("caprock: {error}");
     }
+    let operator = super::lookup::operator(&flags.target);
+    let selection = block_on(Selection::fetch(&operator))??;
+    act_in_team(&mut flags, &selection)?;
     let deadline = flags.deadline;
     let mut framework = Framework::new(flags)?;
     let verdict = block_on(async {

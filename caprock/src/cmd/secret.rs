@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use caprock_model::team::qualify;
 use http::Method;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ const CTRL_C: u8 = 3;
 #[derive(Deserialize, Serialize)]
 struct SecretRow {
     name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<String>,
     version: u64,
     updated_at: i64,
     principal: String,
@@ -43,6 +46,10 @@ pub(super) fn unreadable(which: &dyn std::fmt::Display) -> String {
 
 impl Row for SecretRow {
     const TITLES: &'static [&'static str] = &["NAME", "VERSION", "UPDATED", "BY"];
+
+    fn team(&self) -> Option<&str> {
+        self.team.as_deref()
+    }
 
     fn cells(&self) -> Vec<String> {
         let (version, updated) = (self.version.to_string(), output::utc(self.updated_at));
@@ -70,7 +77,7 @@ pub fn run(flags: &SecretFlags) -> anyhow::Result<ExitCode> {
             let rows: Vec<SecretRow> = block_on(Client::new(&query.target).get("/secrets"))??;
             output::print(query.output, &rows, "secrets")?;
             let lost = rows.iter().filter(|row| row.readable == Some(false));
-            let lost: Vec<&str> = lost.map(|row| row.name.as_str()).collect();
+            let lost: Vec<String> = lost.map(|row| qualify(&row.name, row.team())).collect();
             if !lost.is_empty() {
                 eprintln!(
                     "warning: {}",

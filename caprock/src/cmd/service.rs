@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow, ensure};
 use caprock_client::{ClientError, Operator};
 use caprock_discovery::view::{Instance, Port, Service, Services, Summary};
+use caprock_model::team;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,16 +13,18 @@ use serde::de::DeserializeOwned;
 use crate::block_on;
 use crate::cli::{QueryFlags, ServiceCommand, ServiceFlags};
 use crate::output::{self, Format, Row};
+use crate::teams::{self, Selection};
 
 pub fn run(flags: &ServiceFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         ServiceCommand::List(query) => {
-            let Services { services } = get("/services", query)?;
+            let selection = check_team(query)?;
+            let Services { services } = get(&selection.add_to("/services"), query)?;
             let rows: Vec<_> = services.into_iter().map(ServiceRow).collect();
             output::print(query.output, &rows, "services")?;
         }
         ServiceCommand::Show { name, query } => {
-            let Service { instances, .. } = get(&path(name, "all")?, query)?;
+            let Service { instances, .. } = service(name, "all", query)?;
             let rows: Vec<_> = instances.into_iter().map(InstanceRow).collect();
             output::print(query.output, &rows, "instances")?;
         }
@@ -31,7 +34,7 @@ pub fn run(flags: &ServiceFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn resolve(name: &str, port: Option<&str>, query: &QueryFlags) -> anyhow::Result<()> {
-    let Service { instances, .. } = get(&path(name, "format=json")?, query)?;
+    let Service { instances, .. } = service(name, "format=json", query)?;
     let advice = format!("see 'caprock service show {name}'");
     ensure!(
         !instances.is_empty(),
@@ -53,13 +56,26 @@ fn resolve(name: &str, port: Option<&str>, query: &QueryFlags) -> anyhow::Result
     }
 }
 
-fn path(name: &str, query: &str) -> anyhow::Result<String> {
+fn check_team(query: &QueryFlags) -> anyhow::Result<Selection> {
+    let operator = super::lookup::operator(&query.target);
+    block_on(Selection::if_named(&operator))?
+}
+
+/// Fetches one service. The team is part of its name, because checking the selection first would
+/// need a leader. An older master knows no such name, so it cannot answer for the wrong team.
+fn service(name: &str, parameter: &str, query: &QueryFlags) -> anyhow::Result<Service> {
     ensure!(
         !name.trim_matches(['/', '.']).is_empty(),
         "the service name is empty: see 'caprock service list'"
     );
-    let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
-    Ok(format!("/services/{name}?{query}"))
+    let (name, selection) = match teams::named().filter(|_| !name.contains('@')) {
+        Some(team::DEFAULT) => (name.to_owned(), "&team=default"),
+        named => (team::qualify(name, named), ""),
+    };
+    let name = utf8_percent_encode(&name, NON_ALPHANUMERIC);
+    let found = get(&format!("/services/{name}?{parameter}{selection}"), query);
+    // If the team is the problem, its error is more helpful than an unknown service.
+    found.or_else(|error| check_team(query).and(Err(error)))
 }
 
 fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T> {
@@ -79,6 +95,10 @@ struct ServiceRow(Summary);
 
 impl Row for ServiceRow {
     const TITLES: &'static [&'static str] = &["NAME", "FRAMEWORK", "HEALTHY", "DNS NAME"];
+
+    fn team(&self) -> Option<&str> {
+        self.0.team.as_deref()
+    }
 
     fn cells(&self) -> Vec<String> {
         let Self(service) = self;

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use caprock_client::{Admin, ClientError, Operator};
 use caprock_jobs::view::{State as JobState, Summary};
-use caprock_model::sizes::{StateFull, StateSpace};
+use caprock_master::OwnerLoad;
+use caprock_model::sizes;
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 use caprock_proto::caprock::identity::ListCertificatesRequest;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
@@ -17,6 +18,7 @@ use super::lookup::{self, AgentState};
 use super::retry::with_retries;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, Row, number};
+use crate::teams::Listing;
 use crate::{block_on, connection, operator};
 
 /// A voter that the leader has not heard from for this long counts as down.
@@ -149,7 +151,20 @@ fn is_stalled(member: &Member) -> bool {
     (member.replication.as_ref()).is_some_and(|it| it.state == "stalled")
 }
 
+/// Downgrades a good result that rests on a list from which the ACLs have removed something.
+fn of_visible_jobs((health, detail): Finding) -> Finding {
+    let health = match health {
+        Health::Ok => Health::Unknown,
+        problem => problem,
+    };
+    (health, format!("only the jobs that you may see: {detail}"))
+}
+
 async fn workload(operator: &Operator, checks: &mut Vec<Check>) {
+    // An older master does not report whether it hides anything.
+    let listing = Listing::fetch(operator).await;
+    let hides_roles = matches!(&listing, Ok(Some(it)) if !it.sees_all_roles);
+    let hides_tasks = listing.map(|it| it.is_some_and(|it| !it.sees_all_tasks));
     match lookup::agents(operator).await {
         Ok(all) => {
             checks.push(check("agents", agents(operator, &all).await));
@@ -157,7 +172,16 @@ async fn workload(operator: &Operator, checks: &mut Vec<Check>) {
         }
         Err(error) => checks.push(check("agents", Err(error.into()))),
     }
-    checks.push(check("jobs", jobs(operator).await));
+    if hides_roles {
+        let detail = "the check of the agents covers only the volumes of your roles".to_owned();
+        checks.push(check("volumes", Ok((Health::Unknown, detail))));
+    }
+    let jobs = match hides_tasks {
+        Ok(true) => jobs(operator).await.map(of_visible_jobs),
+        Ok(false) => jobs(operator).await,
+        Err(error) => Err(error),
+    };
+    checks.push(check("jobs", jobs));
     checks.push(check("backup", backup(operator).await));
     // The previous check has reported it if the metrics cannot be read.
     let migration = metrics(operator).await.ok().and_then(super::migrate::judge);
@@ -182,26 +206,38 @@ async fn metrics(operator: &Operator) -> anyhow::Result<impl Fn(&str) -> usize +
 
 async fn state_size(operator: &Operator) -> anyhow::Result<Finding> {
     let metric = metrics(operator).await?;
-    Ok(judge_state(StateSpace {
-        used: metric("caprock/state/size_bytes"),
-        quota: metric("caprock/state/quota_bytes"),
-    }))
+    let [used, quota] = ["size", "quota"].map(|it| metric(&format!("caprock/state/{it}_bytes")));
+    // The verdict does not depend on the owners, which the caller may not be allowed to see.
+    let rows = super::clients::fetch(operator).await.unwrap_or_default();
+    let owners = Vec::from_iter(rows.into_iter().filter_map(|row| row.owner));
+    Ok(judge_state(used, quota, &owners))
 }
 
-fn judge_state(space: StateSpace) -> Finding {
-    if space.quota == 0 {
+fn judge_state(used: usize, quota: usize, owners: &[OwnerLoad]) -> Finding {
+    if quota == 0 {
         return (Health::Ok, "the leader's release has no quota".to_owned());
     }
-    let [used, quota] = [space.used, space.quota].map(|bytes| bytes as f64 / f64::from(1 << 20));
-    let percent = 100.0 * used / quota;
-    let detail = format!("{used:.1} MB, {percent:.0}% of the quota of {quota:.1} MB");
-    let (health, refused) = match space.admit(usize::MAX) {
-        Ok(()) => return (Health::Ok, detail),
-        Err(StateFull::Reserved(_)) => (Health::Warning, "tasks and jobs over 64 KB are"),
-        Err(StateFull::Quota(_)) => (Health::Critical, "new work is"),
-    };
-    let advice = "kill tasks, cancel jobs or raise --max-state-size";
-    (health, format!("{detail}; {refused} refused: {advice}"))
+    let [used_mb, quota_mb] = [used, quota].map(|bytes| bytes as f64 / f64::from(1 << 20));
+    let percent = |bytes: usize| 100.0 * bytes as f64 / quota as f64;
+    let all = percent(used);
+    let mut parts = vec![format!(
+        "{used_mb:.1} MB, {all:.0}% of the quota of {quota_mb:.1} MB"
+    )];
+    let largest = owners
+        .iter()
+        .take(3)
+        .map(|it| (it, percent(it.state_bytes)));
+    let largest = largest.filter(|(_, percent)| *percent >= 1.0);
+    let largest = largest.map(|(it, percent)| format!("{} {percent:.0}%", it.name.escape_debug()));
+    let largest = Vec::from_iter(largest).join(", ");
+    parts.extend((!largest.is_empty()).then(|| format!("largest owners: {largest}")));
+    let mut health = warn_if(used >= quota / 2);
+    if sizes::is_nearly_full(used, quota) {
+        health = Health::Critical;
+        let advice = "kill tasks, cancel jobs or raise --max-state-size";
+        parts.push(format!("new work of large owners may be refused: {advice}"));
+    }
+    (health, parts.join("; "))
 }
 
 async fn backup(operator: &Operator) -> anyhow::Result<Finding> {
@@ -294,10 +330,10 @@ async fn jobs(operator: &Operator) -> anyhow::Result<Finding> {
         job.state == JobState::Failed && job.ended_at.is_some_and(|ended| ended.0 >= since)
     });
     let failed = failed.count();
-    let degraded: Vec<&str> = jobs
+    let degraded: Vec<String> = jobs
         .iter()
         .filter(|job| job.kind == "service" && !job.state.is_finished() && job.tasks.waiting > 0)
-        .map(|job| job.name.as_str())
+        .map(super::job::name_of)
         .collect();
     let mut detail =
         format!("{running} running, {queued} queued, {failed} failed in the last hour");
@@ -353,11 +389,11 @@ mod tests {
     }
 
     #[test]
-    fn state_warns_from_half_of_the_quota_and_is_critical_at_the_quota() {
-        let health = |used, quota| judge_state(StateSpace { used, quota }).0;
+    fn state_warns_from_half_of_the_quota_and_is_critical_near_it() {
+        let health = |used, quota| judge_state(used, quota, &[]).0;
         assert_eq!([health(49, 100), health(0, 0)], [Health::Ok; 2]);
-        assert_eq!([health(50, 100), health(99, 100)], [Health::Warning; 2]);
-        assert_eq!(health(100, 100), Health::Critical);
+        assert_eq!([health(50, 100), health(89, 100)], [Health::Warning; 2]);
+        assert_eq!(health(90, 100), Health::Critical);
     }
 
     #[test]

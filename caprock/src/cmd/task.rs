@@ -15,12 +15,13 @@ use serde::Serialize;
 
 use super::agents::summary;
 use super::interaction::{confirm, report};
-use super::lookup::{self, Named, State, container_of};
+use super::lookup::{self, Named, Owners, State, container_of};
 use super::run::output::is_not_found;
 use crate::block_on;
 use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Fact, Format, Row};
+use crate::teams::Selection;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// If a kill takes longer than this, the command reports that it is waiting.
@@ -69,9 +70,10 @@ struct Found {
 impl Found {
     async fn new(named: &OneTask, target: &Target) -> anyhow::Result<Box<Self>> {
         let operator = lookup::operator(target);
+        let selection = Selection::fetch(&operator).await?;
         let cluster = State::fetch(&operator).await?;
         let framework = named.framework.as_deref();
-        let task = cluster.task("task", &named.task, framework, |_| true)?;
+        let task = cluster.task(&selection, "task", &named.task, framework, |_| true)?;
         Ok(Box::new(Self {
             agent: cluster.agent_of(task, target),
             task: task.clone(),
@@ -213,7 +215,8 @@ async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode>
     let (task, cluster) = (&found.task, &found.cluster);
     let history: Vec<StatusRow<'_>> = task.statuses.iter().map(StatusRow::new).collect();
     let (framework, agent) = (&*task.framework_id.value, &*task.agent_id.value);
-    let facts = [
+    let resources = summary(&task.resources);
+    let mut facts = vec![
         ("id", task.id()),
         ("name", task.name()),
         ("state", task.state().as_str_name()),
@@ -221,8 +224,10 @@ async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode>
         ("framework_id", framework),
         ("hostname", cluster.hostname(agent)),
         ("agent_id", agent),
-        ("resources", &summary(&task.resources)),
+        ("resources", &resources),
     ];
+    let team = Owners::new(&cluster.frameworks).team_of(task);
+    facts.extend(team.map(|team| ("team", team)));
     if query.output == Format::Json {
         let mut document = serde_json::json!({ "history": history });
         for (name, value) in facts {
@@ -231,7 +236,8 @@ async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode>
         output::print_one(&document)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let facts = facts.map(|(name, value)| Fact::new(&name.replace('_', " "), value));
+    let fact = |(name, value): (&str, &str)| Fact::new(&name.replace('_', " "), value);
+    let facts: Vec<Fact> = facts.into_iter().map(fact).collect();
     output::print(Format::Table, &facts, "facts")?;
     output::write_out(b"\n")?;
     output::print(Format::Table, &history, "status updates")?;

@@ -11,13 +11,17 @@ use serde::Serialize;
 use crate::block_on;
 use crate::cli::TasksFlags;
 use crate::cmd::agents::summary;
+use crate::cmd::lookup::{self, FrameworkState, Named, Owners};
 use crate::output::{self, Row, first_paragraph};
+use crate::teams::Selection;
 
 /// One task in the output.
 #[derive(Debug, Serialize)]
 struct TaskRow {
     id: String,
     name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<String>,
     framework_id: String,
     framework_name: String,
     agent_id: String,
@@ -38,6 +42,10 @@ impl Row for TaskRow {
         "MESSAGE",
     ];
 
+    fn team(&self) -> Option<&str> {
+        self.team.as_deref()
+    }
+
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -51,9 +59,16 @@ impl Row for TaskRow {
 }
 
 pub fn run(flags: &TasksFlags) -> anyhow::Result<ExitCode> {
-    let target = &flags.query.target;
-    let operator = Operator::new(target.masters.clone(), target.timeout);
-    let (tasks, names, hosts) = block_on(fetch(&operator, flags.all))??;
+    let operator = lookup::operator(&flags.query.target);
+    let (selection, found) = block_on(async {
+        let selection = Selection::if_named(&operator).await?;
+        anyhow::Ok((selection, fetch(&operator, flags.all).await?))
+    })??;
+    let (tasks, frameworks, hosts) = found;
+    let names = frameworks
+        .iter()
+        .map(|it| (it.id().into(), it.name().into()));
+    let (names, owners): (Names, _) = (names.collect(), Owners::new(&frameworks));
     let wanted = |row: &TaskRow| match &flags.framework {
         Some(f) => match names.iter().any(|(id, name)| id == f || name == f) {
             true => *f == row.framework_id || *f == row.framework_name,
@@ -63,8 +78,8 @@ pub fn run(flags: &TasksFlags) -> anyhow::Result<ExitCode> {
     };
     let rows: Vec<TaskRow> = tasks
         .iter()
-        .map(|t| row(t, &names, &hosts))
-        .filter(wanted)
+        .map(|t| row(t, owners.team_of(t), &names, &hosts))
+        .filter(|row| wanted(row) && selection.lists(row.team()))
         .collect();
     output::print(flags.query.output, &rows, "tasks")?;
     Ok(ExitCode::SUCCESS)
@@ -73,11 +88,11 @@ pub fn run(flags: &TasksFlags) -> anyhow::Result<ExitCode> {
 /// Names by id.
 type Names = BTreeMap<String, String>;
 
-/// Fetches the tasks, the names of their frameworks, and the host names of their agents.
+/// Fetches the tasks, their frameworks, and the host names of their agents.
 async fn fetch(
     operator: &Operator,
     all: bool,
-) -> Result<(Vec<Task>, Names, Names), caprock_client::ClientError> {
+) -> Result<(Vec<Task>, Vec<FrameworkState>, Names), caprock_client::ClientError> {
     let state = operator
         .get(call::Type::GetState)
         .await?
@@ -89,26 +104,23 @@ async fn fetch(
     if all {
         tasks.extend(found.completed_tasks);
     }
-    let frameworks = state.get_frameworks.unwrap_or_default();
-    let names = frameworks
-        .frameworks
-        .into_iter()
-        .chain(frameworks.completed_frameworks)
-        .filter_map(|f| Some((f.framework_info.id?.value, f.framework_info.name)))
-        .collect();
+    let found = state.get_frameworks.unwrap_or_default();
+    let mut frameworks = found.frameworks;
+    frameworks.extend(found.completed_frameworks);
     let agents = state.get_agents.unwrap_or_default();
     let infos = agents.agents.into_iter().map(|agent| agent.agent_info);
     let infos = infos.chain(agents.recovered_agents);
     let hosts = infos.filter_map(|info| Some((info.id?.value, info.hostname)));
-    Ok((tasks, names, hosts.collect()))
+    Ok((tasks, frameworks, hosts.collect()))
 }
 
-fn row(task: &Task, names: &Names, hosts: &Names) -> TaskRow {
+fn row(task: &Task, team: Option<&str>, names: &Names, hosts: &Names) -> TaskRow {
     let framework_id = task.framework_id.value.clone();
     let message = task.statuses.last().and_then(|s| s.message.clone());
     TaskRow {
         id: task.task_id.value.clone(),
         name: task.name.clone(),
+        team: team.map(str::to_owned),
         framework_name: names.get(&framework_id).unwrap_or(&framework_id).clone(),
         framework_id,
         agent_id: task.agent_id.value.clone(),

@@ -8,6 +8,7 @@ use super::interaction::{confirm_effects, report};
 use super::lookup::{self, Named};
 use crate::block_on;
 use crate::cli::operate::{FrameworkCommand, FrameworkFlags};
+use crate::teams::Selection;
 
 pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
     let FrameworkCommand::Teardown {
@@ -17,9 +18,10 @@ pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
     } = &flags.command;
     block_on(async {
         let operator = lookup::operator(&query.target);
+        let selection = Selection::fetch(&operator).await?;
         let response = operator.get(call::Type::GetFrameworks).await?;
         let frameworks = response.get_frameworks.unwrap_or_default().frameworks;
-        let framework = lookup::find("framework", framework, &frameworks)?;
+        let framework = lookup::framework(&selection, framework, &frameworks)?;
         let action = format!("tear down framework {}", framework.describe());
         let subject = [("teardown", framework.id())];
         confirm_effects(confirmation.yes, &action, &operator, &subject).await?;

@@ -1,6 +1,6 @@
 //! `caprock top`: the CPU and memory that containers use, measured by their agents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use caprock_client::{Agent, ClientError};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use super::lookup::{self, AgentState, Named, State};
+use super::lookup::{self, AgentState, Named, Owners, State};
 use crate::block_on;
 use crate::cli::operate::{TopFlags, Usage};
 use crate::output::{self, Row, number};
+use crate::teams::Selection;
 
 /// CPU use is the difference between two samples that are this far apart.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +45,8 @@ struct Statistics {
 struct UsageRow {
     /// The id of the task, or of the executor that runs several.
     id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<String>,
     framework_id: String,
     framework_name: String,
     agent_id: String,
@@ -66,6 +69,10 @@ impl Row for UsageRow {
         "LIMIT (MB)",
     ];
 
+    fn team(&self) -> Option<&str> {
+        self.team.as_deref()
+    }
+
     fn cells(&self) -> Vec<String> {
         let cpus = self.cpus_used.map(|cpus| format!("{cpus:.2}"));
         vec![
@@ -86,8 +93,15 @@ pub fn run(flags: &TopFlags) -> anyhow::Result<ExitCode> {
 
 async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.query.target;
-    let cluster = State::fetch(&lookup::operator(target)).await?;
-    let is_busy = |agent: &&AgentState| !agent.allocated_resources.is_empty();
+    let operator = lookup::operator(target);
+    let selection = Selection::if_named(&operator).await?;
+    let cluster = State::fetch(&operator).await?;
+    // The allocated resources omit the roles that the caller may not see.
+    let with_tasks = cluster.live_tasks().map(|it| it.agent_id.value.as_str());
+    let with_tasks: BTreeSet<&str> = with_tasks.collect();
+    let is_busy = |agent: &&AgentState| {
+        !agent.allocated_resources.is_empty() || with_tasks.contains(agent.id())
+    };
     let mut waiting: Vec<&AgentState> = match &flags.agent {
         Some(word) => vec![lookup::find("agent", word, &cluster.agents)?],
         None => cluster.agents.iter().filter(is_busy).collect(),
@@ -120,6 +134,12 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
             }
         }
     }
+    let teams = teams_of_executors(&cluster);
+    for row in &mut rows {
+        let team = teams.get(&(row.framework_id.as_str(), row.id.as_str()));
+        row.team = team.map(|team| (*team).to_owned());
+    }
+    rows.retain(|row| selection.lists(row.team()));
     let key = |row: &UsageRow| match flags.sort {
         Usage::Cpu => row.cpus_used.unwrap_or_default(),
         Usage::Memory => row.mem_used_mb,
@@ -133,6 +153,19 @@ async fn sample(mut agent: Agent) -> Result<[Vec<Container>; 2], ClientError> {
     let before = agent.get_json("/containers").await?;
     tokio::time::sleep(INTERVAL).await;
     Ok([before, agent.get_json("/containers").await?])
+}
+
+/// Returns the teams by framework id and executor id. The default team's executors are missing.
+fn teams_of_executors(cluster: &State) -> BTreeMap<(&str, &str), &str> {
+    let owners = Owners::new(&cluster.frameworks);
+    let teams = cluster.tasks.iter().filter_map(|task| {
+        let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
+        Some((
+            (task.framework_id.value.as_str(), executor),
+            owners.team_of(task)?,
+        ))
+    });
+    teams.collect()
 }
 
 /// CPUs by framework id and task id.
@@ -165,6 +198,7 @@ fn row(
     let of_task = task_cpus.get(&(now.framework_id.as_str(), now.executor_id.as_str()));
     Some(UsageRow {
         id: now.executor_id.clone(),
+        team: None,
         framework_id: now.framework_id.clone(),
         framework_name: cluster.framework_name(&now.framework_id).to_owned(),
         agent_id: agent.to_owned(),

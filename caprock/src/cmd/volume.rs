@@ -19,11 +19,14 @@ use super::reservation::{has_labels, reserve_call, reserved, resources_of, role_
 use crate::cli::QueryFlags;
 use crate::cli::operate::{CreateVolumeFlags, OneAgent, VolumeCommand, VolumeFlags};
 use crate::output::{self, Row};
+use crate::teams::Selection;
 use crate::{block_on, operator};
 
 #[derive(Serialize)]
 struct VolumeRow<'a> {
     id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<&'a str>,
     agent_id: &'a str,
     hostname: &'a str,
     role: &'a str,
@@ -40,6 +43,10 @@ struct VolumeRow<'a> {
 impl Row for VolumeRow<'_> {
     const TITLES: &'static [&'static str] =
         &["VOLUME", "AGENT", "ROLE", "SIZE (MB)", "IN USE", "STATE"];
+
+    fn team(&self) -> Option<&str> {
+        self.team
+    }
 
     fn cells(&self) -> Vec<String> {
         let size = output::number(self.size_mb);
@@ -73,6 +80,7 @@ fn size_of(resource: &Resource) -> f64 {
 
 async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let operator = lookup::operator(&query.target);
+    let selection = Selection::fetch(&operator).await?;
     let agents = lookup::agents(&operator).await?;
     let problems = Problems::fetch(&operator).await?;
     let mut rows = Vec::new();
@@ -88,6 +96,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
             let mut used = agent.allocated_resources.iter();
             rows.push(VolumeRow {
                 id,
+                team: selection.team_of_role(role),
                 agent_id: agent.id(),
                 hostname: agent.name(),
                 role,
@@ -103,6 +112,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         .filter(|(_, it)| it.is_destroyed);
     rows.extend(destroyed.map(|(agent, volume)| VolumeRow {
         id: &volume.id,
+        team: selection.team_of_role(&volume.role),
         agent_id: &agent.agent_id,
         hostname: &agent.hostname,
         role: &volume.role,
@@ -118,6 +128,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         ] {
             rows.extend(volumes.iter().map(|volume| VolumeRow {
                 id: &volume.id,
+                team: selection.team_of_role(&volume.role),
                 agent_id: &agent.agent_id,
                 hostname: &agent.hostname,
                 role: &volume.role,
@@ -128,6 +139,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
             }));
         }
     }
+    rows.retain(|row| selection.lists(row.team));
     if query.output == output::Format::Table && rows.iter().any(|row| row.state == "unclaimed") {
         eprintln!("`caprock volume adopt` makes an unclaimed volume usable again");
     }
@@ -145,18 +157,24 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Finds reserved disk from which the volume can be created.
-fn free_disk(agent: &AgentState, flags: &CreateVolumeFlags) -> anyhow::Result<Option<Resource>> {
+fn free_disk(
+    agent: &AgentState,
+    role: &str,
+    flags: &CreateVolumeFlags,
+) -> anyhow::Result<Option<Resource>> {
     let is_free_disk = |it: &Resource| it.name == "disk" && it.disk.is_none();
     Ok(resources_of(agent)?.into_iter().find(|it| {
-        let is_ours = role_of(it) == Some(&flags.role) && has_labels(it, &flags.labels.labels);
+        let is_ours = role_of(it) == Some(role) && has_labels(it, &flags.labels.labels);
         is_free_disk(it) && is_ours && size_of(it) >= f64::from(flags.size)
     }))
 }
 
 async fn create(flags: &CreateVolumeFlags) -> anyhow::Result<ExitCode> {
     let (operator, agent) = find(&flags.agent).await?;
-    let disk = free_disk(&agent, flags)?.with_context(|| {
-        let (name, role, size) = (agent.name(), &flags.role, flags.size);
+    let selection = Selection::fetch(&operator).await?;
+    let role = selection.required_role(flags.role.as_deref())?;
+    let disk = free_disk(&agent, &role, flags)?.with_context(|| {
+        let (name, size) = (agent.name(), flags.size);
         format!(
             "role {role} has less than {size} MB of reserved disk on {name}: run `caprock \
              reserve {name} --role {role} --resources disk:{size}` first, with the same labels"
@@ -169,7 +187,11 @@ async fn create(flags: &CreateVolumeFlags) -> anyhow::Result<ExitCode> {
 
 async fn adopt(flags: &CreateVolumeFlags) -> anyhow::Result<ExitCode> {
     let (operator, agent) = find(&flags.agent).await?;
-    let (id, role) = (&flags.volume, &flags.role);
+    let selection = Selection::fetch(&operator).await?;
+    let (id, role) = (
+        &flags.volume,
+        &selection.required_role(flags.role.as_deref())?,
+    );
     let problems = Problems::fetch(&operator).await?;
     let own = problems.0.get(agent.id());
     let unclaimed = own.map_or(&[][..], |own| &own.unclaimed_volumes);
@@ -178,7 +200,7 @@ async fn adopt(flags: &CreateVolumeFlags) -> anyhow::Result<ExitCode> {
         "there is no unclaimed volume '{id}' of role {role} on {}: see `caprock volume list`",
         agent.name()
     );
-    let disk = match free_disk(&agent, flags)? {
+    let disk = match free_disk(&agent, role, flags)? {
         Some(disk) => disk,
         None => {
             let disk = reserved(&format!("disk:{}", flags.size), role, &flags.labels.labels)?;
@@ -234,6 +256,8 @@ async fn destroy(
     let name = agent.name();
     let mut volumes = resources_of(&agent)?;
     volumes.retain(|it| id_of(it) == Some(id) && (role.is_none() || role_of(it) == role));
+    let selection = Selection::if_named(&operator).await?;
+    volumes.retain(|it| role_of(it).is_some_and(|it| selection.lists(selection.team_of_role(it))));
     match volumes.len() {
         0 => bail!("there is no volume '{id}' on {name}: see `caprock volume list`"),
         1 => confirm(yes, &format!("delete volume {id} on {name} with its data"))?,

@@ -18,6 +18,11 @@ impl Row for JobRow {
     const TITLES: &'static [&'static str] = &[
         "ID", "NAME", "KIND", "STATE", "TASKS", "USER", "AGE", "REASON",
     ];
+    const TEAM_COLUMN: usize = 2;
+
+    fn team(&self) -> Option<&str> {
+        self.0.team.as_deref()
+    }
 
     fn cells(&self) -> Vec<String> {
         let Self(job) = self;

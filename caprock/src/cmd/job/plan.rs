@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use caprock_jobs::plan::{AgentTasks, Change, Plan, PlannedAction};
+use caprock_model::team;
 use http::Method;
 
-use super::{Client, file};
+use super::{Client, file, owner};
 use crate::block_on;
 use crate::cli::PlanFlags;
 use crate::output::{self, Format};
@@ -16,9 +17,10 @@ const HAS_TO_WAIT: u8 = 3;
 const AGENTS_SHOWN: usize = 10;
 
 pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
-    let user = flags.user.clone().unwrap_or_else(crate::user::current);
-    let json = serde_json::to_string(&file::read_all(&flags.files, &user)?)?;
+    let mut specs = file::read_all(&flags.files, flags.user.as_deref().unwrap_or_default())?;
     let client = Client::new(&flags.query.target);
+    owner::fill_in_users(&mut specs, block_on(client.team())??);
+    let json = serde_json::to_string(&specs)?;
     let plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
     match flags.query.output {
         Format::Json => output::print_one(&plans)?,
@@ -40,7 +42,8 @@ fn describe(plan: &Plan) -> Vec<String> {
         PlannedAction::Update => "update",
         PlannedAction::Unchanged => "unchanged",
     };
-    let mut lines = vec![format!("{}: {action}", plan.name)];
+    let name = team::qualify(&plan.name, plan.team.as_deref());
+    let mut lines = vec![format!("{name}: {action}")];
     lines.extend(plan.changes.iter().map(change));
     for (verb, agents) in [("starts", &plan.starts), ("stops", &plan.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));

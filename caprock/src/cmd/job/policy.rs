@@ -18,7 +18,7 @@ pub fn run(
     backfill: Option<bool>,
     flags: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&flags.target);
+    let client = Client::for_cluster(&flags.target);
     let queue = block_on(async {
         let mut queue: Queue = client.get(PATH).await?;
         if order.is_none() && backfill.is_none() {

@@ -6,7 +6,7 @@ use caprock_jobs::view::{Detail, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
-use super::{Client, list};
+use super::{Client, list, name_of};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
@@ -142,7 +142,7 @@ fn canary_facts(detail: &Detail, promoted: u32) -> [Fact; 2] {
 fn facts(detail: &Detail) -> Vec<Fact> {
     let (job, spec) = (&detail.summary, &detail.spec);
     let mut facts = vec![
-        Fact::new("job", &format!("{} ({})", job.id, job.name)),
+        Fact::new("job", &format!("{} ({})", job.id, name_of(job))),
         Fact::new("state", list::word(job.state)),
     ];
     if !job.reason.is_empty() {

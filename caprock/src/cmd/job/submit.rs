@@ -6,11 +6,12 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use caprock_jobs::spec::{Health, Service};
-use caprock_jobs::{Spec, check, schedule_warning};
+use caprock_jobs::{Spec, schedule_warning};
+use caprock_model::team;
 use http::Method;
 use serde::Deserialize;
 
-use super::{Client, file, wait};
+use super::{Client, file, owner, wait};
 use crate::block_on;
 use crate::cli::SubmitFlags;
 use crate::output::{self, Format};
@@ -21,16 +22,16 @@ struct Submitted {
 }
 
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
-    let user = flags.user.clone().unwrap_or_else(crate::user::current);
-    let specs = match &flags.command {
+    let user = flags.user.as_deref().unwrap_or_default();
+    let mut specs = match &flags.command {
         Some(command) => {
-            let spec = from_flags(flags, command, &user)?;
-            if let Err(problem) = check(&spec) {
+            let spec = from_flags(flags, command, user)?;
+            if let Err(problem) = file::check(&spec) {
                 bail!("--{}: {}", flag_of(problem.field), problem.text);
             }
             vec![spec]
         }
-        None => file::read_all(&flags.files, &user)?,
+        None => file::read_all(&flags.files, user)?,
     };
     // Scripts written for 0.2.0 may parse both streams of `-o json` together.
     let warns = matches!(flags.query.output, Format::Table) || std::io::stderr().is_terminal();
@@ -44,6 +45,8 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         }
     }
     if flags.dry_run {
+        // A dry run needs no cluster, so it knows only a team that the user has selected.
+        owner::fill_in_users(&mut specs, crate::teams::named());
         output::print_one(&specs)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -55,13 +58,16 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         );
     }
     let client = Client::new(&flags.query.target);
+    let current = block_on(client.team())??;
+    owner::fill_in_users(&mut specs, current);
     let json = serde_json::to_string(&specs)?;
     let Submitted { ids } = block_on(client.send(Method::POST, "/jobs", json))??;
     match flags.query.output {
         Format::Json => output::print_one(&ids)?,
         Format::Table => {
             for (id, spec) in ids.iter().zip(&specs) {
-                output::write_out(format!("job {id} ({})\n", spec.name).as_bytes())?;
+                let name = team::qualify(&spec.name, owner::team_of(spec, current));
+                output::write_out(format!("job {id} ({name})\n").as_bytes())?;
                 if spec.schedule.is_some() {
                     report_next_runs(&client, *id)?;
                 }

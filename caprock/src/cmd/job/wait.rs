@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use caprock_jobs::view::{Detail, RolloutState, State, Summary};
 
-use super::{Client, list};
+use super::{Client, list, name_of};
 use crate::block_on;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, first_paragraph};
@@ -59,9 +59,8 @@ pub fn until_finished(
 
 /// Returns whether the job succeeded and a word for its result, or `None` if it has no result yet.
 fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
-    let Summary {
-        id, name, state, ..
-    } = &detail.summary;
+    let Summary { id, state, .. } = &detail.summary;
+    let name = name_of(&detail.summary);
     if state.is_finished() {
         return Ok(Some((*state == State::Succeeded, list::word(*state))));
     }
@@ -92,7 +91,7 @@ async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary
     while !open.is_empty() {
         for (position, job) in open.clone() {
             let detail = client.detail(&job).await?;
-            let (id, name) = (detail.summary.id, &detail.summary.name);
+            let (id, name) = (detail.summary.id, name_of(&detail.summary));
             let reason = output::visible(first_paragraph(&detail.summary.reason)).into_owned();
             if let Some((succeeded, word)) = result(&detail)? {
                 let separator = if reason.is_empty() { "" } else { ": " };

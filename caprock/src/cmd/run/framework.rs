@@ -433,7 +433,7 @@ fn info(flags: &RunFlags) -> FrameworkInfo {
     FrameworkInfo {
         user: flags.user.clone().unwrap_or_else(crate::user::current),
         name: flags.name.clone(),
-        roles: vec![flags.role.clone()],
+        roles: vec![flags.role.clone().unwrap_or_else(|| "*".to_owned())],
         failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),
         checkpoint: Some(true),
         capabilities: kinds

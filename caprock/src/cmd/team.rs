@@ -1,0 +1,256 @@
+//! `caprock team`: creates teams, and manages their members.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use caprock_client::ClientError;
+use caprock_model::team::DEFAULT;
+use http::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::interaction::confirm_on_terminal;
+use super::job::Client;
+use super::lookup;
+use crate::cli::{QueryFlags, TeamCommand, TeamFlags, TeamMembers, TeamSettings};
+use crate::output::{self, Fact, Format, Row, visible};
+use crate::teams::{self, Listing, Member, Team};
+use crate::{block_on, connection};
+
+pub fn run(flags: &TeamFlags) -> anyhow::Result<ExitCode> {
+    block_on(Box::pin(act(&flags.command)))?
+}
+
+async fn act(command: &TeamCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        TeamCommand::Create(settings) => create(settings).await?,
+        TeamCommand::Update(settings) => {
+            let (team, query) = (&settings.team, &settings.query);
+            listing(query).await?;
+            let path = format!("/teams/{team}");
+            send(query, Method::PUT, &path, Some(&body_of(settings))).await?;
+            report(query, team, "updated")?;
+        }
+        TeamCommand::Delete {
+            team,
+            confirmation,
+            query,
+        } => {
+            listing(query).await?;
+            let action = format!("delete the team {team} and end its memberships");
+            confirm_on_terminal(confirmation.yes, &action)?;
+            send(query, Method::DELETE, &format!("/teams/{team}"), None).await?;
+            report(query, team, "deleted")?;
+        }
+        TeamCommand::List(query) => list(query).await?,
+        TeamCommand::Show { team, query } => show(team, query).await?,
+        TeamCommand::Add {
+            members,
+            permissions,
+        } => return change_members(members, Some(json!({ "permissions": permissions }))).await,
+        TeamCommand::Remove(members) => return change_members(members, None).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Fetches the teams. Fails if the cluster has no teams, and warns if they restrict nobody.
+async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
+    let listing = Listing::fetch(&lookup::operator(&query.target)).await?;
+    let listing = listing.context(teams::UNSUPPORTED)?;
+    if !listing.enforced {
+        eprintln!(
+            "warning: teams only separate names and roles, because everyone may do everything in \
+             this cluster: start the masters and agents with --acls (docs/operating/teams.md)"
+        );
+    }
+    Ok(listing)
+}
+
+/// Sends a change, and prints the leader's warning about it.
+async fn send(
+    query: &QueryFlags,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+) -> anyhow::Result<()> {
+    #[derive(Deserialize)]
+    struct Changed {
+        warning: Option<String>,
+    }
+    let client = Client::for_cluster(&query.target);
+    let body = body.map(Value::to_string).unwrap_or_default();
+    let Changed { warning } = client.send(method, path, body).await?;
+    if let Some(warning) = warning {
+        eprintln!("warning: {}", visible(&warning));
+    }
+    Ok(())
+}
+
+fn report(query: &QueryFlags, team: &str, result: &str) -> anyhow::Result<()> {
+    match query.output {
+        Format::Json => output::print_one(&json!({"name": team, "result": result})),
+        Format::Table => output::write_out(format!("team {team}: {result}\n").as_bytes()),
+    }
+}
+
+fn body_of(settings: &TeamSettings) -> Value {
+    let lists = [("roles", &settings.roles), ("users", &settings.users)];
+    let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
+    given.map(|(field, list)| (field, list.clone())).collect()
+}
+
+async fn create(settings: &TeamSettings) -> anyhow::Result<()> {
+    let (team, query) = (&settings.team, &settings.query);
+    listing(query).await?;
+    let mut body = body_of(settings);
+    body["name"] = team.as_str().into();
+    send(query, Method::POST, "/teams", Some(&body)).await?;
+    report(query, team, "created")?;
+    if query.output == Format::Table {
+        let user = visible(settings.users.first().unwrap_or(team));
+        eprintln!(
+            "Its jobs run as the user '{user}', which must exist on the agents. Add members with \
+             'caprock team add {team} PRINCIPAL'."
+        );
+    }
+    Ok(())
+}
+
+/// The result of a change to one member.
+#[derive(Serialize)]
+struct Outcome<'a> {
+    team: &'a str,
+    principal: &'a str,
+    /// `added`, `removed` or `failed`.
+    result: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+/// Adds each member with the given request body, or removes it if there is none. A refusal for one
+/// member does not stop the others.
+async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::Result<ExitCode> {
+    let (team, query) = (members.team.as_str(), &members.query);
+    listing(query).await?;
+    let permissions = body.as_ref().and_then(|it| it["permissions"].as_str());
+    let (method, result, text) = match permissions {
+        Some(name) => (Method::PUT, "added", format!("added as {name}")),
+        None => (Method::DELETE, "removed", "removed".to_owned()),
+    };
+    let (mut outcomes, mut is_unreachable) = (Vec::new(), false);
+    for principal in &members.principals {
+        let encoded = utf8_percent_encode(principal, NON_ALPHANUMERIC);
+        let path = format!("/teams/{team}/members/{encoded}");
+        let sent = match is_unreachable {
+            true => Err(anyhow::anyhow!("not sent, because no master is available")),
+            false => send(query, method.clone(), &path, body.as_ref()).await,
+        };
+        let error = sent.err().map(|error| {
+            is_unreachable |= error.downcast_ref().is_some_and(ClientError::is_retryable);
+            format!("{:#}", connection::explain(error))
+        });
+        let subject = format!("{} in team {team}", visible(principal));
+        match &error {
+            Some(error) => eprintln!("caprock: {subject}: {}", visible(error.trim_end())),
+            None if query.output == Format::Table => {
+                output::write_out(format!("{subject}: {text}\n").as_bytes())?;
+            }
+            None => {}
+        }
+        outcomes.push(Outcome {
+            team,
+            principal,
+            result: error.as_ref().map_or(result, |_| "failed"),
+            error,
+        });
+    }
+    if query.output == Format::Json {
+        output::print_one(&outcomes)?;
+    }
+    Ok(match outcomes.iter().any(|it| it.error.is_some()) {
+        true => ExitCode::FAILURE,
+        false => ExitCode::SUCCESS,
+    })
+}
+
+#[derive(Serialize)]
+struct TeamRow {
+    current: bool,
+    #[serde(flatten)]
+    team: Team,
+}
+
+impl Row for TeamRow {
+    const TITLES: &'static [&'static str] = &[
+        "CURRENT",
+        "NAME",
+        "ROLES",
+        "USERS",
+        "MEMBERS",
+        "YOUR PERMISSIONS",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let team = &self.team;
+        vec![
+            if self.current { "*" } else { "" }.to_owned(),
+            team.name.clone(),
+            roles(team),
+            users(team),
+            team.members.len().to_string(),
+            team.permissions.as_deref().unwrap_or("-").to_owned(),
+        ]
+    }
+}
+
+impl Row for Member {
+    const TITLES: &'static [&'static str] = &["MEMBER", "PERMISSIONS"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.principal.clone(), self.permissions.clone()]
+    }
+}
+
+fn roles(team: &Team) -> String {
+    match team.name == DEFAULT {
+        true => "(all others)".to_owned(),
+        false => team.roles.join(","),
+    }
+}
+
+fn users(team: &Team) -> String {
+    match team.users.is_empty() {
+        true => "-".to_owned(),
+        false => team.users.join(","),
+    }
+}
+
+async fn list(query: &QueryFlags) -> anyhow::Result<()> {
+    let Listing { current, teams, .. } = listing(query).await?;
+    let current = teams::named().unwrap_or(&current);
+    let row = |team: Team| TeamRow {
+        current: team.name == current,
+        team,
+    };
+    let rows: Vec<TeamRow> = teams.into_iter().map(row).collect();
+    output::print(query.output, &rows, "teams that you may see")
+}
+
+async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
+    let listing = listing(query).await?;
+    let team = listing.team(name).with_context(|| {
+        format!("there is no team '{name}' that you may see: see 'caprock team list'")
+    })?;
+    if query.output == Format::Json {
+        return output::print_one(team);
+    }
+    let facts = [
+        Fact::new("team", name),
+        Fact::new("roles", &roles(team)),
+        Fact::new("users", &users(team)),
+    ];
+    output::print(Format::Table, &facts, "facts")?;
+    output::write_out(b"\n")?;
+    output::print(Format::Table, &team.members, "members")
+}

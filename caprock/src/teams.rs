@@ -1,0 +1,241 @@
+//! The team in which a command acts: the one that `--team`, `CAPROCK_TEAM` or the context names,
+//! or else the one that the masters choose for the caller.
+
+use anyhow::{Context, bail, ensure};
+use caprock_client::{AccessProblem, ClientError, Operator};
+use caprock_model::role;
+use caprock_model::team::{self, DEFAULT};
+use serde::{Deserialize, Serialize};
+
+use crate::connection::Connection;
+
+/// The error for a cluster that has no route for teams.
+pub const UNSUPPORTED: &str =
+    "a master or gateway runs a release without teams: upgrade all of them first";
+
+/// One team, as `GET /teams` describes it.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+pub struct Team {
+    pub name: String,
+    pub roles: Vec<String>,
+    pub users: Vec<String>,
+    pub members: Vec<Member>,
+    /// The caller's permissions, if it is a member.
+    pub permissions: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize, Serialize)]
+pub struct Member {
+    pub principal: String,
+    pub permissions: String,
+}
+
+/// The response of `GET /teams`.
+#[derive(Debug, Deserialize)]
+pub struct Listing {
+    pub current: String,
+    /// Whether the ACLs restrict anyone.
+    pub enforced: bool,
+    /// The teams that the caller may see.
+    pub teams: Vec<Team>,
+    /// Whether lists of jobs and tasks are complete for the caller.
+    pub sees_all_tasks: bool,
+    /// Whether lists of roles and volumes are complete for the caller.
+    pub sees_all_roles: bool,
+}
+
+impl Listing {
+    /// Returns the caller's teams, or `None` if the cluster runs a release without teams.
+    pub async fn fetch(operator: &Operator) -> anyhow::Result<Option<Self>> {
+        Self::get(operator, "/teams").await
+    }
+
+    async fn get(operator: &Operator, path: &str) -> anyhow::Result<Option<Self>> {
+        match operator.get_path(path).await {
+            Ok(body) => serde_json::from_slice(&body).context("cannot parse the list of teams"),
+            Err(ClientError::Status { status: 404, .. }) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub fn team(&self, name: &str) -> Option<&Team> {
+        self.teams.iter().find(|team| team.name == name)
+    }
+}
+
+/// Returns the name of the team that the user has selected, which may be `default`.
+pub fn named() -> Option<&'static str> {
+    Connection::current().team.as_deref()
+}
+
+/// The team of a command. The default value is the default team, not selected by the user.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// `None` is the default team.
+    team: Option<String>,
+    /// Whether the user selected it. Only then do lists omit the other teams.
+    is_named: bool,
+    visible: Vec<Team>,
+}
+
+impl Selection {
+    /// Asks the leader for the team in which this command acts.
+    pub async fn fetch(operator: &Operator) -> anyhow::Result<Self> {
+        if named().is_some() {
+            return Self::if_named(operator).await;
+        }
+        let needs_login = |error: &anyhow::Error| {
+            let problem = error.downcast_ref().and_then(ClientError::access_problem);
+            problem == Some(AccessProblem::Unauthenticated)
+        };
+        match Listing::fetch(operator).await {
+            Ok(listing) => Ok(listing.map_or_else(Self::default, |it| Self::of(it, false))),
+            // A cluster may accept anonymous jobs and frameworks, but no anonymous reads.
+            Err(error) if needs_login(&error) => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Checks the team that the user has selected, and makes no request if there is none. An older
+    /// master ignores a selection, and would act on the objects of the default team.
+    pub async fn if_named(operator: &Operator) -> anyhow::Result<Self> {
+        let Some(name) = named() else {
+            return Ok(Self::default());
+        };
+        if let Some(listing) = Listing::get(operator, &format!("/teams?team={name}")).await? {
+            if name != DEFAULT && listing.team(name).is_none() {
+                eprintln!("warning: {}", not_a_member(name));
+            }
+            return Ok(Self::of(listing, true));
+        }
+        match Listing::fetch(operator).await? {
+            Some(_) => bail!(
+                "there is no team '{name}', which --team, CAPROCK_TEAM or the context selects: \
+                 see 'caprock team list'"
+            ),
+            None if name == DEFAULT => Ok(Self::default()),
+            None => bail!("cannot use the team '{name}': {UNSUPPORTED}"),
+        }
+    }
+
+    fn of(listing: Listing, is_named: bool) -> Self {
+        Self {
+            team: team::stored(&listing.current).map(str::to_owned),
+            is_named,
+            visible: listing.teams,
+        }
+    }
+
+    #[cfg(test)]
+    pub fn of_name(name: &str, is_named: bool) -> Self {
+        Self {
+            team: team::stored(name).map(str::to_owned),
+            is_named,
+            visible: Vec::new(),
+        }
+    }
+
+    /// Returns the team. `None` is the default team.
+    pub fn team(&self) -> Option<&str> {
+        self.team.as_deref()
+    }
+
+    /// Returns whether the caller sees another team than the default one.
+    pub fn sees_teams(&self) -> bool {
+        self.team.is_some() || self.visible.iter().any(|team| team.name != DEFAULT)
+    }
+
+    /// Returns whether a list includes the objects of a team.
+    pub fn lists(&self, team: Option<&str>) -> bool {
+        !self.is_named || team == self.team()
+    }
+
+    /// Adds the user's selection to the path of a request.
+    pub fn add_to(&self, path: &str) -> String {
+        if !self.is_named {
+            return path.to_owned();
+        }
+        let separator = if path.contains('?') { '&' } else { '?' };
+        format!("{path}{separator}team={}", self.team().unwrap_or(DEFAULT))
+    }
+
+    /// Returns the team that owns a role. `None` is the default team, or one that is hidden.
+    pub fn owner_of(&self, name: &str) -> Option<&Team> {
+        let owns = |team: &&Team| team.roles.iter().any(|it| role::is_within(name, it));
+        self.visible.iter().find(owns)
+    }
+
+    /// Returns the name of the team that [`Self::owner_of`] finds.
+    pub fn team_of_role(&self, name: &str) -> Option<&str> {
+        self.owner_of(name).map(|team| team.name.as_str())
+    }
+
+    /// Returns the role of `--role`, or else the first role of the team. The default team has none.
+    pub fn role(&self, given: Option<&str>) -> anyhow::Result<Option<String>> {
+        let name = self.team().unwrap_or(DEFAULT);
+        if let Some(role) = given {
+            ensure!(
+                self.lists(self.team_of_role(role)),
+                "the role '{role}' does not belong to the team '{name}': see 'caprock team list'"
+            );
+            return Ok(Some(role.to_owned()));
+        }
+        if self.team.is_none() {
+            return Ok(None);
+        }
+        let team = self.visible.iter().find(|team| team.name == name);
+        let first = team.and_then(|team| team.roles.first());
+        Ok(Some(first.with_context(|| not_a_member(name))?.clone()))
+    }
+
+    /// Works like [`Self::role`], for a command that has no default role.
+    pub fn required_role(&self, given: Option<&str>) -> anyhow::Result<String> {
+        let role = self.role(given)?;
+        role.context("name a role with --role, or a team with --team")
+    }
+}
+
+fn not_a_member(team: &str) -> String {
+    let principal = crate::operator::principal().unwrap_or("PRINCIPAL");
+    format!(
+        "you are not a member of the team '{team}': ask one of its administrators to run 'caprock \
+         team add {team} {principal}'"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selection(name: &str, is_named: bool) -> Selection {
+        let team = |name: &str, role: &str| Team {
+            name: name.to_owned(),
+            roles: vec![role.to_owned()],
+            ..Team::default()
+        };
+        Selection {
+            visible: vec![team("shop", "eng/shop"), team("blog", "blog")],
+            ..Selection::of_name(name, is_named)
+        }
+    }
+
+    #[test]
+    fn role_defaults_to_the_first_of_the_team_and_must_belong_to_a_named_team() {
+        let role = |name, is_named, given| selection(name, is_named).role(given).ok();
+        let some = |role: &str| Some(Some(role.to_owned()));
+        assert_eq!(role("shop", false, None), some("eng/shop"));
+        assert_eq!(role("default", true, None), Some(None));
+        assert_eq!(role("shop", true, Some("eng/shop/a")), some("eng/shop/a"));
+        assert_eq!(role("shop", false, Some("blog")), some("blog"));
+        assert_eq!(role("shop", true, Some("blog")), None);
+        assert_eq!(role("default", true, Some("blog")), None);
+        assert_eq!(role("hidden", true, None), None);
+    }
+
+    #[test]
+    fn only_a_named_team_is_sent() {
+        assert_eq!(selection("shop", false).add_to("/jobs"), "/jobs");
+        let path = selection("default", true).add_to("/jobs?all");
+        assert_eq!(path, "/jobs?all&team=default");
+    }
+}

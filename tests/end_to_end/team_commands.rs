@@ -1,0 +1,174 @@
+//! The CLI in a cluster with teams: the selection of a team, and what users with passwords may do.
+
+use anyhow::{Result, ensure};
+use caprock_tests::cluster::LASTING_LEADER;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+
+use crate::command;
+use crate::secure_cluster::SecureCluster;
+
+async fn cluster_with_admins(admins: &[&str], agents: &[&str]) -> Result<SecureCluster> {
+    let acls = serde_json::json!({"role_bindings": [{"role": "admin", "principals": admins}]});
+    let acls = format!("--acls={acls}");
+    let flags = [LASTING_LEADER[0], LASTING_LEADER[1], &acls];
+    SecureCluster::start("127.0.0.1", agents, &flags).await
+}
+
+#[tokio::test]
+async fn names_mean_those_of_the_selected_team() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
+    let script = r#"set -e
+        for team in shop blog; do
+            caprock team create $team --users $ME
+            echo $team | caprock secret set whose --team $team
+            echo '{name: web, cpus: 0.1, secrets: {WHOSE: whose}, service: {min_healthy_time: 0s},
+                command: "echo in $WHOSE; exec sleep 999"}' > web.yaml
+            USER=stranger caprock job submit --team $team --wait web.yaml
+        done
+        caprock team add shop ann"#;
+    cluster.output(script).await?;
+    cluster.until("caprock job logs web $ANN", "in shop").await;
+    cluster.until("caprock job logs web@blog", "in blog").await;
+    #[rustfmt::skip]
+    let successes = [
+        ("caprock job status web $ANN", "(web@shop)"),
+        ("USER=stranger caprock job plan web.yaml $ANN", "web@shop: unchanged"),
+        ("caprock exec $ANN web echo inside", "inside"),
+        ("caprock top $ANN", "shop"),
+        ("USER=stranger caprock run $ANN --name hi --command 'echo hello'", "hello"),
+        ("caprock reserve node-a --resources disk:10 --team shop", "reserved"),
+        ("CAPROCK_TEAM=blog caprock task logs web", "in blog"),
+        ("CAPROCK_TEAM=blog caprock job logs web --team shop", "in shop"),
+        ("caprock explain task web --team blog", "web.2."),
+        ("caprock service show web --team blog", "web.2."),
+        ("caprock job list", "TEAM"),
+        ("caprock status $ANN | grep '^ *jobs'", "unknown"),
+        ("caprock status | grep '^ *jobs'", " ok "),
+    ];
+    for (script, expected) in successes {
+        cluster.prints(script, expected).await?;
+    }
+    #[rustfmt::skip]
+    let failures = [
+        ("caprock exec web true", "write 'web@"),
+        ("caprock job cancel web", "no job 'web'"),
+        ("caprock job list --team nope", "there is no team 'nope'"),
+        ("caprock run --team shop --role blog --name a --command true", "does not belong"),
+        ("caprock run --team blog $ANN --name a --command true", "not a member"),
+        ("caprock team remove shop nobody ann", "ann in team shop: removed"),
+    ];
+    for (script, expected) in failures {
+        cluster.fails(script, expected).await?;
+    }
+    cluster
+        .output("caprock context set test --team blog")
+        .await?;
+    let events = "events --job web -o json";
+    for list in [
+        "job list",
+        "secret list",
+        "service list",
+        "tasks",
+        "top",
+        events,
+    ] {
+        let text = cluster.output(&format!("caprock {list}")).await?;
+        ensure!(
+            text.contains("blog") && !text.contains("shop"),
+            "{list}: {text}"
+        );
+    }
+    let script = "caprock context set test --no-team && caprock job list";
+    cluster.prints(script, "shop").await
+}
+
+#[tokio::test]
+async fn password_gives_the_same_rights_as_a_certificate() -> Result<()> {
+    for admins in [&["admin"][..], &["admin", "ann"]] {
+        let is_admin = admins.contains(&"ann");
+        let cluster = cluster_with_admins(admins, &[]).await?;
+        let script = "caprock login --data-dir master-1 --name ann --identity ann";
+        let login = cluster.output(script).await?;
+        ensure!(login.contains("has no rights") != is_admin, "{login}");
+        for login in ["$ANN", "--identity ann"] {
+            let script = format!("caprock quorum status {login}");
+            cluster.prints(&script, "leader").await?;
+            for (command, action) in [
+                ("token create --role agent", "manage_tokens"),
+                ("cert list", "manage_certificates"),
+                ("snapshot save $(mktemp -u -p .)", "save_snapshots"),
+                ("weight set a 2", "update_weights"),
+                ("quorum transfer-leader", "manage_members"),
+            ] {
+                let script = format!("caprock {command} {login}");
+                match is_admin {
+                    true => cluster.prints(&script, "").await?,
+                    false => cluster.fails(&script, action).await?,
+                }
+            }
+        }
+        let script = "echo wrong > ann.secret; caprock quorum status $ANN";
+        cluster
+            .fails(script, "authentication as 'ann' failed")
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn unbound_token_cannot_take_the_name_of_a_member() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &[]).await?;
+    let script = "caprock team create shop && caprock team add shop ben && \
+                  caprock token create --role operator > any.token && \
+                  caprock login --identity ben --join-token-file any.token --name ben";
+    cluster.fails(script, "has rights in this cluster").await
+}
+
+/// Answers 404, as a master without teams does for `/teams`, and reports each request line.
+async fn serve_without_teams(
+    listener: TcpListener,
+    requests: mpsc::UnboundedSender<String>,
+) -> Result<()> {
+    loop {
+        let (mut stream, _) = listener.accept().await?;
+        let mut lines = BufReader::new(&mut stream).lines();
+        requests.send(lines.next_line().await?.unwrap_or_default())?;
+        while lines.next_line().await?.is_some_and(|it| !it.is_empty()) {}
+        let answer = "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+        stream.write_all(answer.as_bytes()).await?;
+    }
+}
+
+#[tokio::test]
+async fn older_master_gets_no_request_that_was_meant_for_a_team() -> Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let masters = format!("--masters={}", listener.local_addr()?);
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    let server = tokio::spawn(serve_without_teams(listener, sender));
+    for line in [
+        "job cancel web --team=shop",
+        "job submit --command=true --team=shop",
+        "job logs web --team=shop",
+        "secret delete pw --team=shop",
+        "service list --team=shop",
+        "task kill web --yes --team=shop",
+        "framework teardown web --yes --team=shop",
+        "run --name=a --command=true --team=shop",
+        "team create shop",
+    ] {
+        let mut arguments: Vec<&str> = line.split(' ').collect();
+        arguments.extend([masters.as_str(), "--identity=none"]);
+        let error = command::failure(&arguments).await?;
+        ensure!(error.contains("a release without teams"), "{line}: {error}");
+        // After a failure, the CLI checks whether the address is that of an agent.
+        let harmless = ["GET /teams", "GET /redirect", "GET /api/v1/executor"];
+        while let Ok(request) = requests.try_recv() {
+            let is_harmless = harmless.iter().any(|it| request.starts_with(it));
+            ensure!(is_harmless, "{line}: {request}");
+        }
+    }
+    server.abort();
+    Ok(())
+}
