@@ -63,11 +63,9 @@ fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
     Ok(own.filter(|_| valid))
 }
 
-/// Returns the certificate with which token and certificate commands authenticate.
-fn own() -> anyhow::Result<Option<LocalCertificate>> {
-    if let Some(own) = of_login()? {
-        return Ok(Some(own));
-    }
+/// Returns the certificate of this machine's master, which token and certificate commands use if
+/// the user is not logged in.
+fn of_master() -> anyhow::Result<Option<LocalCertificate>> {
     if is_anonymous() || Connection::current().context.is_some() {
         return Ok(None);
     }
@@ -188,7 +186,12 @@ where
     Q: Clone,
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    let own = own().context("cannot load your certificate")?;
+    let login = of_login().context("cannot load your certificate")?;
+    let is_master = login.is_none() && Connection::current().login.principal.is_none();
+    let own = match login {
+        Some(own) => Some(own),
+        None => of_master().context("cannot load your certificate")?,
+    };
     let masters = caprock_pki::Masters {
         addresses: target.masters.addresses().to_vec(),
         tls: tls(own.as_ref())?,
@@ -199,7 +202,18 @@ where
         true => call(client, authenticated(Request::new(request))),
         false => call(client, Request::new(request)),
     };
-    let answer = until_answered(target, async || masters.ask_leader(request, &call).await);
+    let answer = until_answered(target, async || {
+        let answer = masters.ask_leader(request, &call).await;
+        // A new cluster replaces its first CA within seconds, and with it the master's certificate.
+        if answer.is_err()
+            && is_master
+            && let Ok(Some(own)) = of_master()
+            && let Err(error) = masters.tls.replace(own.material())
+        {
+            eprintln!("warning: cannot use the master's new certificate: {error}");
+        }
+        answer
+    });
     match block_on(answer)? {
         Err(error @ IdentityError::Refused(_)) if !is_verified => {
             Err(error).context(connection::advice(AccessProblem::TlsRequired))
