@@ -23,10 +23,14 @@ pub(crate) fn explain(cluster: &ClusterView, id: &AgentId) -> Option<AgentAnswer
         true => " It lends its idle resources, so revocable tasks may be using free ones.",
         false => "",
     };
+    let volumes = match agent.job_volumes.len() {
+        0 => String::new(),
+        count => format!(" It keeps {count} unused volume(s) for services, and never offers them."),
+    };
     Some(AgentAnswer {
         agent_id: id.to_string(),
         hostname: agent.info.hostname.clone(),
-        summary: summary(agent, &candidates, offers.len()) + lending,
+        summary: summary(agent, &candidates, offers.len()) + lending + &volumes,
         condition: agent.condition.to_string(),
         total: agent.total.to_string(),
         free: agent.supply.available.to_string(),
@@ -110,6 +114,9 @@ fn summary(agent: &AgentView, candidates: &[Candidate], offers: usize) -> String
     }
     if agent.supply.available.is_empty() {
         return match offers {
+            0 if !agent.job_volumes.is_empty() => {
+                "The agent has no free resources for frameworks.".to_owned()
+            }
             0 => "The agent has no free resources: tasks and executors use all of them.".to_owned(),
             _ => format!(
                 "The agent has no free resources: those not in use are in {offers} outstanding \

@@ -244,6 +244,7 @@ fn add_agents(cluster: &mut ClusterView, count: u32, resources: &Resources) {
             info: Arc::new(info),
             total: resources.clone(),
             supply,
+            job_volumes: Resources::new(),
             condition: AgentCondition::Active,
             problems: Vec::new(),
             volumes: BTreeMap::new(),

@@ -42,6 +42,7 @@ fn cluster() -> ClusterView {
             info: Arc::new(info),
             total: total.clone(),
             supply: AgentSupply::new(id.clone(), total),
+            job_volumes: Resources::new(),
             condition: AgentCondition::Active,
             problems: Vec::new(),
             volumes: BTreeMap::new(),

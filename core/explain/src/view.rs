@@ -58,6 +58,8 @@ pub struct AgentView {
     pub info: Arc<AgentInfo>,
     pub total: Resources,
     pub supply: AgentSupply,
+    /// The volumes of services that are not in use. They are never offered.
+    pub job_volumes: Resources,
     pub condition: AgentCondition,
     /// Why the agent considers itself unhealthy.
     pub problems: Vec<String>,

@@ -12,7 +12,7 @@ use caprock_model::capabilities::region_of;
 use caprock_model::faults::{self, Fault};
 use caprock_model::lending::Lending;
 use caprock_model::task::is_job_runner;
-use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Quantities, Resource, Resources, Role};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Agent, Framework, Quota, Registry};
 
@@ -20,7 +20,7 @@ use super::Policy;
 use crate::agents::{Agents, Peer};
 use crate::claims::{AgentState, Offered, Stock};
 use crate::frameworks::sessions::Sessions;
-use crate::offers::{Offers, free_on};
+use crate::offers::{Offers, for_frameworks, free_on};
 
 /// The cluster according to the registry and the leader's in-memory state.
 #[derive(Clone, Copy)]
@@ -91,9 +91,17 @@ impl<'a> Cluster<'a> {
         Some((self.supply_of(agent), capacity))
     }
 
+    /// Returns the volumes of services that are free on an agent. Only jobs can claim them.
+    pub fn free_job_volumes(&self, agent: &Agent) -> Resources {
+        match agent.total.iter().any(Resource::is_job_volume) {
+            true => free_on(self.agents, self.offers, agent).filter(Resource::is_job_volume),
+            false => Resources::new(),
+        }
+    }
+
     /// Returns an agent's offerable resources, ignoring its condition.
     pub fn supply_of(&self, agent: &Agent) -> AgentSupply {
-        let available = free_on(self.agents, self.offers, agent);
+        let available = for_frameworks(free_on(self.agents, self.offers, agent));
         AgentSupply {
             id: agent.id.clone(),
             lends_idle: (self.agents.lending(&agent.id)).is_some_and(|it| it.lends_idle),
@@ -127,6 +135,9 @@ impl<'a> Cluster<'a> {
             lending: self.agents.lending(&agent.id).unwrap_or_default(),
             ..Vacancy::default()
         };
+        if free.is_some() {
+            vacancy.unused += self.free_job_volumes(agent);
+        }
         vacancy.lending.oversubscribed += &agent.total.revocable().quantities();
         if vacancy.lending != Lending::default() {
             let peer = self.agents.peer(&agent.id).into_iter();

@@ -172,6 +172,7 @@ fn agent_view(cluster: &Cluster<'_>, agent: &Agent, presence: Presence) -> Agent
         info: agent.info.clone(),
         total: agent.total.clone(),
         supply: cluster.supply_of(agent),
+        job_volumes: cluster.free_job_volumes(agent),
         condition,
         problems: problems.iter().map(|it| it.message.clone()).collect(),
         volumes: volumes.filter(|(_, shared)| !shared.is_empty()).collect(),

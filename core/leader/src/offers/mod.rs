@@ -304,6 +304,16 @@ pub(crate) fn free_on(agents: &Agents, offers: &Offers, agent: &Agent) -> Resour
     )
 }
 
+/// Removes the volumes of services from an agent's free resources. A framework in the same role
+/// could otherwise read, change and destroy them while their service is stopped.
+pub(crate) fn for_frameworks(free: Resources) -> Resources {
+    let has_job_volumes = free.iter().any(caprock_model::Resource::is_job_volume);
+    match has_job_volumes {
+        true => free.filter(|entry| !entry.is_job_volume()),
+        false => free,
+    }
+}
+
 /// Returns the resources of an agent that are neither used nor `taken`, in unallocated form. They
 /// include the revocable resources that it lends.
 pub(crate) fn left_on<'a>(

@@ -2,6 +2,7 @@
 //! src/master/http.cpp). Offers that contain the required resources are rescinded.
 
 use caprock_model::operation::{Conversion, conversion};
+use caprock_model::task::is_job_volume;
 use caprock_model::validate::{self, Asker};
 use caprock_model::{AgentId, Invalid, Resources};
 use caprock_proto::caprock::registry::{ApplyOperation, entry::Command};
@@ -139,6 +140,24 @@ fn judge(
         used,
     };
     validate::operation(operation, &asker).map_err(invalid)?;
+    remove_creator_of_job_volumes(operation);
     let conversion = conversion(operation).map_err(|error| invalid(error.into()))?;
     Ok(conversion.unallocated())
+}
+
+/// A service uses every volume that has its ID, such as one that an operator has adopted for it.
+/// With a creator, that volume would also be offered to frameworks.
+fn remove_creator_of_job_volumes(operation: &mut Operation) {
+    let created = operation.create.iter_mut().flat_map(|it| &mut it.volumes);
+    let grown = operation.grow_volume.iter_mut().map(|it| &mut it.volume);
+    let shrunk = operation.shrink_volume.iter_mut().map(|it| &mut it.volume);
+    let disks = created
+        .chain(grown)
+        .chain(shrunk)
+        .flat_map(|it| &mut it.disk);
+    for persistence in disks.flat_map(|disk| &mut disk.persistence) {
+        if is_job_volume(&persistence.id) {
+            persistence.principal = None;
+        }
+    }
 }

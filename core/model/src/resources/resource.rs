@@ -124,6 +124,13 @@ impl Resource {
         self.persistence_id().is_some()
     }
 
+    /// Returns whether the resource is the persistent volume of a service. Ask an agent's resources
+    /// and not those of a request: the creator's principal counts here, but not in comparisons.
+    pub fn is_job_volume(&self) -> bool {
+        let persistence = self.disk().and_then(|disk| disk.persistence.as_ref());
+        persistence.is_some_and(|it| it.principal.is_none() && crate::task::is_job_volume(&it.id))
+    }
+
     /// Returns whether the resource may be revoked at any time.
     pub fn is_revocable(&self) -> bool {
         self.revocable

@@ -15,6 +15,7 @@ use crate::framework::roles_of;
 use crate::operation::strip_volume;
 use crate::resources::{Resource, Resources, Scalar};
 use crate::role;
+use crate::task::{is_job_runner, is_job_volume};
 
 /// The requester of an operation, and the target agent.
 #[derive(Debug, Clone, Copy)]
@@ -265,6 +266,11 @@ fn create(volumes: &[v1::Resource], asker: &Asker<'_>) -> Validity {
                     "Create volume operation for '{entry}' has been attempted by framework \
                      '{id}' with no SHARED_RESOURCES capability"
                 ),
+            )?;
+            ensure(
+                is_job_runner(id) || !entry.persistence_id().is_some_and(is_job_volume),
+                "Persistence IDs of the form 'jobs.SERVICE.INDEX.VOLUME' are reserved for the \
+                 volumes of services: choose another ID",
             )?;
         }
         capable("Volume", entry, "created", asker)?;

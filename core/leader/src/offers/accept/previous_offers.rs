@@ -22,7 +22,7 @@ use crate::context::StepContext;
 use crate::input::TimerKey;
 use crate::metrics;
 use crate::offers::handler::OfferHandler;
-use crate::offers::{Outstanding, left_on};
+use crate::offers::{Outstanding, for_frameworks, left_on};
 
 /// How long a shrunk offer stays valid, because its framework may be about to use the remainder.
 const SHRUNK_OFFER_LIFE: DurationMs = DurationMs(1_000);
@@ -67,7 +67,7 @@ impl OfferHandler<'_> {
         let own = &basis.resources - &basis.previous;
         let free = left_on(self.agents, agent, [&self.held_on(cx, &agent.id), &own]);
         let wanted = basis.previous.unallocated();
-        let missing = &wanted - &free;
+        let missing = &wanted - &for_frameworks(free);
         let granted = (&wanted - &missing).allocated_to(basis.role.as_str());
         basis.lapsed |= !missing.is_empty();
         basis.resources = &own + &granted;
