@@ -1,9 +1,10 @@
 //! The leader's part in a migration from Apache Mesos: it commits imports, and waits for imported
 //! agents for as long as they are still connected to their Mesos masters.
 
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::migration_record::Phase;
-use caprock_proto::caprock::registry::{AttachAgent, FinishMigration, entry::Command};
+use caprock_proto::caprock::registry::{AttachAgent, FinishMigration, Import, entry::Command};
 use caprock_proto::caprock::session::Attach;
 use caprock_registry::{Limits, Registry};
 
@@ -22,6 +23,21 @@ pub fn imported_report(attach: &Attach) -> AttachAgent {
     crate::agents::attach::adoption(&empty, &id, attach)
 }
 
+/// Returns a framework ID in an import that is reserved for the job runner.
+fn reserved_id(import: &Import) -> Option<&str> {
+    let reports = || import.agents.iter().flat_map(|agent| &agent.report);
+    let infos = reports()
+        .flat_map(|it| &it.unknown_frameworks)
+        .chain(&import.frameworks);
+    let ids = infos.flat_map(|info| &info.id).map(|id| &id.value);
+    let of_tasks = reports()
+        .flat_map(|it| &it.unknown_tasks)
+        .map(|it| &it.framework_id);
+    ids.chain(of_tasks)
+        .map(String::as_str)
+        .find(|id| is_job_runner(id))
+}
+
 impl LeaderState {
     pub(crate) fn migrate(
         &mut self,
@@ -30,7 +46,17 @@ impl LeaderState {
         step: MigrationStep,
     ) {
         let command = match step {
-            MigrationStep::Import(import) => Command::Import(*import),
+            MigrationStep::Import(import) => {
+                if let Some(id) = reserved_id(&import) {
+                    let text = format!(
+                        "Cannot import the framework '{}': IDs that start with 'caprock-jobs-' \
+                         are reserved for the job runner. Tear it down in Mesos first",
+                        id.escape_debug()
+                    );
+                    return cx.reply(caller.request, Reply::Conflict(text));
+                }
+                Command::Import(*import)
+            }
             MigrationStep::Finish => Command::FinishMigration(FinishMigration {}),
             MigrationStep::MesosLeads => {
                 self.displaced_at = Some(cx.now);

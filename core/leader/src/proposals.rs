@@ -8,13 +8,14 @@ use caprock_registry::{FORMAT, Outcome, Rejection};
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::admission::InFlight;
 use crate::agents::adoption::PendingAdoption;
 use crate::agents::attach::{PendingAdmission, PendingAttach};
 use crate::agents::removal::PendingAgentRemoval;
 use crate::context::StepContext;
 use crate::effect::{Effect, Reply};
 use crate::frameworks::removal::PendingFrameworkRemoval;
-use crate::frameworks::subscribe::PendingSubscription;
+use crate::frameworks::subscribe::{IdClaim, PendingSubscription};
 use crate::input::{Applied, ProposalFailure, ProposalId, RequestId, Term};
 use crate::log_age::LogAge;
 use crate::metrics;
@@ -170,6 +171,7 @@ pub(crate) struct Proposals {
     /// The sizes of the entries in `pending`, and their sum.
     sizes: BTreeMap<ProposalId, usize>,
     queued_bytes: usize,
+    pub in_flight: InFlight,
     pub log_age: LogAge,
 }
 
@@ -182,6 +184,7 @@ pub(crate) enum Doubt {
         agent: AgentId,
         launches: Vec<PendingLaunch>,
     },
+    Subscribe(IdClaim),
 }
 
 impl Doubt {
@@ -189,6 +192,7 @@ impl Doubt {
         match self {
             Self::Launch(launch) => launch.key.as_ref(),
             Self::Steps { key, .. } => key.as_ref(),
+            Self::Subscribe(_) => None,
         }
     }
 }
@@ -202,6 +206,7 @@ impl Proposals {
             operator_keys: BTreeMap::new(),
             sizes: BTreeMap::new(),
             queued_bytes: 0,
+            in_flight: InFlight::default(),
             log_age: LogAge::default(),
         }
     }
@@ -224,6 +229,17 @@ impl Proposals {
         })
     }
 
+    /// Iterates over the framework IDs that subscriptions may be about to add to the registry.
+    pub fn id_claims(&self) -> impl Iterator<Item = &IdClaim> {
+        let doubtful = self.doubtful.values().filter_map(|doubt| match doubt {
+            Doubt::Subscribe(claim) => Some(claim),
+            _ => None,
+        });
+        self.subscriptions()
+            .flat_map(|it| &it.claim)
+            .chain(doubtful)
+    }
+
     pub fn waiting_requests(&self) -> impl Iterator<Item = RequestId> {
         self.pending.values().filter_map(Pending::request)
     }
@@ -244,6 +260,7 @@ impl Proposals {
                 Doubt::Steps { launches, .. } => {
                     all.extend(launches.iter_mut().map(|one| (id, one)));
                 }
+                Doubt::Subscribe(_) => {}
             }
         }
         all.sort_by_key(|(id, _)| *id);
@@ -328,6 +345,9 @@ impl Proposals {
         let size = entry.encoded_len();
         self.sizes.insert(proposal, size);
         self.queued_bytes += size;
+        if let Some(command) = &entry.command {
+            self.in_flight.add(cx.registry, proposal, command, size);
+        }
         let entry = Box::new(entry);
         cx.out.push(Effect::Propose { proposal, entry });
         proposal
@@ -381,6 +401,7 @@ impl LeaderState {
                 "entry {index} is reported before the registry has it"
             );
         }
+        self.proposals.in_flight.remove(proposal);
         let size = self.proposals.sizes.remove(&proposal);
         self.proposals.queued_bytes -= size.expect("a proposal is stored with its size");
         assert!(
@@ -389,7 +410,7 @@ impl LeaderState {
         );
         let verdict = self.verdict_of(cx, proposal, result);
         match pending {
-            Pending::Subscribe(pending) => self.subscribe_applied(cx, *pending, verdict),
+            Pending::Subscribe(pending) => self.subscribe_applied(cx, proposal, *pending, verdict),
             Pending::UpdateFramework { request, framework } => {
                 self.update_framework_applied(cx, request, &framework, verdict);
             }
@@ -485,6 +506,7 @@ impl LeaderState {
                 } => self
                     .offer_handler()
                     .resolve_steps(cx, proposal, &agent, launches),
+                Doubt::Subscribe(_) => {}
             }
         }
     }

@@ -17,6 +17,9 @@ use crate::{History, Map, Set, Task, TaskSummary};
 /// Number of scheduler instances that are remembered for each framework.
 const SCHEDULERS_MAX: usize = 16;
 
+/// The label with the time at which a framework got its name. Only the leader sets it.
+pub const NAMED_AT_LABEL: &str = "caprock_named_at";
+
 /// A framework, subscribed, disconnected or completed.
 #[derive(Clone, Debug)]
 pub struct Framework {
@@ -52,6 +55,8 @@ pub struct Framework {
     pub completed_tasks: History<Arc<Task>>,
     /// The size of `completed_tasks`.
     pub(crate) completed_bytes: usize,
+    /// See [`Framework::vacated_bytes`]. It is not stored, and may differ between members.
+    pub(crate) vacated: usize,
     /// Its custom and default executors.
     pub executors: Set<(AgentId, ExecutorId)>,
     /// The resources used by its non-terminal tasks and its executors, by allocation role. Roles
@@ -107,6 +112,7 @@ impl Framework {
             unreachable_tasks: Map::new_sync(),
             completed_tasks: History::default(),
             completed_bytes: 0,
+            vacated: 0,
             executors: Set::new_sync(),
             used: Map::new_sync(),
             charged: Map::new_sync(),
@@ -165,6 +171,17 @@ impl Framework {
     pub fn info_bytes(&self) -> usize {
         let constraints = self.constraints.as_ref();
         self.info.encoded_len() + constraints.map_or(0, |it| it.encoded_len())
+    }
+
+    /// Returns when the framework got its name. This only orders the claims of frameworks to a name
+    /// in service discovery, and may be earlier than the actual change.
+    pub fn named_at(&self) -> Millis {
+        let mut labels = self.info.labels.iter().flat_map(|it| &it.labels);
+        let label = labels.find(|label| label.key == NAMED_AT_LABEL);
+        let stored = label.and_then(|label| label.value().parse().ok());
+        stored
+            .map_or(self.registered_at, Millis)
+            .max(self.registered_at)
     }
 
     /// Returns whether the framework was removed.

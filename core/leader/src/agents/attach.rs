@@ -16,6 +16,7 @@ use caprock_registry::{Agent, MESOS_REGISTRATION, Outcome, Registry, Rejection};
 
 use crate::Effect;
 use crate::agents::Presence;
+use crate::agents::impostors;
 use crate::agents::orphans::unlisted;
 use crate::agents::removal_reason::RemovalReason;
 use crate::agents::reservations::{cover_reservations, id_to_adopt_as};
@@ -122,7 +123,7 @@ impl LeaderState {
         }
         // If the agent already has a certificate, it gets the ID in that certificate.
         let agent = match attach.certified_id.as_str() {
-            "" => self.new_ids.agent(),
+            "" => (self.new_ids).agent(cx.registry, |id| self.agents.peer(id).is_some()),
             certified => AgentId::from(certified),
         };
         let command = AdmitAgent {
@@ -396,6 +397,7 @@ fn compare(
 ) -> Comparison {
     let known = registry.agent(agent);
     let mut command = adoption(registry, agent, attach);
+    impostors::exclude(registry, attach, &mut command);
     if let Some(known) = known.filter(|known| !known.is_imported()) {
         command.lost_executors = lost_executors(registry, known, attach, limit);
     }

@@ -6,6 +6,7 @@ pub(crate) mod attach;
 pub(crate) mod confirm;
 pub(crate) mod drains;
 mod health;
+mod impostors;
 mod in_sync;
 pub(crate) mod liveness;
 pub(crate) mod machines;

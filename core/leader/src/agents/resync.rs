@@ -21,6 +21,7 @@ use crate::event;
 use crate::frameworks::catch_up::RETURNED;
 use crate::input::AgentSessionId;
 use crate::log_age::Election;
+use crate::log_line::LogLine;
 use crate::operations::status::{apply_pending_operations, compare_resources};
 use crate::orders::{self, tasks::TaskOrders};
 use crate::state::LeaderState;
@@ -180,7 +181,13 @@ impl LeaderState {
             .filter_map(|info| info.id.as_ref())
             .map(FrameworkId::from);
         let reported: BTreeSet<FrameworkId> = tasks.chain(frameworks).collect();
-        for id in reported {
+        let impostors = super::impostors::reported(cx.registry, attach);
+        for id in &impostors {
+            let line = LogLine::warn("killing the tasks of a framework that has a reserved ID");
+            cx.log(line.agent(agent).framework(id));
+            orders::shut_down_at_once(cx, &self.agents, agent, id);
+        }
+        for id in reported.into_iter().filter(|id| !impostors.contains(id)) {
             match cx.registry.framework(&id) {
                 Some(known) => orders::update_framework(cx, &self.agents, agent, known),
                 None => orders::shut_down_framework(cx, &self.agents, agent, &id),

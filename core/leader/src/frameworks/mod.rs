@@ -2,6 +2,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod first_subscribe;
+mod name;
 pub(crate) mod removal;
 pub(crate) mod sessions;
 pub(crate) mod subscribe;

@@ -19,14 +19,15 @@ use crate::context::StepContext;
 use crate::effect::{Reply, SubscribeError};
 use crate::event;
 use crate::frameworks::first_subscribe::{FirstAttempt, names_framework};
+use crate::frameworks::name;
 use crate::frameworks::removal::grace_of;
 use crate::frameworks::sessions::Session;
 use crate::frameworks::summary;
-use crate::input::{Caller, RequestId, TimerKey};
+use crate::input::{Caller, ProposalId, RequestId, TimerKey};
 use crate::log_line::LogLine;
 use crate::operator::caller::KEY_IN_FLIGHT;
 use crate::orders;
-use crate::proposals::{Pending, Verdict};
+use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
 /// Mesos' text for a scheduler whose framework has subscribed elsewhere.
@@ -34,6 +35,12 @@ const FAILED_OVER: &str = "Framework failed over";
 
 const RESERVED_ID: &str =
     "Framework IDs that start with 'caprock-jobs-' are reserved for the job runner";
+
+const UNASSIGNED_ID: &str = "Only the leader assigns framework IDs that start with its own ID, and \
+     no framework has this one: subscribe without an ID";
+
+const ID_IN_FLIGHT: &str =
+    "Another principal is subscribing with this framework ID, and the result is not known yet";
 
 /// A subscription that is waiting to be committed.
 #[derive(Debug)]
@@ -46,6 +53,14 @@ pub(crate) struct PendingSubscription {
     view: Option<Arc<SchedulerView>>,
     /// The principal and the idempotency key, if the call has a key and creates its framework.
     pub creates: Option<(Option<String>, String)>,
+    pub claim: Option<IdClaim>,
+}
+
+/// A framework ID that a scheduler has brought along and that is not in the registry yet.
+#[derive(Debug)]
+pub(crate) struct IdClaim {
+    framework: FrameworkId,
+    principal: Option<String>,
 }
 
 #[derive(Debug)]
@@ -127,12 +142,33 @@ impl LeaderState {
             .as_ref()
             .filter(|id| !id.value.is_empty())
             .map(FrameworkId::from);
-        let framework = given.unwrap_or_else(|| self.new_ids.framework());
+        let unknown = given
+            .clone()
+            .filter(|id| cx.registry.framework(id).is_none());
+        let claim = unknown.map(|framework| IdClaim {
+            framework,
+            principal: info.principal.clone(),
+        });
+        if let Some(claim) = &claim {
+            // Otherwise the scheduler that is assigned this ID would share the framework.
+            if self.new_ids.retire_framework(&claim.framework) {
+                let error = SubscribeError::FrameworkRemoved;
+                return refuse(cx, request, &session, error, UNASSIGNED_ID);
+            }
+            // The registry would apply both, and replace the principal of the first.
+            let is_rival =
+                |it: &IdClaim| it.framework == claim.framework && it.principal != claim.principal;
+            if self.proposals.id_claims().any(is_rival) {
+                return cx.reply(request, Reply::Unavailable(ID_IN_FLIGHT.to_owned()));
+            }
+        }
+        let framework = given.unwrap_or_else(|| self.new_ids.framework(cx.registry));
         info.id = Some(framework.to_proto());
         if let Some(text) = self.displacement(&framework, &session) {
             return refuse(cx, request, &session, SubscribeError::FailedOver, text);
         }
         let known = cx.registry.framework(&framework);
+        name::record_order(cx, known.map(AsRef::as_ref), info);
         let before = known.map(|known| Before {
             suppressed: known.suppressed.clone(),
         });
@@ -156,6 +192,7 @@ impl LeaderState {
             before,
             view: caller.view.clone(),
             creates,
+            claim,
         };
         let pending = Pending::Subscribe(Box::new(pending));
         self.proposals
@@ -165,6 +202,7 @@ impl LeaderState {
     pub(crate) fn subscribe_applied(
         &mut self,
         cx: &mut StepContext<'_>,
+        proposal: ProposalId,
         pending: PendingSubscription,
         verdict: Verdict,
     ) {
@@ -174,8 +212,12 @@ impl LeaderState {
             framework,
             before,
             view,
+            claim,
             ..
         } = pending;
+        if let (Verdict::Unknown, Some(claim)) = (&verdict, claim) {
+            self.proposals.doubt(proposal, Doubt::Subscribe(claim));
+        }
         let still_there = self.sessions.finish(session.id);
         match verdict {
             Verdict::Applied(..) if !still_there => {

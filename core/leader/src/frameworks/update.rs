@@ -14,6 +14,7 @@ use crate::call::Admitted;
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::Reply;
+use crate::frameworks::name;
 use crate::frameworks::subscribe::{check_info, check_offer_preferences};
 use crate::input::RequestId;
 use crate::proposals::{Pending, Verdict};
@@ -47,6 +48,7 @@ impl LeaderState {
                 self.filters.forget_role(&known.id, role);
             }
         }
+        name::record_order(cx, Some(known), &mut update.framework_info);
         let command = registry::UpdateFramework {
             info: Some(update.framework_info),
             suppressed_roles: update.suppressed_roles,

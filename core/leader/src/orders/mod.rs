@@ -182,6 +182,16 @@ pub(crate) fn shut_down_framework(
     if registry.is_migrating() && registry.completed_framework(framework).is_none() {
         return;
     }
+    shut_down_at_once(cx, agents, agent, framework);
+}
+
+/// Shuts down a framework on an agent, even during a migration from Mesos.
+pub(crate) fn shut_down_at_once(
+    cx: &mut StepContext<'_>,
+    agents: &Agents,
+    agent: &AgentId,
+    framework: &FrameworkId,
+) {
     let framework_id = framework.to_string();
     let order = ShutdownFramework { framework_id };
     send(cx, agents, agent, Order::ShutdownFramework(order));
