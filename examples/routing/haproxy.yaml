@@ -33,6 +33,7 @@ files:
 
     listen web
       bind ":${PORT_HTTP}"
+      # For a service of the team shop: _http._web._tcp.shop.jobs.caprock
       server-template web 20 _http._web._tcp.jobs.caprock
 service:
   health: {tcp: true, interval: 2s}

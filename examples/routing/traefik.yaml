@@ -58,7 +58,7 @@ files:
             healthCheck: {path: /ready, interval: 1s, timeout: 900ms}
             servers: &masters
             {{- range splitList " " (env "CAPROCK_DISCOVERY") }}
-              - url: {{ trimSuffix "/services" . }}
+              - url: {{ splitList "/services" . | first }}
             {{- end }}
         running:
           loadBalancer:

@@ -1,12 +1,14 @@
 //! An index of tasks by name. The cost of an update is proportional to the changes since the last
-//! one, and that of a lookup to the number of instances returned.
+//! one, plus the number of frameworks if one has subscribed, changed or left. The cost of a lookup
+//! is proportional to the number of instances returned.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::{FrameworkId, TaskId};
 use caprock_registry::{Agent, Framework, Map, Registry};
 
+use crate::holders::{self, Holder};
 use crate::instance::Entry;
 use crate::name::{self, Key};
 
@@ -16,6 +18,7 @@ type TaskKey = (FrameworkId, TaskId);
 #[derive(Clone, Debug)]
 pub struct Catalog {
     registry: Arc<Registry>,
+    holders: Arc<BTreeMap<FrameworkId, Holder>>,
     tasks: Map<TaskKey, Arc<Entry>>,
     /// The same entries in the order of their names.
     by_name: Map<(Key, TaskKey), Arc<Entry>>,
@@ -28,13 +31,13 @@ impl Catalog {
     pub fn new(registry: Arc<Registry>) -> Self {
         let mut catalog = Self {
             registry,
+            holders: Arc::default(),
             tasks: Map::new_sync(),
             by_name: Map::new_sync(),
             schedulers: Map::new_sync(),
         };
-        for framework in Arc::clone(&catalog.registry).frameworks() {
-            catalog.add_scheduler(framework);
-            tasks_of(framework).for_each(|task| catalog.refresh(task));
+        for task in catalog.assign_names() {
+            catalog.refresh(task);
         }
         catalog
     }
@@ -53,9 +56,11 @@ impl Catalog {
             return Self::new(registry);
         };
         let mut next = self.clone();
-        for id in &changes.frameworks {
-            next.replace_framework(before.framework(id), registry.framework(id), &mut tasks);
-        }
+        let has_changed = |id: &FrameworkId| {
+            let [old, new] = [before, &registry].map(|it| it.framework(id));
+            old.map(|it| (&it.info, it.registered_at)) != new.map(|it| (&it.info, it.registered_at))
+        };
+        let may_be_renamed = changes.frameworks.iter().any(has_changed);
         for id in &changes.agents {
             if let (Some(old), Some(new)) = (before.agent(id), registry.agent(id))
                 && has_moved(old, new)
@@ -64,21 +69,35 @@ impl Catalog {
             }
         }
         next.registry = registry;
+        if may_be_renamed {
+            tasks.extend(next.assign_names());
+        }
         tasks.into_iter().for_each(|task| next.refresh(task));
         next
     }
 
-    /// Returns the tasks of a job's service, or of `TASK.FRAMEWORK`, whether they are healthy or
-    /// not.
-    pub fn service<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Entry> {
+    /// Returns the tasks of a job's service, or of `TASK.FRAMEWORK`, in a team, whether they are
+    /// healthy or not.
+    pub fn service<'a>(
+        &'a self,
+        name: &'a str,
+        team: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a Entry> {
         let is_job = !name.contains('.');
-        let key = match is_job {
-            true => vec![name::JOBS.to_owned(), name::label(name)],
-            false => name::key_of(name),
-        };
         // `my_db` and `my-db` are different jobs with the same label.
-        self.at(key)
-            .filter(move |entry| !is_job || entry.service == name)
+        let of_job = is_job.then(|| {
+            let entries = self.at(name::job_key(name, team));
+            entries.filter(move |entry| entry.service == name)
+        });
+        let of_framework = (!is_job).then(|| {
+            let above = team.map(name::team_key).unwrap_or_default();
+            self.in_dns([above, name::key_of(name)].concat())
+        });
+        let entries = of_job
+            .into_iter()
+            .flatten()
+            .chain(of_framework.into_iter().flatten());
+        entries.filter(move |entry| entry.team.as_deref() == team)
     }
 
     /// Returns all tasks, ordered by framework and name.
@@ -90,6 +109,18 @@ impl Catalog {
         let entries = self.by_name.range((key.clone(), TaskKey::default())..);
         let entries = entries.take_while(move |((other, _), _)| *other == key);
         entries.map(|(_, entry)| entry.as_ref())
+    }
+
+    /// Returns the tasks that a DNS name stands for. If services of different users in the default
+    /// team have the same label, as earlier releases allowed, the oldest one keeps the name.
+    pub(crate) fn in_dns(&self, key: Key) -> impl Iterator<Item = &Entry> {
+        let services = self
+            .at(key.clone())
+            .take_while(|it| it.job.is_some() && it.team.is_none());
+        let oldest = services.min_by_key(|entry| entry.job);
+        self.at(key).filter(move |entry| {
+            oldest.is_none_or(|it| it.service == entry.service || it.user == entry.user)
+        })
     }
 
     pub(crate) fn schedulers_at(&self, key: Key) -> impl Iterator<Item = &str> {
@@ -113,34 +144,37 @@ impl Catalog {
             .any(|name| name.starts_with(key))
     }
 
-    /// Updates a scheduler, and adds its tasks to `stale` if they depend on what has changed.
-    fn replace_framework(
-        &mut self,
-        old: Option<&Arc<Framework>>,
-        new: Option<&Arc<Framework>>,
-        stale: &mut BTreeSet<TaskKey>,
-    ) {
-        if let (Some(old), Some(new)) = (old, new) {
-            let (old, new) = (&old.info, &new.info);
-            if (&old.name, &old.user, &old.hostname) == (&new.name, &new.user, &new.hostname) {
-                return;
+    /// Assigns the names of all frameworks, because a change of one can free or take the name of
+    /// others. Returns the tasks that depend on what has changed.
+    fn assign_names(&mut self) -> Vec<TaskKey> {
+        let holders = Arc::new(holders::of(&self.registry));
+        let before = std::mem::replace(&mut self.holders, Arc::clone(&holders));
+        let mut stale = Vec::new();
+        for (id, old) in before
+            .iter()
+            .filter(|(id, it)| holders.get(*id) != Some(*it))
+        {
+            self.schedulers.remove_mut(&(old.key.clone(), id.clone()));
+            let tasks = self.tasks.range((id.clone(), TaskId::default())..);
+            let tasks = tasks.map(|(task, _)| task.clone());
+            stale.extend(tasks.take_while(|(framework, _)| framework == id));
+        }
+        for (id, new) in holders
+            .iter()
+            .filter(|(id, it)| before.get(*id) != Some(*it))
+        {
+            if let Some(host) = new.host.clone() {
+                self.schedulers
+                    .insert_mut((new.key.clone(), id.clone()), host);
             }
+            stale.extend(
+                self.registry
+                    .framework(id)
+                    .into_iter()
+                    .flat_map(|it| tasks_of(it)),
+            );
         }
-        if let Some(old) = old {
-            let key = (name::framework_key(old), old.id.clone());
-            self.schedulers.remove_mut(&key);
-            stale.extend(tasks_of(old));
-        }
-        if let Some(new) = new {
-            self.add_scheduler(new);
-        }
-    }
-
-    fn add_scheduler(&mut self, framework: &Framework) {
-        if let Some(host) = framework.info.hostname.clone().filter(|it| !it.is_empty()) {
-            let key = (name::framework_key(framework), framework.id.clone());
-            self.schedulers.insert_mut(key, host);
-        }
+        stale
     }
 
     /// Makes the entry of one task match the registry.
@@ -151,7 +185,13 @@ impl Catalog {
         }
         let entry = self.registry.framework(&id.0).and_then(|framework| {
             let task = framework.task(&id.1)?;
-            Entry::of(framework, task, self.registry.agent(&task.agent_id)?)
+            let holder = self.holders.get(&id.0)?;
+            Entry::of(
+                framework,
+                holder,
+                task,
+                self.registry.agent(&task.agent_id)?,
+            )
         });
         if let Some(entry) = entry.map(Arc::new) {
             let key = (entry.key.clone(), id.clone());

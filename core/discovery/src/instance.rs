@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::team;
 use caprock_proto::mesos::v1::{NetworkInfo, TaskInfo, TaskState};
 use caprock_registry::{Agent, Framework, Task};
 
+use crate::holders::Holder;
 use crate::name::{self, Key};
 use crate::view::{Instance, Port, State};
 
@@ -20,8 +22,10 @@ const PORTS_MAX: usize = 100;
 /// A task in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The name of a job, or `TASK.FRAMEWORK`.
+    /// The name in its team: that of a job, or `TASK.FRAMEWORK`.
     pub service: String,
+    /// `None` is the default team.
+    pub team: Option<String>,
     pub instance: Instance,
     /// The user that runs the task, for ACLs.
     pub user: String,
@@ -29,6 +33,8 @@ pub struct Entry {
     /// protects.
     pub framework_user: Option<String>,
     pub(crate) key: Key,
+    /// The ID of its job, if it is the instance of a service.
+    pub(crate) job: Option<u64>,
     /// `instance.address`, followed by the other addresses of its container.
     pub(crate) addresses: Vec<String>,
     pub(crate) agent_address: String,
@@ -38,7 +44,12 @@ pub struct Entry {
 impl Entry {
     /// Builds the entry, or returns `None` for a task that is terminal, is a batch job, or has
     /// opted out.
-    pub(crate) fn of(framework: &Framework, task: &Task, agent: &Agent) -> Option<Self> {
+    pub(crate) fn of(
+        framework: &Framework,
+        holder: &Holder,
+        task: &Task,
+        agent: &Agent,
+    ) -> Option<Self> {
         if task.has_ended() {
             return None;
         }
@@ -46,7 +57,7 @@ impl Entry {
         let labels = info.labels.iter().flat_map(|labels| &labels.labels);
         let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
         let labels: BTreeMap<String, String> = labels.collect();
-        let is_job = name::is_job_runner(framework);
+        let is_job = holder.is_job_runner;
         let opts_out = labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false");
         if opts_out || (is_job && !labels.contains_key(SERVICE_LABEL)) {
             return None;
@@ -57,8 +68,14 @@ impl Entry {
         if task_name.is_empty() {
             return None;
         }
-        let mut key = name::framework_key(framework);
-        key.push(name::label(task_name));
+        let team = match is_job {
+            true => team::of_task(&framework.info, info.labels.as_ref()),
+            false => holder.team.as_deref(),
+        };
+        let key = match is_job {
+            true => name::job_key(task_name, team),
+            false => [&holder.key[..], &[name::label(task_name)]].concat(),
+        };
 
         let agent_address = name::split_address(&agent.address).0.to_owned();
         let ranges = task.resources.ports();
@@ -77,11 +94,12 @@ impl Entry {
         Some(Self {
             service: match is_job {
                 true => task_name.to_owned(),
-                false => name::text_of(&key),
+                false => name::text_of(&key[team.map_or(0, |it| name::team_key(it).len())..]),
             },
+            team: team.map(str::to_owned),
             instance: Instance {
                 task_id: task.id.to_string(),
-                framework: framework.info.name.clone(),
+                framework: holder.name.clone(),
                 agent_id: agent.id.to_string(),
                 hostname: agent.info.hostname.clone(),
                 address: addresses[0].clone(),
@@ -89,9 +107,10 @@ impl Entry {
                 state: state(task, &info),
                 labels,
             },
-            user: user(&info).unwrap_or(&framework.info.user).to_owned(),
-            framework_user: (!is_job).then(|| framework.info.user.clone()),
+            user: user(&info).unwrap_or(&holder.user).to_owned(),
+            framework_user: (!is_job).then(|| holder.user.clone()),
             key,
+            job: is_job.then(|| job_id(&task.id)),
             addresses,
             agent_address,
             agent_ports,
@@ -102,6 +121,12 @@ impl Entry {
     pub fn is_healthy(&self) -> bool {
         self.instance.state == State::Healthy
     }
+}
+
+/// Reads the job's ID from a task ID such as `web.17.0.1`.
+fn job_id(task: &str) -> u64 {
+    let id = task.split('.').nth(1).and_then(|id| id.parse().ok());
+    id.unwrap_or(u64::MAX)
 }
 
 fn user(info: &TaskInfo) -> Option<&str> {

@@ -8,11 +8,13 @@
 //!     (changed tasks)      └──► zone ──► dns: packets
 //! ```
 //!
-//! Reading order: `name` (how tasks are named), `instance` (what a task contributes), `catalog`
-//! (the index), [`view`] (HTTP responses), `zone` (DNS names), [`dns`] (DNS messages).
+//! Reading order: `name` (how tasks are named), `holders` (which framework has which name),
+//! `instance` (what a task contributes), `catalog` (the index), [`view`] (HTTP responses), `zone`
+//! (DNS names), [`dns`] (DNS messages).
 
 mod catalog;
 pub mod dns;
+mod holders;
 mod instance;
 mod name;
 pub mod view;
@@ -20,7 +22,7 @@ mod zone;
 
 pub use catalog::Catalog;
 pub use instance::Entry;
-pub use name::split_address;
+pub use name::{label, split_address};
 pub use zone::Cluster;
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Names of tasks and frameworks, by the rules of Mesos-DNS (records/labels/labels.go).
 
-use caprock_registry::Framework;
-
 /// The name of the job runner's framework.
 pub(crate) const JOBS: &str = "jobs";
 const LABEL_MAX: usize = 63;
@@ -11,7 +9,7 @@ pub(crate) type Key = Vec<String>;
 
 /// Converts a name to a DNS label. A name with no ASCII letter or digit stays as it is, so that it
 /// can still be looked up over HTTP.
-pub(crate) fn label(name: &str) -> String {
+pub fn label(name: &str) -> String {
     let converted = name.chars().filter_map(|c| match c {
         '-' | '.' | '_' => Some('-'),
         _ => c.is_ascii_alphanumeric().then(|| c.to_ascii_lowercase()),
@@ -24,20 +22,25 @@ pub(crate) fn label(name: &str) -> String {
     }
 }
 
-pub(crate) fn is_job_runner(framework: &Framework) -> bool {
-    caprock_model::task::is_job_runner(&framework.id)
+/// Returns the key of a framework's name. Dots in the name separate labels.
+pub(crate) fn framework_key(name: &str) -> Key {
+    let key = key_of(name);
+    match key.is_empty() {
+        true => vec!["unnamed".to_owned()],
+        false => key,
+    }
 }
 
-/// Returns the key of a framework. Dots in its name separate labels.
-pub(crate) fn framework_key(framework: &Framework) -> Key {
-    let key = key_of(&framework.info.name);
-    match &key[..] {
-        [] => vec!["unnamed".to_owned()],
-        // Otherwise this framework's tasks would receive the traffic of job services with the same
-        // names.
-        [only] if only == JOBS && !is_job_runner(framework) => vec!["jobs-framework".to_owned()],
-        _ => key,
-    }
+/// Returns the key below which a team has all its names.
+pub(crate) fn team_key(team: &str) -> Key {
+    vec![JOBS.to_owned(), team.to_owned()]
+}
+
+/// Returns the key of a service of the job runner.
+pub(crate) fn job_key(name: &str, team: Option<&str>) -> Key {
+    let mut key = team.map_or_else(|| vec![JOBS.to_owned()], team_key);
+    key.push(label(name));
+    key
 }
 
 /// Returns the key of a name such as `search.marathon`.
@@ -47,7 +50,7 @@ pub(crate) fn key_of(name: &str) -> Key {
 }
 
 /// Returns the name that a key stands for.
-pub(crate) fn text_of(key: &Key) -> String {
+pub(crate) fn text_of(key: &[String]) -> String {
     let labels: Vec<&str> = key.iter().rev().map(String::as_str).collect();
     labels.join(".")
 }

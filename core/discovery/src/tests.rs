@@ -2,6 +2,7 @@
 
 mod catalog;
 mod dns;
+mod owners;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ const JOBS: &str = "caprock-jobs-1";
 struct World {
     registry: Registry,
     catalog: Catalog,
+    now: Millis,
     /// Whether each update of the catalog is compared with a new one.
     is_checked: bool,
 }
@@ -65,6 +67,7 @@ impl World {
         let mut world = Self {
             catalog: Catalog::new(Arc::new(registry.clone())),
             registry,
+            now: Millis(1),
             is_checked: true,
         };
         for (id, address) in [
@@ -82,7 +85,7 @@ impl World {
     }
 
     fn apply(&mut self, command: Command) {
-        let entry = caprock_registry::entry(Millis(1), command);
+        let entry = caprock_registry::entry(self.now, command);
         match self
             .registry
             .apply(self.registry.applied() + 1, &entry)

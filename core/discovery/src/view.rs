@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::team;
 use serde::{Deserialize, Serialize};
 
 use crate::Entry;
@@ -78,6 +79,9 @@ impl Instance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub name: String,
+    /// `None` is the default team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     pub instances: Vec<Instance>,
 }
 
@@ -85,6 +89,9 @@ pub struct Service {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     pub name: String,
+    /// `None` is the default team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     pub framework: String,
     /// The name in DNS, without the domain.
     pub dns_name: String,
@@ -101,10 +108,12 @@ pub struct Services {
 impl Services {
     /// Counts the instances of each service.
     pub fn of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Self {
-        let mut services: BTreeMap<&str, Summary> = BTreeMap::new();
+        let mut services: BTreeMap<_, Summary> = BTreeMap::new();
         for entry in entries {
-            let summary = services.entry(&entry.service).or_insert_with(|| Summary {
+            let key = (&entry.team, &entry.service);
+            let summary = services.entry(key).or_insert_with(|| Summary {
                 name: entry.service.clone(),
+                team: entry.team.clone(),
                 framework: entry.instance.framework.clone(),
                 dns_name: crate::name::text_of(&entry.key),
                 healthy: 0,
@@ -133,6 +142,7 @@ impl TargetGroup {
         let port_name = instance.port(port)?.name.as_deref().unwrap_or_default();
         let own = [
             ("service", entry.service.as_str()),
+            ("team", entry.team.as_deref().unwrap_or(team::DEFAULT)),
             ("framework", &instance.framework),
             ("task_id", &instance.task_id),
             ("agent_id", &instance.agent_id),

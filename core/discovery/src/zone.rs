@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::holders::BY_PRINCIPAL;
 use crate::name::{self, Key};
 use crate::view::Port;
 use crate::{Catalog, Entry};
@@ -16,6 +17,21 @@ pub(crate) const ADDRESSES: &str = "addr";
 pub(crate) const SERVER: &str = "ns1";
 /// Mesos-DNS' label for the addresses and ports of agents.
 const AGENTS: &str = "slave";
+
+/// Returns whether a label directly below the domain is unavailable to frameworks.
+pub(crate) fn is_reserved(label: &str) -> bool {
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    [
+        name::JOBS,
+        BY_PRINCIPAL,
+        ADDRESSES,
+        SERVER,
+        AGENTS,
+        "leader",
+    ]
+    .contains(&label)
+        || label.strip_prefix("master").is_some_and(is_number)
+}
 
 /// What a master knows about the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +122,7 @@ impl Cluster<'_> {
         };
         key.extend(key_of(&[task]));
         let mut node = None;
-        for entry in self.catalog.at(key) {
+        for entry in self.catalog.in_dns(key) {
             let found = endpoints(entry, on_agents, port.as_deref(), protocol);
             if !found.is_empty() {
                 let node: &mut Node = node.get_or_insert_default();
@@ -121,12 +137,20 @@ impl Cluster<'_> {
         if !self.catalog.has_names_from(&key) {
             return None;
         }
-        let healthy = self.catalog.at(key.clone()).filter(|it| it.is_healthy());
+        let is_service = self.catalog.at(key.clone()).any(|it| it.job.is_some());
+        let healthy = self
+            .catalog
+            .in_dns(key.clone())
+            .filter(|it| it.is_healthy());
         let hosts = healthy.flat_map(|entry| match on_agents {
             true => std::slice::from_ref(&entry.agent_address),
             false => &entry.addresses[..],
         });
-        let schedulers = self.catalog.schedulers_at(key).filter(|_| !on_agents);
+        // In a team, a framework can have the name of a service.
+        let schedulers = self
+            .catalog
+            .schedulers_at(key)
+            .filter(|_| !on_agents && !is_service);
         Some(Node::with_hosts(
             hosts.map(String::as_str).chain(schedulers),
         ))

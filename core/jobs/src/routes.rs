@@ -138,6 +138,8 @@ impl<'de> Deserialize<'de> for Route {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
     pub name: String,
+    /// `None` is the default team.
+    pub team: Option<String>,
     pub user: String,
     /// The version that has `routes`.
     pub version: u32,
@@ -151,6 +153,7 @@ impl Published {
         let has_routes = job.specs().any(|spec| !spec.routes().is_empty());
         (has_routes && job.phase == Phase::Active).then(|| Self {
             name: job.spec.name.clone(),
+            team: job.spec.team().map(str::to_owned),
             user: job.spec.user.clone(),
             version: job.version,
             routes: job.spec.routes().to_vec(),

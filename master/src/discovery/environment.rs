@@ -1,12 +1,15 @@
 //! Passes the addresses for service lookups to the tasks of jobs.
 
 use caprock_leader::JobCall;
+use caprock_model::task::label_of;
+use caprock_model::team;
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_tls::{Mode, Tls};
 
 use crate::machine::RegistryStore;
 
-/// Holds the URL of `/services` on each master, separated by spaces.
+/// Holds the URL of `/services` on each master, separated by spaces. For a team's task it is
+/// `/services/@TEAM`, so that a name that follows it is resolved in that team.
 const VARIABLE: &str = "CAPROCK_DISCOVERY";
 
 /// Sets the variable in the tasks that a call launches, unless their job sets it.
@@ -19,8 +22,11 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, call: &mut JobCall) {
         Mode::Off | Mode::Allow => "http",
     };
     let addresses = store.member_addresses().borrow().clone();
-    let url = |address: &String| format!("{scheme}://{address}/services");
-    let urls = addresses.iter().map(url).collect::<Vec<_>>().join(" ");
+    let urls = |team: Option<&str>| {
+        let team = team.map(|team| format!("/@{team}")).unwrap_or_default();
+        let url = |address: &String| format!("{scheme}://{address}/services{team}");
+        addresses.iter().map(url).collect::<Vec<_>>().join(" ")
+    };
     let operations = claim.shares.values_mut().flat_map(|it| &mut it.operations);
     let tasks = operations.flat_map(|operation| {
         let single = operation
@@ -34,12 +40,16 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, call: &mut JobCall) {
                 .flat_map(|it| &mut it.task_group.tasks),
         )
     });
-    for command in tasks.flat_map(|task| &mut task.command) {
+    for task in tasks {
+        let value = Some(urls(label_of(task, team::LABEL)));
+        let Some(command) = &mut task.command else {
+            continue;
+        };
         let variables = &mut command.environment.get_or_insert_default().variables;
         if variables.iter().all(|variable| variable.name != VARIABLE) {
             variables.push(Variable {
                 name: VARIABLE.to_owned(),
-                value: Some(urls.clone()),
+                value,
                 ..Variable::default()
             });
         }

@@ -1,11 +1,13 @@
-//! `GET /services` and `GET /services/NAME`.
+//! `GET /services` and `GET /services/NAME`, also with `@TEAM` before or after the name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_auth::acl::{Common, Owner};
 use caprock_discovery::view::{Service, Services, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
 use caprock_http::{Reply, query, reply};
+use caprock_model::team;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -17,7 +19,7 @@ use crate::discovery::Discovery;
 use crate::published::Published;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
-const PARAMETERS: [&str; 3] = ["all", "format", "port"];
+const PARAMETERS: [&str; 4] = ["all", "format", "port", "team"];
 
 /// Answers from this member's own state.
 pub async fn handle(
@@ -32,8 +34,12 @@ pub async fn handle(
     };
     let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
     let name = path.split_once("services").map_or("", |(_, name)| name);
+    let selection = match acls.selected_team(principal.as_deref(), parts) {
+        Ok(selection) => selection,
+        Err(refusal) => return *refusal,
+    };
     let request = Request {
-        name: name.trim_matches('/').to_owned(),
+        target: Target::parse(name, selection.team(), selection.is_explicit()),
         parameters: query::parse(parts.uri.query().unwrap_or_default()),
         headers: parts.headers.clone(),
         acls: Arc::clone(acls),
@@ -52,9 +58,48 @@ pub async fn handle(
     }
 }
 
-struct Request {
-    /// The service name, or an empty string for all services.
+/// The services that a request asks for.
+#[derive(Debug, PartialEq, Eq)]
+struct Target {
+    /// The service's name in its team, or an empty string for all services.
     name: String,
+    team: Option<String>,
+    /// Whether the request is for a list, and names no team.
+    is_for_all_teams: bool,
+}
+
+impl Target {
+    /// Parses what follows `/services`: `NAME`, `NAME@TEAM`, `@TEAM`, `@TEAM/NAME` or nothing. The
+    /// last team in the path counts, so that a task can append `db@default` to its URL.
+    fn parse(path: &str, selected: Option<&str>, is_explicit: bool) -> Self {
+        let path = path.trim_matches('/');
+        let (team, name) = match path.strip_prefix('@') {
+            Some(rest) => {
+                let (team, name) = rest.split_once('/').unwrap_or((rest, ""));
+                (team::stored(team), name)
+            }
+            None => (selected, path),
+        };
+        let qualified = team::resolve(name, team);
+        let (name, team) = team::split(&qualified);
+        Self {
+            name: name.to_owned(),
+            team: team.map(str::to_owned),
+            is_for_all_teams: path.is_empty() && !is_explicit,
+        }
+    }
+
+    fn includes(&self, team: Option<&str>) -> bool {
+        self.is_for_all_teams || self.team.as_deref() == team
+    }
+
+    fn qualified_name(&self) -> String {
+        team::qualify(&self.name, self.team.as_deref())
+    }
+}
+
+struct Request {
+    target: Target,
     parameters: BTreeMap<String, String>,
     headers: HeaderMap,
     acls: Arc<Acls>,
@@ -68,7 +113,7 @@ impl Request {
             let known = PARAMETERS.join(", ");
             return reply::bad_request(format!("Unknown parameter '{unknown}': use {known}\n"));
         }
-        let name = self.name.as_str();
+        let name = self.target.name.as_str();
         if self
             .parameters
             .get("format")
@@ -78,9 +123,10 @@ impl Request {
         }
         let mut entries: Vec<&Entry> = match name {
             "" => catalog.entries().collect(),
-            _ => catalog.service(name).collect(),
+            _ => catalog.service(name, self.target.team.as_deref()).collect(),
         };
-        entries.retain(|entry| self.may_see(entry));
+        let acls = self.acls.common();
+        entries.retain(|it| self.target.includes(it.team.as_deref()) && self.may_see(&acls, it));
         let all = self.parameters.get("all").is_some_and(|it| it != "false");
         let selected = entries.iter().copied().filter(|it| all || it.is_healthy());
         let port = self.parameters.get("port").map(String::as_str);
@@ -96,13 +142,15 @@ impl Request {
                 reply::bad_request("format=text needs a service, as in /services/web\n")
             }
             (None | Some("json" | "text"), _) if entries.is_empty() => not_found(format!(
-                "No service named '{name}' has tasks: see 'caprock service list'\n"
+                "No service named '{}' has tasks: see 'caprock service list'\n",
+                self.target.qualified_name()
             )),
             (None | Some("json"), _) => {
                 let instances = selected.map(|entry| &entry.instance);
                 let instances = instances.filter(|it| port.is_none() || it.port(port).is_some());
                 self.json(&Service {
                     name: name.to_owned(),
+                    team: self.target.team.clone(),
                     instances: instances.cloned().collect(),
                 })
             }
@@ -117,12 +165,11 @@ impl Request {
     }
 
     fn traefik(&self, catalog: &Catalog) -> Reply {
-        let may_see = |user: &str| {
-            self.acls
-                .common
-                .may_view_task(self.principal.as_deref(), user)
+        let (acls, principal) = (self.acls.common(), self.principal.as_deref());
+        let is_listed = |owner: Owner<'_>| {
+            self.target.includes(owner.team) && acls.may_view_task(principal, owner)
         };
-        match crate::jobs::routes::traefik(catalog, &self.name, may_see) {
+        match crate::jobs::routes::traefik(catalog, &self.target.name, is_listed) {
             Ok(configuration) => self.json(&configuration),
             // After an error, Traefik keeps the routes that it has.
             Err(error) => reply::text(
@@ -132,11 +179,15 @@ impl Request {
         }
     }
 
-    fn may_see(&self, entry: &Entry) -> bool {
-        let (acls, principal) = (&self.acls.common, self.principal.as_deref());
-        let framework_user = entry.framework_user.as_deref();
-        acls.may_view_task(principal, &entry.user)
-            && framework_user.is_none_or(|user| acls.may_view_framework(principal, user))
+    fn may_see(&self, acls: &Common, entry: &Entry) -> bool {
+        let (team, principal) = (entry.team.as_deref(), self.principal.as_deref());
+        let may_see_framework = |user| acls.may_view_framework(principal, Owner { team, user });
+        let user = &entry.user;
+        acls.may_view_task(principal, Owner { team, user })
+            && entry
+                .framework_user
+                .as_deref()
+                .is_none_or(may_see_framework)
     }
 
     /// Responds with these lines. An empty list is an error, so that a script does not continue
@@ -145,7 +196,7 @@ impl Request {
         if !lines.is_empty() {
             return reply::text(StatusCode::OK, lines);
         }
-        let name = &self.name;
+        let name = self.target.qualified_name();
         let with_port = port.map(|port| format!(" with a port named '{port}'"));
         let with_port = with_port.unwrap_or_default();
         not_found(format!(
@@ -162,4 +213,27 @@ impl Request {
 
 fn not_found(text: String) -> Reply {
     reply::text(StatusCode::NOT_FOUND, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn team_in_the_path_overrides_the_selection() {
+        for (path, qualified, includes_others) in [
+            ("", "@blog", true),
+            ("/db", "db@blog", false),
+            ("/db@shop", "db@shop", false),
+            ("/@shop", "@shop", false),
+            ("/@shop/db/", "db@shop", false),
+            ("/@default/db", "db", false),
+            ("/@shop/db@default", "db", false),
+        ] {
+            let target = Target::parse(path, Some("blog"), false);
+            assert_eq!(target.qualified_name(), qualified);
+            assert_eq!(target.includes(Some("other")), includes_others, "{path}");
+        }
+        assert!(!Target::parse("", None, true).includes(Some("other")));
+    }
 }

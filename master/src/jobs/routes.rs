@@ -1,5 +1,6 @@
 //! Joins the routes of services with their instances, for `GET /services?format=traefik`.
 
+use caprock_auth::acl::Owner;
 use caprock_discovery::Catalog;
 use caprock_discovery::view::Instance;
 use caprock_jobs::routes::Published;
@@ -23,16 +24,18 @@ impl Backend for Healthy<'_> {
 }
 
 /// Returns Traefik's configuration for one service, or for all if `name` is empty. It contains only
-/// the services and instances of the users that `may_see` accepts.
+/// the services and instances of the owners that `is_listed` accepts.
 pub fn traefik(
     catalog: &Catalog,
     name: &str,
-    may_see: impl Fn(&str) -> bool,
+    is_listed: impl Fn(Owner<'_>) -> bool,
 ) -> serde_json::Result<Value> {
     let mut configuration = Configuration::default();
     for (id, service) in Published::read_all(catalog.registry())? {
+        let team = service.team.as_deref();
+        let may_see = |user: &str| is_listed(Owner { team, user });
         if may_see(&service.user) && (name.is_empty() || name == service.name) {
-            let entries = catalog.service(&service.name);
+            let entries = catalog.service(&service.name, team);
             let entries = entries.filter(|it| it.is_healthy() && may_see(&it.user));
             let backends: Vec<_> = entries.map(|it| Healthy(&it.instance)).collect();
             configuration.add(id, &service, &backends);

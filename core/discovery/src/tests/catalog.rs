@@ -6,12 +6,15 @@ use super::*;
 use crate::view::{Services, State, TargetGroup};
 
 fn states(world: &World, name: &str) -> Vec<State> {
-    let entries = world.catalog.service(name);
+    let entries = world.catalog.service(name, None);
     entries.map(|entry| entry.instance.state).collect()
 }
 
 fn endpoints(world: &World, name: &str) -> Vec<String> {
-    let entries = world.catalog.service(name).filter(|it| it.is_healthy());
+    let entries = world
+        .catalog
+        .service(name, None)
+        .filter(|it| it.is_healthy());
     entries
         .filter_map(|it| it.instance.endpoint(None))
         .collect()

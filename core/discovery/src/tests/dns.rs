@@ -48,7 +48,7 @@ fn send(world: &World, request: &Message, transport: Transport, seed: u64) -> (M
 }
 
 /// Sends a query, and returns the sorted answers or the kind of the negative answer.
-fn ask(world: &World, name: &str, kind: RecordType) -> String {
+pub(super) fn ask(world: &World, name: &str, kind: RecordType) -> String {
     let (response, _) = send(world, &query(name, kind), Transport::Udp, 1);
     let code = response.metadata.response_code;
     let answers: BTreeSet<String> = response

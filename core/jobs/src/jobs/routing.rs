@@ -9,17 +9,19 @@ use crate::routes::Published;
 use crate::spec::{Route, Spec};
 
 impl Jobs {
-    /// Rejects a route that another service has, or that overlaps with a route of another user. A
-    /// service holds the routes of every version that it may still run.
+    /// Rejects a route that another service has, or that overlaps with a route of another owner:
+    /// another team, or in the default team another user. A service holds the routes of every
+    /// version that it may still run.
     pub(super) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
         if specs.iter().all(|spec| spec.routes().is_empty()) {
             return Ok(());
         }
-        let submitted: BTreeMap<&String, &Spec> = specs.iter().map(|it| (&it.name, it)).collect();
+        let submitted: BTreeMap<String, &Spec> =
+            specs.iter().map(|it| (it.qualified_name(), it)).collect();
         // A change that replaces no instance releases the old routes immediately.
         let is_released = |job: &Job| {
             let new = submitted
-                .get(&job.spec.name)
+                .get(&job.spec.qualified_name())
                 .filter(|_| job.fallback.is_none());
             new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
         };
@@ -71,10 +73,13 @@ fn check_pair(
     (route, spec): (&Route, &Spec),
     (held, holder): (&Route, &Spec),
 ) -> Result<(), Refusal> {
-    let cause = if spec.name == holder.name {
+    let is_same_team = spec.team() == holder.team();
+    // The caller may not be allowed to see the service of another owner, so it is not named.
+    let cause = if is_same_team && spec.name == holder.name {
         return Ok(());
-    } else if spec.user != holder.user && route.overlaps(held) {
-        // The caller may not be allowed to see that service.
+    } else if !is_same_team && route.overlaps(held) {
+        "overlaps with a route of another team's service".to_owned()
+    } else if spec.team().is_none() && spec.user != holder.user && route.overlaps(held) {
         "overlaps with a route of another user's service".to_owned()
     } else if route.matched() == held.matched() {
         format!("belongs to the service '{}'", holder.name)

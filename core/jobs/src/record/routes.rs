@@ -60,6 +60,8 @@ impl Stored for Route {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PublishedRecord {
     name: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    team: Option<String>,
     user: String,
     version: u32,
     routes: Vec<RouteRecord>,
@@ -73,6 +75,7 @@ impl Stored for Published {
         let store = |routes: &[Route]| routes.iter().map(Stored::to_record).collect();
         PublishedRecord {
             name: self.name.clone(),
+            team: self.team.clone(),
             user: self.user.clone(),
             version: self.version,
             routes: store(&self.routes),
@@ -84,6 +87,7 @@ impl Stored for Published {
         let load = |routes: Vec<_>| routes.into_iter().map(Stored::from_record).collect();
         Self {
             name: record.name,
+            team: record.team,
             user: record.user,
             version: record.version,
             routes: load(record.routes),

@@ -67,6 +67,7 @@ impl Configuration {
             }
         }
         for (number, (route, endpoints)) in routers.into_values().enumerate() {
+            // The ID tells the services of different teams apart. Traefik does not allow `@`.
             let name = format!("{}-{id}-{number}", service.name);
             match route.tcp {
                 Some(port) => self.add_tcp(&name, port, &endpoints),

@@ -93,6 +93,50 @@ fn routes_of_different_users_cannot_overlap() {
     assert!(world.submit_all(pair.to_vec()).is_err());
 }
 
+fn in_team(team: &str, name: &str, user: &str, route: &str) -> Spec {
+    let mut spec = routed(name, user, json!([route]));
+    spec.team = caprock_model::team::stored(team).map(str::to_owned);
+    spec
+}
+
+#[test]
+fn routes_belong_to_a_team_whichever_user_runs_the_service() {
+    let mut world = World::new(&[]);
+    world
+        .submit_all(vec![in_team("shop", "web", "www", "a/api")])
+        .unwrap();
+    for (team, name, user, route, is_free) in [
+        ("blog", "web", "www", "a/api", false),
+        ("blog", "web", "www", "a/api/login", false),
+        ("default", "web", "www", "a", false),
+        ("blog", "web", "www", "a/blog", true),
+        ("shop", "web", "www", "a/api", true),
+        ("shop", "new", "ann", "a/api", false),
+        ("shop", "new", "ann", "a/api/login", true),
+    ] {
+        let specs = vec![in_team(team, name, user, route)];
+        let plan = world.jobs.clone().plan(world.now, specs);
+        assert_eq!(plan.is_ok(), is_free, "{name}@{team} {route}");
+    }
+}
+
+#[test]
+fn services_of_two_teams_with_one_name_have_their_own_routers() {
+    let mut world = World::new(&[]);
+    let mut configuration = Configuration::default();
+    for (id, team) in [(1, "default"), (2, "shop")] {
+        world
+            .submit_all(vec![in_team(team, "web", "www", team)])
+            .unwrap();
+        let published = Published::decode(&world.records[&format!("routes/{id}")]).unwrap();
+        assert_eq!(published.team.as_deref(), caprock_model::team::stored(team));
+        configuration.add(crate::JobId(id), &published, &world.serving("web"));
+    }
+    let configuration = configuration.into_json();
+    let routers = configuration["http"]["routers"].as_object().unwrap();
+    assert_eq!(Vec::from_iter(routers.keys()), ["web-1-0", "web-2-0"]);
+}
+
 #[test]
 fn route_is_held_during_an_update_and_cannot_be_taken_back_by_a_rollback() {
     let mut world = World::new(&[8]);
