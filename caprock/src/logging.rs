@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 
+use caprock_process::log_fields::OneLine;
 use clap::{Args, ValueEnum};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
@@ -33,11 +34,15 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))?;
     let stderr = fmt::layer().with_writer(std::io::stderr).with_target(false);
     let stderr = match flags.log_format {
-        Format::Text => stderr.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        Format::Text => {
+            let is_terminal = std::io::stderr().is_terminal();
+            stderr.with_ansi(is_terminal).fmt_fields(OneLine).boxed()
+        }
         Format::Json => stderr.json().flatten_event(true).boxed(),
     };
     // The copy for READ_LOG has no colours, because its readers are not at this terminal.
     let kept = fmt::layer()
+        .fmt_fields(OneLine)
         .with_writer(|| caprock_process::log_tail::Writer)
         .with_ansi(false)
         .with_target(false);

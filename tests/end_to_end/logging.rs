@@ -1,7 +1,10 @@
 //! The log formats of masters, agents and gateways.
 
-use anyhow::{Context, Result};
-use caprock_tests::Cluster;
+use anyhow::{Context, Result, ensure};
+use caprock_proto::MediaType;
+use caprock_tests::framework::info;
+use caprock_tests::wire::{self, WireScheduler};
+use caprock_tests::{Cluster, eventually};
 use serde_json::Value;
 
 #[tokio::test]
@@ -26,5 +29,24 @@ async fn every_line_of_the_json_log_is_an_event() -> Result<()> {
             }
         }
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn name_of_a_framework_cannot_forge_a_log_line() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    let address = cluster.addresses();
+    let info = info("etl\nFORGED\rFORGED\u{2028}FORGED");
+    let _scheduler = WireScheduler::subscribe(&address, MediaType::Json, info).await?;
+    eventually("the escaped name in both logs", async || {
+        let served = wire::get(&address, "/log").await?.text();
+        for log in [cluster.masters[0].log(), served] {
+            ensure!(log.contains("FORGED"), "the name was not logged");
+            let mut lines = log.split(['\n', '\r', '\u{2028}']);
+            ensure!(!lines.any(|line| line.starts_with("FORGED")), "{log}");
+        }
+        Ok(())
+    })
+    .await;
     Ok(())
 }

@@ -9,13 +9,17 @@
 //! | [`open_files`] | the limit of open files, and the reserve for important connections |
 //! | [`memory`] | the memory that the process may use |
 //! | [`parent`] | whether the parent process is exiting |
+//! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
 //! | [`source`] | files and inline values that flags name |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
+//! | [`log_fields`] | keeps text from clients from forging log lines |
 
 pub mod clock;
+pub mod hangup;
 pub mod host;
 pub mod hostname;
+pub mod log_fields;
 pub mod log_tail;
 pub mod memory;
 pub mod metrics;

@@ -59,6 +59,7 @@ fn start_log() {
     let filter = filter.and_then(|filter| EnvFilter::try_new(filter).ok());
     let started = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new("info")))
+        .fmt_fields(caprock_process::log_fields::OneLine)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false)
