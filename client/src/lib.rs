@@ -18,7 +18,7 @@
 //!
 //! Reading order: [`masters`], [`http`], [`stream`], [`scheduler`], [`executor`],
 //! [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`], [`credentials`],
-//! [`error`].
+//! [`retry_after`], [`error`].
 
 pub mod admin;
 pub mod agent;
@@ -29,6 +29,7 @@ pub mod http;
 pub mod lines;
 pub mod masters;
 pub mod operator;
+pub mod retry_after;
 pub mod sandbox;
 pub mod scheduler;
 pub mod session;

@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 
 use crate::ClientError;
 use crate::http::{Http, expect_status, in_time, next_piece};
+use crate::retry_after::{self, RetryAfter};
 
 /// The lines of one response.
 #[derive(Debug)]
@@ -24,8 +25,24 @@ impl Lines {
     /// # Errors
     /// Fails if the server cannot be reached or does not respond with 200.
     pub async fn open(address: &str, path: &str, timeout: Duration) -> Result<Self, ClientError> {
+        Self::reopen(address, path, timeout, &RetryAfter::default()).await
+    }
+
+    /// Requests a path like [`Self::open`], after the wait that earlier responses have asked for.
+    ///
+    /// # Errors
+    /// Fails like [`Self::open`].
+    pub async fn reopen(
+        address: &str,
+        path: &str,
+        timeout: Duration,
+        retry_after: &RetryAfter,
+    ) -> Result<Self, ClientError> {
+        retry_after::wait(retry_after.remaining(address)).await;
         let http = Http::default();
-        let (address, response) = in_time(address, timeout, http.get(address, path)).await?;
+        let answer = in_time(address, timeout, http.get(address, path)).await?;
+        retry_after.note(address, &answer.1);
+        let (address, response) = answer;
         let response = expect_status(&address, response, &[StatusCode::OK]).await?;
         Ok(Self {
             address,

@@ -11,6 +11,7 @@ use prost::Message;
 use crate::http::{
     ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, JSON, PROTOBUF, body_of, expect_status, in_time, new_key,
 };
+use crate::retry_after::RetryAfter;
 use crate::stream::MASTER_SILENCE_MAX;
 use crate::{ClientError, EventStream, Masters};
 
@@ -39,7 +40,8 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Creates a client that waits up to `timeout` for a leader.
+    /// Creates a client that waits up to `timeout` for a leader. It retries a request that gets 429
+    /// or 503 after the time in `Retry-After`, unless that is beyond the timeout.
     pub fn new(masters: Masters, timeout: Duration) -> Self {
         Operator {
             http: Http::default(),
@@ -192,13 +194,17 @@ impl Operator {
         &self,
         request: &Request<'_>,
     ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
-        let started = Instant::now();
+        let (started, retry_after) = (Instant::now(), RetryAfter::default());
+        let mut last = String::new();
         loop {
-            let mut last = String::new();
             // Waiting does not help if every master rejects the certificate, or is not trusted.
             let mut may_recover = false;
             for (_, address) in self.masters.in_order() {
-                match self.send_to(address, request).await {
+                if !retry_after.remaining(address).is_zero() {
+                    may_recover = true;
+                    continue;
+                }
+                match self.send_to(address, request, &retry_after).await {
                     Ok(answer) => return Ok(answer),
                     Err(e) if e.is_retryable() => {
                         may_recover |= e.access_problem().is_none();
@@ -207,11 +213,12 @@ impl Operator {
                     Err(e) => return Err(e),
                 }
             }
-            if !may_recover || started.elapsed() >= self.timeout {
+            let wait = retry_after.earliest(self.masters.addresses());
+            if !may_recover || started.elapsed() + wait >= self.timeout {
                 let tried = self.masters.addresses().join(", ");
                 return Err(ClientError::Unreachable { tried, last });
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(wait.max(PAUSE)).await;
         }
     }
 
@@ -219,11 +226,14 @@ impl Operator {
         &self,
         address: &str,
         request: &Request<'_>,
+        retry_after: &RetryAfter,
     ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
         let (method, headers) = (request.method.clone(), request.headers.clone());
         let body = request.body.clone();
         let answer = self.http.send(method, address, request.path, headers, body);
-        let (address, response) = in_time(address, ANSWER_TIMEOUT, answer).await?;
+        let answer = in_time(address, ANSWER_TIMEOUT, answer).await?;
+        retry_after.note(address, &answer.1);
+        let (address, response) = answer;
         let expected = [StatusCode::OK, StatusCode::ACCEPTED];
         let response = expect_status(&address, response, &expected).await?;
         Ok((address, response))

@@ -1,5 +1,8 @@
 //! The scheduler's side of the v1 API: one event stream, and calls on separate requests.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use bytes::Bytes;
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
@@ -12,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use prost::Message;
 
 use crate::http::{ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, expect_status, in_time, new_key};
+use crate::retry_after::{self, RetryAfter};
 use crate::stream::MASTER_SILENCE_MAX;
 use crate::{ClientError, EventStream, Masters};
 
@@ -20,6 +24,9 @@ const STREAM_ID: &str = "mesos-stream-id";
 
 /// A framework's scheduler. When the stream ends, subscribe again with the framework ID from the
 /// first SUBSCRIBED event to continue as the same framework.
+///
+/// A call that gets 429 or 503 fails, and the next call of the same type first waits for the time
+/// in `Retry-After`. Other types do not wait, so that a rejected REVIVE does not delay a KILL.
 #[derive(Debug, Clone)]
 pub struct Scheduler {
     http: Http,
@@ -35,6 +42,7 @@ pub struct Scheduler {
     resumptions: u64,
     /// The credentials for masters that authenticate frameworks.
     authorization: Option<HeaderValue>,
+    retry_after: Arc<Mutex<BTreeMap<call::Type, RetryAfter>>>,
 }
 
 #[derive(Debug, Clone)]
@@ -71,6 +79,7 @@ impl Scheduler {
             first_key: new_key(),
             resumptions: 0,
             authorization: None,
+            retry_after: Arc::default(),
         }
     }
 
@@ -78,6 +87,12 @@ impl Scheduler {
     pub fn set_credential(&mut self, credential: &Credential) {
         let secret = credential.secret.as_deref().unwrap_or_default();
         self.authorization = Some(crate::credentials::basic(&credential.principal, secret));
+    }
+
+    fn retry_after(&self, kind: call::Type) -> RetryAfter {
+        let by_type = self.retry_after.lock();
+        let mut by_type = by_type.unwrap_or_else(PoisonError::into_inner);
+        by_type.entry(kind).or_default().clone()
     }
 
     fn headers(&self) -> HeaderMap {
@@ -178,13 +193,22 @@ impl Scheduler {
         let protobuf = HeaderValue::from_static(MediaType::Protobuf.as_str());
         headers.insert(header::ACCEPT, protobuf);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+        let retry_after = self.retry_after(call::Type::Subscribe);
+        retry_after::wait(retry_after.earliest(self.masters.addresses())).await;
         let tries: Vec<(usize, String)> = self
             .masters
             .in_order()
             .map(|(i, a)| (i, a.to_owned()))
             .collect();
-        let mut last = ClientError::NotSubscribed;
+        // This remains if a clone of the scheduler was asked to wait again in the meantime.
+        let mut last = ClientError::Unreachable {
+            tried: self.masters.addresses().join(", "),
+            last: "the masters have asked to retry later".to_owned(),
+        };
         for (at, address) in tries {
+            if !retry_after.remaining(&address).is_zero() {
+                continue;
+            }
             match self
                 .subscribe_at(&address, headers.clone(), body.clone())
                 .await
@@ -207,7 +231,10 @@ impl Scheduler {
         body: Bytes,
     ) -> Result<EventStream<Event>, ClientError> {
         let answer = self.http.send(Method::POST, address, PATH, headers, body);
-        let (address, response) = in_time(address, ANSWER_TIMEOUT, answer).await?;
+        let answer = in_time(address, ANSWER_TIMEOUT, answer).await?;
+        let retry_after = self.retry_after(call::Type::Subscribe);
+        retry_after.note(address, &answer.1);
+        let (address, response) = answer;
         let response = expect_status(&address, response, &[StatusCode::OK]).await?;
         let id = response.headers().get(STREAM_ID).cloned().ok_or_else(|| {
             let reason = "the stream has no Mesos-Stream-Id header".to_owned();
@@ -253,8 +280,11 @@ impl Scheduler {
         call.framework_id = self.info.id.clone();
         headers.insert(STREAM_ID, stream.id.clone());
         let body = Bytes::from(call.encode_to_vec());
+        let retry_after = self.retry_after(call.r#type());
+        retry_after::wait(retry_after.remaining(&stream.address)).await;
         let answer = self.http.post(&stream.address, PATH, &headers, body);
         let (address, response) = in_time(&stream.address, ANSWER_TIMEOUT, answer).await?;
+        retry_after.note(&stream.address, &response);
         let accepted = [StatusCode::ACCEPTED, StatusCode::OK];
         let response = expect_status(&address, response, &accepted).await?;
         crate::http::body_of(&address, response).await.map(|_| ())
