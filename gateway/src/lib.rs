@@ -170,6 +170,10 @@ impl Gateway {
             && InFlight::takes(&call)
             && let Some(pipeline) = parts.extensions.remove::<Pipeline>()
         {
+            // This master may have delayed earlier calls while it was the leader.
+            if pipeline.has_deferred() {
+                pipeline.settled().await;
+            }
             let answer = hold::begin(self, session, parts, body, call).await;
             return pipeline.answer_later(answer).await;
         }

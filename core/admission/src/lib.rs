@@ -1,8 +1,8 @@
 //! Decides who is served when clients ask for more than a process can give.
 //!
 //! ```text
-//!   request ──► rate (how often?) ──► queue (whose turn?) ──► handler ──► buffers (who reads?)
-//!                  └───────────────────────┴──► usage (who causes the load?)
+//!   request ──► throttle (how often?) ──► queue (whose turn?) ──► handler ──► buffers (who reads?)
+//!                  └───────────────────────────┴──► usage (who causes the load?)
 //! ```
 //!
 //! The crate has no I/O and no clock. A time is the duration since any fixed moment.
@@ -10,6 +10,7 @@
 pub mod buffers;
 pub mod queue;
 pub mod rate;
+pub mod throttle;
 pub mod usage;
 
 use std::net::IpAddr;

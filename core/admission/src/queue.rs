@@ -94,6 +94,21 @@ impl<T> FairQueue<T> {
         Some(rejected)
     }
 
+    /// Removes a waiting request whose sender has left. `number_of` must increase in the order in
+    /// which requests were added.
+    pub fn withdraw(
+        &mut self,
+        client: &Client,
+        number: u64,
+        number_of: impl Fn(&T) -> u64,
+    ) -> Option<T> {
+        let waiting = &self.flows.get(client)?.waiting;
+        let at = waiting.binary_search_by_key(&number, |(_, request)| number_of(request));
+        let at = at.ok()?;
+        let (_, request) = self.update(client, |flow| flow.waiting.remove(at))?;
+        Some(request)
+    }
+
     /// Starts the next request, if a slot is free.
     pub fn pop(&mut self) -> Option<(Turn, T)> {
         if self.running >= self.capacity.slots {

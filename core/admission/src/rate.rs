@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::Deserialize;
 
@@ -58,33 +59,24 @@ impl Number {
     }
 }
 
-/// What happens to a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It may proceed after this delay, which is often zero.
-    Wait(Duration),
-    /// Too many calls wait already. There is room for another after this time.
-    Reject(Duration),
-}
-
-/// The limits, and the calls that each has admitted. The default limits nobody.
+/// The limits of all frameworks. The default limits nobody.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimits {
     /// A principal that is listed without a rate has no limit.
-    listed: BTreeMap<String, Option<Limiter>>,
+    listed: BTreeMap<Arc<str>, Option<Rate>>,
     /// All other frameworks share this one.
-    aggregate: Option<Limiter>,
+    aggregate: Option<Rate>,
 }
 
-#[derive(Clone, Debug)]
-struct Limiter {
-    interval: Duration,
-    delay_max: Duration,
-    /// When the next call may proceed.
-    next: Duration,
+/// One limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rate {
+    pub interval: Duration,
+    /// How long the last of the waiting calls may have to wait.
+    pub delay_max: Duration,
 }
 
-impl Limiter {
+impl Rate {
     fn new(
         of: &str,
         qps: Option<&Number>,
@@ -107,7 +99,6 @@ impl Limiter {
         Ok(Some(Self {
             interval,
             delay_max,
-            next: Duration::ZERO,
         }))
     }
 }
@@ -122,12 +113,15 @@ impl RateLimits {
         let mut listed = BTreeMap::new();
         for entry in file.limits {
             let of = format!("'{}'", entry.principal);
-            let limiter = Limiter::new(&of, entry.qps.as_ref(), entry.capacity.as_ref())?;
-            if listed.insert(entry.principal.clone(), limiter).is_some() {
+            let rate = Rate::new(&of, entry.qps.as_ref(), entry.capacity.as_ref())?;
+            if listed
+                .insert(entry.principal.as_str().into(), rate)
+                .is_some()
+            {
                 return Err(InvalidLimits::Duplicate(entry.principal));
             }
         }
-        let aggregate = Limiter::new(
+        let aggregate = Rate::new(
             "the aggregate default",
             file.aggregate_default_qps.as_ref(),
             file.aggregate_default_capacity.as_ref(),
@@ -135,62 +129,18 @@ impl RateLimits {
         Ok(Self { listed, aggregate })
     }
 
-    /// Decides on a call of a framework with this principal.
-    pub fn take(&mut self, principal: Option<&str>, now: Duration) -> Verdict {
-        let listed = principal.and_then(|name| self.listed.get_mut(name));
-        let Some(limiter) = listed.unwrap_or(&mut self.aggregate) else {
-            return Verdict::Wait(Duration::ZERO);
-        };
-        let delay = limiter.next.saturating_sub(now);
-        if delay > limiter.delay_max {
-            return Verdict::Reject(delay - limiter.delay_max);
+    /// Returns the limit of a principal's frameworks, with the principal if it is listed.
+    pub(crate) fn of(&self, principal: Option<&str>) -> Option<(Option<Arc<str>>, Rate)> {
+        match principal.and_then(|name| self.listed.get_key_value(name)) {
+            Some((name, rate)) => rate.map(|rate| (Some(Arc::clone(name)), rate)),
+            None => self.aggregate.map(|rate| (None, rate)),
         }
-        limiter.next = now + delay + limiter.interval;
-        Verdict::Wait(delay)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{Reject, Wait};
     use super::*;
-
-    const fn ms(count: u64) -> Duration {
-        Duration::from_millis(count)
-    }
-
-    #[test]
-    fn calls_are_spaced_and_rejected_beyond_the_capacity() {
-        let text = r#"{"limits": [{"principal": "a", "qps": 10, "capacity": "2"}]}"#;
-        let mut limits = RateLimits::parse(text).unwrap();
-        assert_eq!(
-            [0, 0, 0, 0, 100, 5_000].map(|now| limits.take(Some("a"), ms(now))),
-            [
-                Wait(ms(0)),
-                Wait(ms(100)),
-                Wait(ms(200)),
-                Reject(ms(100)),
-                Wait(ms(200)),
-                Wait(ms(0))
-            ]
-        );
-        assert_eq!([(); 2].map(|()| limits.take(None, ms(0))), [Wait(ms(0)); 2]);
-    }
-
-    #[test]
-    fn unlisted_frameworks_share_the_default_and_listed_ones_do_not() {
-        let text = r#"{"limits": [{"principal": "free"}], "aggregate_default_qps": 0.025}"#;
-        let mut limits = RateLimits::parse(text).unwrap();
-        assert_eq!(
-            [Some("a"), None, Some("free"), Some("b")].map(|name| limits.take(name, ms(0))),
-            [
-                Wait(ms(0)),
-                Wait(ms(40_000)),
-                Wait(ms(0)),
-                Reject(ms(20_000))
-            ]
-        );
-    }
 
     #[test]
     fn errors_name_the_cause() {

@@ -1,5 +1,6 @@
 //! A fair queue that requests wait in.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use caprock_admission::Client;
@@ -8,9 +9,14 @@ use tokio::sync::oneshot;
 
 use super::lock;
 
+/// Numbers the requests that wait, in the order of their arrival at each lane.
+static NUMBERS: AtomicU64 = AtomicU64::new(0);
+
+type Queue = FairQueue<(u64, oneshot::Sender<Permit>)>;
+
 /// The slots of one kind of request. Clones share them.
 #[derive(Debug, Clone)]
-pub(super) struct Lane(Arc<Mutex<FairQueue<oneshot::Sender<Permit>>>>);
+pub(super) struct Lane(Arc<Mutex<Queue>>);
 
 /// The right to run a request. Dropping it starts the next one.
 #[derive(Debug)]
@@ -22,8 +28,28 @@ pub struct Permit {
 /// The outcome of joining a queue.
 pub(super) enum Joined {
     Running(Permit),
-    /// The channel is closed if the request is rejected.
-    Waiting(oneshot::Receiver<Permit>),
+    Waiting(Waiting),
+}
+
+/// A request's place in the queue. Dropping it gives the place up.
+pub(super) struct Waiting {
+    lane: Lane,
+    client: Client,
+    number: u64,
+    permit: oneshot::Receiver<Permit>,
+}
+
+impl Waiting {
+    /// Returns `None` if the request is rejected.
+    pub async fn turn(mut self) -> Option<Permit> {
+        (&mut self.permit).await.ok()
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        lock(&self.lane.0).withdraw(&self.client, self.number, |(number, _)| *number);
+    }
 }
 
 impl Lane {
@@ -40,10 +66,16 @@ impl Lane {
         if let Some(turn) = queue.try_start(client, cost) {
             return Joined::Running(self.permit(turn));
         }
-        let (sender, receiver) = oneshot::channel();
-        let rejected = queue.push(client, cost, sender);
+        let (sender, permit) = oneshot::channel();
+        let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
+        let rejected = queue.push(client, cost, (number, sender));
         drop((queue, rejected));
-        Joined::Waiting(receiver)
+        Joined::Waiting(Waiting {
+            lane: self.clone(),
+            client: client.clone(),
+            number,
+            permit,
+        })
     }
 
     pub fn waiting(&self) -> usize {
@@ -70,7 +102,7 @@ impl Drop for Permit {
             queue.finish(turn);
             let started: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
             drop(queue);
-            for (turn, waiter) in started {
+            for (turn, (_, waiter)) in started {
                 // The turn of a client that has left ends in this loop, because dropping its permit
                 // would recurse once for each such client.
                 if let Err(mut unwanted) = waiter.send(self.lane.permit(turn)) {
@@ -88,8 +120,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_whose_clients_left_do_not_keep_a_slot() {
-        let lane = Lane::new(1, 1, 100_000);
+    fn requests_whose_clients_left_keep_neither_a_slot_nor_a_place() {
+        let lane = Lane::new(1, 1, 4);
         let client = Client {
             principal: None,
             source: Source::Framework("f".into()),
@@ -99,9 +131,10 @@ mod tests {
         let Joined::Waiting(mut last) = lane.join(&client, 1) else {
             panic!("the only slot is taken");
         };
-        assert!(last.try_recv().is_err());
+        assert_eq!(lane.waiting(), 1);
+        assert!(last.permit.try_recv().is_err());
         drop(first);
-        drop(last.try_recv().unwrap());
+        drop(last.permit.try_recv().unwrap());
         assert!(matches!(lane.join(&client, 1), Joined::Running(_)));
     }
 }

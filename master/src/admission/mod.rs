@@ -4,10 +4,11 @@
 //! so they take the same path as those of direct clients. Raft, agents, health checks and metrics
 //! never wait here.
 //!
-//! Reading order: this file, `lane`, `kind` (which lane a request takes), `report`.
+//! Reading order: this file, `rates`, `lane`, `kind` (which lane a request takes), `report`.
 
 mod kind;
 mod lane;
+mod rates;
 mod report;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use caprock_admission::rate::{RateLimits, Verdict};
+use caprock_admission::rate::RateLimits;
 use caprock_admission::usage::Usage;
 use caprock_admission::{Client, Source};
 use caprock_http::limits::Limits;
@@ -33,7 +34,8 @@ use crate::config::MasterConfig;
 pub(crate) use kind::Kind;
 pub(crate) use lane::Permit;
 use lane::{Joined, Lane};
-pub use report::ClientLoad;
+use rates::{Delay, Rates};
+pub use report::{ClientLoad, OwnerLoad};
 
 /// A request costs one slot, and one more for each time this many bytes.
 const BYTES_PER_SLOT: usize = 16 << 10;
@@ -58,7 +60,7 @@ pub struct Admission {
     reads: Lane,
     /// The limits of ordinary and of urgent calls. They are separate, so that a framework's backlog
     /// does not delay its own acknowledgements and kills.
-    rates: Mutex<[RateLimits; 2]>,
+    rates: [Rates; 2],
     usage: Mutex<Usage>,
     principals: Mutex<BTreeMap<Arc<str>, Arc<Messages>>>,
     rejected: AtomicU64,
@@ -73,12 +75,28 @@ struct Messages {
     processed: AtomicU64,
 }
 
+/// A scheduler's call that has been counted, and has yet to wait for its turn.
+#[derive(Debug)]
+pub struct Arrival {
+    client: Client,
+    kind: Kind,
+    cost: usize,
+    bytes: usize,
+    messages: Option<Arc<Messages>>,
+    delay: Option<Delay>,
+}
+
+impl Arrival {
+    /// Returns whether the call waits for its rate limit.
+    pub fn is_delayed(&self) -> bool {
+        self.delay.is_some()
+    }
+}
+
 impl Admission {
     pub fn new(config: &MasterConfig) -> anyhow::Result<Self> {
         let flags = &config.admission;
-        let read = |value: &str| anyhow::Ok(RateLimits::parse(&source::read(value)?)?);
-        let rates = flags.rate_limits.as_deref().map(read).transpose();
-        let rates = rates.context("--rate-limits")?.unwrap_or_default();
+        let rates = rate_limits(config)?;
         let waiting = flags.max_queued_calls;
         let lane = |slots: usize| Lane::new(slots, slots - slots / 4, waiting);
         Ok(Self {
@@ -86,13 +104,25 @@ impl Admission {
             urgent: lane(flags.max_concurrent_calls),
             jobs: lane(JOB_SLOTS),
             reads: Lane::new(READ_SLOTS, READ_SLOTS / 2, waiting),
-            rates: Mutex::new([rates.clone(), rates]),
+            rates: [rates.clone(), rates].map(Rates::new),
             usage: Mutex::default(),
             principals: Mutex::default(),
             rejected: AtomicU64::new(0),
             limits: config.limits.clone(),
             started_at: Instant::now(),
         })
+    }
+
+    /// Reads `--rate-limits` again. The calls that wait continue to wait under the new limits.
+    ///
+    /// # Errors
+    /// Fails if the limits cannot be read or are invalid. The previous ones then stay in force.
+    pub fn reload_rate_limits(&self, config: &MasterConfig) -> anyhow::Result<()> {
+        let limits = rate_limits(config)?;
+        for rates in &self.rates {
+            rates.replace(limits.clone());
+        }
+        Ok(())
     }
 
     /// Waits for the turn of the current request, whose body has this size.
@@ -133,15 +163,15 @@ impl Admission {
         }
     }
 
-    /// Classifies a scheduler's call, and returns a future that waits for its turn. A call counts
-    /// as a framework's only if the framework exists and the caller has not authenticated as
-    /// somebody else.
-    pub fn call(
+    /// Classifies a scheduler's call, and gives it a place in its rate limit. A call counts as a
+    /// framework's only if the framework exists and the caller has not authenticated as somebody
+    /// else.
+    pub fn arrive(
         &self,
         registry: &Registry,
         caller: Option<&str>,
         call: &Call,
-    ) -> impl Future<Output = Admitted<Permit>> + use<'_> {
+    ) -> Admitted<Arrival> {
         let id = call.framework_id.as_ref().map(FrameworkId::from);
         let framework = id.and_then(|id| registry.framework(&id)).filter(|it| {
             let own = it.info.principal.as_deref();
@@ -160,16 +190,33 @@ impl Admission {
         let is_limited = framework.is_some() && call.r#type() != call::Type::Subscribe;
         let messages = client.principal.as_ref().filter(|_| framework.is_some());
         let messages = messages.map(|principal| self.count_received(registry, principal));
-        async move {
-            if is_limited {
-                self.throttle(&client, kind, bytes).await?;
-            }
-            let permit = self.enter(&client, kind, cost, bytes).await?;
-            if let Some(messages) = messages {
-                messages.processed.fetch_add(1, Ordering::Relaxed);
-            }
-            Ok(permit)
+        let delay = match is_limited {
+            true => self.rates[usize::from(kind == Kind::Urgent)].join(&client),
+            false => Ok(None),
+        };
+        let delay = delay.map_err(|after| self.reject_for_rate(&client, after))?;
+        Ok(Arrival {
+            client,
+            kind,
+            cost,
+            bytes,
+            messages,
+            delay,
+        })
+    }
+
+    /// Waits for the turn of a scheduler's call.
+    pub async fn turn(&self, call: Arrival) -> Admitted<Permit> {
+        let (client, bytes) = (&call.client, call.bytes);
+        if let Some(delay) = call.delay {
+            let outcome = self.hold(bytes, delay.end()).await?;
+            outcome.map_err(|after| self.reject_for_rate(client, after))?;
         }
+        let permit = self.enter(client, call.kind, call.cost, bytes).await?;
+        if let Some(messages) = call.messages {
+            messages.processed.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(permit)
     }
 
     /// Counts a request, and returns its cost.
@@ -190,17 +237,9 @@ impl Admission {
         Arc::clone(messages)
     }
 
-    async fn throttle(&self, client: &Client, kind: Kind, bytes: usize) -> Admitted<()> {
-        let (principal, now) = (client.principal.as_deref(), self.started_at.elapsed());
-        let verdict = lock(&self.rates)[usize::from(kind == Kind::Urgent)].take(principal, now);
-        match verdict {
-            Verdict::Wait(delay) if delay.is_zero() => Ok(()),
-            Verdict::Wait(delay) => self.hold(bytes, tokio::time::sleep(delay)).await,
-            Verdict::Reject(after) => {
-                let text = "Too many calls are waiting for this principal's rate (--rate-limits)";
-                Err(self.reject(client, StatusCode::TOO_MANY_REQUESTS, text, after))
-            }
-        }
+    fn reject_for_rate(&self, client: &Client, after: Duration) -> Box<Reply> {
+        let text = "Too many calls are waiting for this principal's rate (--rate-limits)";
+        self.reject(client, StatusCode::TOO_MANY_REQUESTS, text, after)
     }
 
     async fn enter(
@@ -218,7 +257,7 @@ impl Admission {
         };
         match lane.join(client, cost) {
             Joined::Running(permit) => Ok(permit),
-            Joined::Waiting(turn) => self.hold(bytes, turn).await?.map_err(|_| {
+            Joined::Waiting(place) => self.hold(bytes, place.turn()).await?.ok_or_else(|| {
                 let text = "Too many requests are waiting, and this client has the most \
                             (--max-queued-calls); retry later";
                 self.reject(client, StatusCode::TOO_MANY_REQUESTS, text, Duration::ZERO)
@@ -248,6 +287,13 @@ impl Admission {
     fn lanes(&self) -> [&Lane; 4] {
         [&self.calls, &self.urgent, &self.jobs, &self.reads]
     }
+}
+
+fn rate_limits(config: &MasterConfig) -> anyhow::Result<RateLimits> {
+    let read = |value: &str| anyhow::Ok(RateLimits::parse(&source::read(value)?)?);
+    let limits = config.admission.rate_limits.as_deref().map(read);
+    let limits = limits.transpose().context("--rate-limits")?;
+    Ok(limits.unwrap_or_default())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

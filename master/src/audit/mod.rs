@@ -5,11 +5,13 @@
 
 mod describe;
 pub(crate) mod http;
+pub(crate) mod sessions;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use ::http::Request;
+use caprock_auth::proxied;
 use caprock_http::account::Account;
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
 use caprock_process::clock;
@@ -84,6 +86,11 @@ impl Requester {
         }
     }
 
+    /// Returns the name that the sender of a gRPC request has authenticated as.
+    pub fn authenticated(&self) -> Option<&str> {
+        Some(self.certified.as_str()).filter(|name| !name.is_empty())
+    }
+
     pub fn claim(&self) -> Option<&Claim> {
         self.claim.as_deref()
     }
@@ -118,6 +125,11 @@ impl Requester {
         CURRENT.scope(Arc::new(self), answer)
     }
 
+    /// Continues this sender's request in another task.
+    pub fn resume<F: Future>(self: Arc<Self>, answer: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, answer)
+    }
+
     /// Returns the current request's sender, or an empty one if the master acts on its own.
     pub fn current() -> Arc<Self> {
         CURRENT.try_with(Arc::clone).unwrap_or_default()
@@ -136,6 +148,14 @@ impl Requester {
         );
         if let Some(claim) = self.claim().filter(|_| is_request) {
             claim.attach(entry, claim.receipt(""));
+        }
+    }
+
+    /// Describes this sender to an agent, which reports the sessions that it opens.
+    pub fn for_agent(&self, principal: Option<&str>) -> proxied::Requester {
+        proxied::Requester {
+            principal: principal.unwrap_or(&self.certified).to_owned(),
+            origin: self.origin.clone().unwrap_or_default(),
         }
     }
 

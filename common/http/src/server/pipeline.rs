@@ -3,6 +3,9 @@
 //! hyper reads a request only after the previous one is answered. A handler may therefore return a
 //! provisional 202. Its bytes, and those of all later responses, are held here until the outcome is
 //! known, and are replaced if it is an error.
+//!
+//! A handler that has to wait before it can even start a request may [defer](Pipeline::defer) it,
+//! so that the following ones are read meanwhile.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -15,6 +18,8 @@ use std::task::{Context, Poll, ready};
 use http::StatusCode;
 use http::header::RETRY_AFTER;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::raw_response;
 use crate::{Reply, reply};
@@ -39,6 +44,18 @@ struct State {
     is_flushed: bool,
     has_read_since_answer: bool,
     is_used: bool,
+    /// Cancelled when the connection's latest deferred request has started.
+    last_deferred: Option<CancellationToken>,
+    /// Set in the stand-in that a deferred request has in place of its connection's pipeline.
+    deferred: Option<Deferred>,
+}
+
+#[derive(Clone, Default)]
+struct Deferred {
+    /// Cancelled when all earlier requests have taken effect.
+    settled: CancellationToken,
+    /// Cancelled when later requests can no longer overtake this one.
+    started: CancellationToken,
 }
 
 impl State {
@@ -90,6 +107,9 @@ impl Pipeline {
         &self,
         answer: impl Future<Output = Reply> + Send + 'static,
     ) -> Reply {
+        if let Some(deferred) = &self.state().deferred {
+            deferred.started.cancel();
+        }
         if !self.state().is_flushed {
             return answer.await;
         }
@@ -115,9 +135,52 @@ impl Pipeline {
         reply::empty(StatusCode::ACCEPTED)
     }
 
-    /// Waits until all earlier requests have taken effect. It must be called from the connection's
-    /// own task.
+    /// Returns the provisional response to a request like [`Self::answer_later`], and handles the
+    /// request after all deferred ones before it have started. `handle` receives the pipeline that
+    /// it must use. A request has started when its handler calls `answer_later` or returns. It is
+    /// abandoned if the connection closes.
+    pub async fn defer<F>(&self, handle: impl FnOnce(Self) -> F) -> Reply
+    where
+        F: Future<Output = Reply> + Send + 'static,
+    {
+        let (deferred, stand_in) = (Deferred::default(), Self::default());
+        stand_in.state().deferred = Some(deferred.clone());
+        let Deferred { settled, started } = deferred;
+        let previous = self.state().last_deferred.replace(started.clone());
+        let answer = handle(stand_in);
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _started = started.drop_guard();
+            if let Some(previous) = previous {
+                previous.cancelled().await;
+            }
+            answer.await
+        }));
+        if !self.state().is_flushed {
+            self.settled().await;
+        }
+        // Only the oldest pending outcome of a connection is polled.
+        let outcome = async move {
+            settled.cancel();
+            let failed = |_| reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
+            task.await.unwrap_or_else(failed)
+        };
+        self.answer_later(outcome).await
+    }
+
+    /// Returns whether a deferred request has yet to start. A later request must then be deferred
+    /// too, or wait until the pipeline has settled.
+    pub fn has_deferred(&self) -> bool {
+        let last = &self.state().last_deferred;
+        last.as_ref().is_some_and(|it| !it.is_cancelled())
+    }
+
+    /// Waits until all earlier requests have taken effect. It must be called from the task that
+    /// handles the request.
     pub async fn settled(&self) {
+        let deferred = self.state().deferred.clone();
+        if let Some(deferred) = deferred {
+            return deferred.settled.cancelled().await;
+        }
         poll_fn(|context| {
             let mut state = self.state();
             state.released(context);
