@@ -17,6 +17,7 @@ use caprock_process::metrics::{Family, Values};
 use caprock_process::{clock, host, open_files};
 use caprock_tls::Tls;
 
+use crate::acl::Audience;
 use crate::admission::Admission;
 use crate::backups::Backups;
 use crate::config::MasterConfig;
@@ -130,21 +131,24 @@ pub(crate) struct MetricSources {
     pub requests: Arc<Requests>,
 }
 
-/// Returns all metrics of this member. Cluster metrics are zero on followers, so that a sum over
-/// all masters is correct.
-pub fn snapshot(from: &MetricSources) -> Values {
-    let mut values = counters(from);
-    values.extend(gauges(from));
+/// Returns the metrics of this member that the audience may see. Cluster metrics are zero on
+/// followers, so that a sum over all masters is correct.
+pub fn snapshot(from: &MetricSources, audience: &Audience) -> Values {
+    let mut values = counters(from, audience);
+    values.extend(gauges(from, audience));
     values
 }
 
-/// Returns all metrics, grouped into counters and gauges.
-pub fn by_kind(from: &MetricSources) -> [(Kind, Values); 2] {
-    [(Kind::Counter, counters(from)), (Kind::Gauge, gauges(from))]
+/// Returns the same metrics, grouped into counters and gauges.
+pub fn by_kind(from: &MetricSources, audience: &Audience) -> [(Kind, Values); 2] {
+    [
+        (Kind::Counter, counters(from, audience)),
+        (Kind::Gauge, gauges(from, audience)),
+    ]
 }
 
 /// Returns the counters, which only increase while this member is the leader.
-fn counters(from: &MetricSources) -> Values {
+fn counters(from: &MetricSources, audience: &Audience) -> Values {
     let mut values = Values::default();
     for name in COUNTERS {
         values.set(*name, 0.0);
@@ -164,8 +168,9 @@ fn counters(from: &MetricSources) -> Values {
         }
         if from.config.publish_per_framework_metrics {
             let snapshot = Snapshot::take(&from.published);
-            from.framework_metrics.write(&snapshot, &mut values);
-            framework_metrics::task_ends(&snapshot, &mut values);
+            from.framework_metrics
+                .write(&snapshot, audience, &mut values);
+            framework_metrics::task_ends(&snapshot, audience, &mut values);
         }
     }
     for (name, count) in from.requests.messages() {
@@ -179,7 +184,7 @@ fn counters(from: &MetricSources) -> Values {
     let dropped = from.driver.dropped_messages();
     values.set("caprock/limits/dropped_messages", dropped as f64);
     let registry = from.published.registry_to_keep();
-    from.admission.counters(&registry, &mut values);
+    from.admission.counters(&registry, audience, &mut values);
     for (class, count) in from.requests.by_class() {
         values.set(format!("caprock/http/responses_{class}xx"), count as f64);
     }
@@ -203,7 +208,7 @@ fn count_end(end: &TaskEnd, count: f64, values: &mut Values) {
 }
 
 /// Returns the gauges.
-fn gauges(from: &MetricSources) -> Values {
+fn gauges(from: &MetricSources, audience: &Audience) -> Values {
     let mut values = Values::default();
     process(from, &mut values);
     log(from, &mut values);
@@ -219,9 +224,9 @@ fn gauges(from: &MetricSources) -> Values {
         from.store.leads(),
         &mut values,
     );
-    crate::state_size::gauges(&from.config, &from.published, &mut values);
+    crate::state_size::gauges(&from.config, &from.published, audience, &mut values);
     let registry = from.published.registry_to_keep();
-    from.admission.gauges(&registry, &mut values);
+    from.admission.gauges(&registry, audience, &mut values);
     let leads = from.store.leads();
     let snapshot = leads.then(|| Snapshot::take(&from.published));
     cluster::gauges(snapshot.as_ref(), &mut values);
@@ -235,12 +240,13 @@ fn gauges(from: &MetricSources) -> Values {
         .state_store
         .write("registrar/state_store", &mut values);
     if let Some(snapshot) = &snapshot {
-        let uses = role_uses(snapshot, None);
+        let mut uses = role_uses(snapshot, None);
+        uses.retain(|role, _| audience.sees_role(role));
         let excluded = &from.config.fair_sharing_excluded_resource_names;
         allocator::gauges(snapshot, &uses, excluded, &mut values);
-        quota::gauges(snapshot, &uses, &mut values);
+        quota::gauges(snapshot, &uses, audience, &mut values);
         if from.config.publish_per_framework_metrics {
-            framework_metrics::gauges(snapshot, &mut values);
+            framework_metrics::gauges(snapshot, audience, &mut values);
         }
     }
     values

@@ -10,6 +10,7 @@ use caprock_registry::Registry;
 use serde::{Deserialize, Serialize};
 
 use super::{Admission, lock};
+use crate::acl::Audience;
 
 /// The number of clients that have metrics of their own.
 const CLIENTS_WITH_METRICS: usize = 20;
@@ -27,7 +28,7 @@ static PROCESSED: Family = Family {
     help: "Number of calls from the frameworks of a principal that have passed admission",
 };
 
-/// One row of `GET /clients`.
+/// One row of `GET /clients`: a client, or an owner.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientLoad {
@@ -45,6 +46,23 @@ pub struct ClientLoad {
     pub request_bytes: u64,
     /// The responses and events that all clients at `address` have not read yet.
     pub unread_bytes: usize,
+    /// It is set only in the rows of owners, whose other fields are empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<OwnerLoad>,
+}
+
+/// What one owner holds of the limits that all share.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OwnerLoad {
+    pub name: String,
+    pub state_bytes: usize,
+    /// The unfinished jobs, the sum of their counts, and the number of roles that they name.
+    pub jobs: usize,
+    pub tasks: usize,
+    pub roles: usize,
+    pub finished_jobs: usize,
+    pub secrets: usize,
 }
 
 pub(super) fn principals_of(registry: &Registry) -> BTreeSet<&str> {
@@ -55,8 +73,25 @@ pub(super) fn principals_of(registry: &Registry) -> BTreeSet<&str> {
 }
 
 impl Admission {
-    /// Returns the clients, busiest first.
+    /// Returns the clients, busiest first, and then the owners, largest first.
     pub fn clients(&self, registry: &Registry) -> Vec<ClientLoad> {
+        let mut rows = self.busiest(registry);
+        rows.extend(registry.usage_by_owner().iter().map(|usage| ClientLoad {
+            owner: Some(OwnerLoad {
+                name: crate::audit::clipped(usage.owner),
+                state_bytes: usage.bytes,
+                jobs: usage.jobs,
+                tasks: usage.tasks,
+                roles: usage.roles.len(),
+                finished_jobs: usage.finished_jobs,
+                secrets: usage.secrets,
+            }),
+            ..ClientLoad::default()
+        }));
+        rows
+    }
+
+    fn busiest(&self, registry: &Registry) -> Vec<ClientLoad> {
         let ranked = lock(&self.usage).ranked(self.started_at.elapsed());
         let total: f64 = ranked.iter().map(|(_, used)| used.cost_per_second).sum();
         let rows = ranked.into_iter().map(|(client, used)| {
@@ -86,7 +121,7 @@ impl Admission {
         rows.collect()
     }
 
-    pub fn counters(&self, registry: &Registry, values: &mut Values) {
+    pub fn counters(&self, registry: &Registry, audience: &Audience, values: &mut Values) {
         let rejected = self.rejected.load(Ordering::Relaxed);
         values.set("caprock/admission/rejected", rejected as f64);
         let evictions = self.limits.responses().evictions();
@@ -95,6 +130,9 @@ impl Admission {
         let mut principals = lock(&self.principals);
         principals.retain(|name, _| current.contains(&**name));
         for (principal, messages) in principals.iter() {
+            if !audience.sees_framework_principal(principal) {
+                continue;
+            }
             for (name, family, count) in [
                 ("received", &RECEIVED, &messages.received),
                 ("processed", &PROCESSED, &messages.processed),
@@ -107,12 +145,15 @@ impl Admission {
         }
     }
 
-    pub fn gauges(&self, registry: &Registry, values: &mut Values) {
+    pub fn gauges(&self, registry: &Registry, audience: &Audience, values: &mut Values) {
         let waiting: usize = self.lanes().iter().map(|lane| lane.waiting()).sum();
         values.set("caprock/admission/waiting", waiting as f64);
         let unread = self.limits.responses().bytes();
         values.set("caprock/http/unread_bytes", unread as f64);
-        for row in self.clients(registry).iter().take(CLIENTS_WITH_METRICS) {
+        for row in self.busiest(registry).iter().take(CLIENTS_WITH_METRICS) {
+            if !audience.sees_client(row.principal.as_deref()) {
+                continue;
+            }
             let client = row.framework_id.as_ref().or(row.address.as_ref());
             let labels = [
                 ("principal", row.principal.as_deref().unwrap_or_default()),

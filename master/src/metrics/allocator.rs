@@ -17,7 +17,7 @@ static OFFER_FILTERS: Family = Family {
     help: "Number of active offer filters of the frameworks in a role",
 };
 
-/// Adds the gauges of all known roles. The `excluded` resources do not count towards shares.
+/// Adds the gauges of the roles in `uses`. The `excluded` resources do not count towards shares.
 pub fn gauges(
     snapshot: &Snapshot,
     uses: &BTreeMap<Role, RoleUse>,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::{Name, Quantities, Role, Scalar};
 use caprock_process::metrics::{Family, Values};
 
+use crate::acl::Audience;
 use crate::reads::{RoleUse, Snapshot};
 
 static GUARANTEE: Family = Family {
@@ -24,9 +25,17 @@ static CONSUMED: Family = Family {
     help: "Amount of a resource that counts against a role's quota, including reservations",
 };
 
-/// Adds the gauges of all roles that have a quota.
-pub fn gauges(snapshot: &Snapshot, uses: &BTreeMap<Role, RoleUse>, values: &mut Values) {
+/// Adds the gauges of the quotas that the audience may see.
+pub fn gauges(
+    snapshot: &Snapshot,
+    uses: &BTreeMap<Role, RoleUse>,
+    audience: &Audience,
+    values: &mut Values,
+) {
     for (role, quota) in snapshot.registry.quotas() {
+        if !audience.sees_quota(role) {
+            continue;
+        }
         let mut set = |name: &Name, (what, family): (&str, &'static Family), amount: Scalar| {
             let metric = format!("allocator/mesos/quota/roles/{role}/resources/{name}/{what}");
             values.set(metric, amount.to_f64());

@@ -12,6 +12,7 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
+use crate::acl::Audience;
 use crate::http::leadership;
 use crate::http::operator::OperatorApi;
 use crate::machine::Leading;
@@ -47,6 +48,7 @@ pub(super) fn redirect(api: &OperatorApi) -> Reply {
 
 pub(super) async fn metrics_snapshot(
     sources: &Arc<MetricSources>,
+    audience: Audience,
     parts: &Parts,
     parameters: &Parameters,
 ) -> Reply {
@@ -56,15 +58,19 @@ pub(super) async fn metrics_snapshot(
         return reply::bad_request(format!("Invalid timeout '{timeout}': {error}"));
     }
     let sources = Arc::clone(sources);
-    match tokio::task::spawn_blocking(move || metrics::snapshot(&sources)).await {
+    match tokio::task::spawn_blocking(move || metrics::snapshot(&sources, &audience)).await {
         Ok(values) => json_reply(parts, parameters, &json!(values.named)),
         Err(error) => failed(&error),
     }
 }
 
-pub(super) async fn metrics(sources: &Arc<MetricSources>, parts: &Parts) -> Reply {
+pub(super) async fn metrics(
+    sources: &Arc<MetricSources>,
+    audience: Audience,
+    parts: &Parts,
+) -> Reply {
     let sources = Arc::clone(sources);
-    match tokio::task::spawn_blocking(move || metrics::by_kind(&sources)).await {
+    match tokio::task::spawn_blocking(move || metrics::by_kind(&sources, &audience)).await {
         Ok(metrics) => prometheus::answer(&parts.headers, &metrics),
         Err(error) => failed(&error),
     }

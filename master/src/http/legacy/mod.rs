@@ -31,6 +31,7 @@ use super::operator::OperatorApi;
 use super::operator::asker::Asker;
 use super::operator::change::submit;
 use super::operator::state_read::answer;
+use crate::acl::Audience;
 use crate::reads::{Question, Snapshot};
 
 /// Decoded query parameters.
@@ -56,9 +57,13 @@ pub async fn handle(
         Endpoint::Version => json(parts, &parameters, &local::version()),
         Endpoint::Flags => json(parts, &parameters, &local::flags(api)),
         Endpoint::MetricsSnapshot => {
-            local::metrics_snapshot(&api.metrics, parts, &parameters).await
+            let audience = Audience::new(&api.acls, asker.principal);
+            local::metrics_snapshot(&api.metrics, audience, parts, &parameters).await
         }
-        Endpoint::Metrics => local::metrics(&api.metrics, parts).await,
+        Endpoint::Metrics => {
+            let audience = Audience::new(&api.acls, asker.principal);
+            local::metrics(&api.metrics, audience, parts).await
+        }
         Endpoint::SystemStats => json(parts, &parameters, &host::stats()),
         Endpoint::LoggingToggle => local::logging_toggle(api, &parameters),
         Endpoint::FilesDebug => json(parts, &parameters, &serde_json::json!({})),
@@ -109,6 +114,7 @@ pub async fn handle(
         | Endpoint::Jobs
         | Endpoint::JobPlan
         | Endpoint::Secrets
+        | Endpoint::Teams
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),
     }
 }
@@ -127,7 +133,7 @@ async fn state_read(
     parameters: Parameters,
 ) -> Reply {
     let question = Question {
-        call: format!("{endpoint:?} {parameters:?}"),
+        call: format!("{endpoint:?} {parameters:?} {}", api.acls.reloads()),
         principal: principal.clone(),
         zip: accept::allows_gzip(&parts.headers),
     };
@@ -158,7 +164,7 @@ fn write(
     principal: Option<&str>,
     parameters: &Parameters,
 ) -> anyhow::Result<Vec<u8>> {
-    let common = &api.acls.common;
+    let common = &api.acls.common();
     Ok(match endpoint {
         Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot),
         Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id")),

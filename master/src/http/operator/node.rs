@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::{Flag, Metric};
 use http::StatusCode;
 
 use super::{Context, answer, of_type};
+use crate::acl::Audience;
 use crate::metrics as gauges;
 
 pub(super) fn health(context: &Context<'_>) -> Reply {
@@ -42,7 +43,9 @@ pub(super) fn version(context: &Context<'_>) -> Reply {
 /// Handles GET_METRICS. All values are available immediately, so the call's timeout is not needed.
 pub(super) async fn metrics(context: &Context<'_>) -> Reply {
     let sources = Arc::clone(&context.api.metrics);
-    let Ok(values) = tokio::task::spawn_blocking(move || gauges::snapshot(&sources)).await else {
+    let audience = Audience::new(&context.api.acls, context.principal.as_deref());
+    let read = move || gauges::snapshot(&sources, &audience);
+    let Ok(values) = tokio::task::spawn_blocking(read).await else {
         return reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
     };
     let values = values.named.into_iter();
