@@ -2,13 +2,15 @@
 //! one chunk. When the connection to the leader is lost the stream stays open: the session
 //! resubscribes with the scheduler's view, and the leader sends the events that were missed. A
 //! session that begins at the leader itself receives its first events in memory.
+//!
+//! A session that is far ahead of its scheduler takes no more events, so they wait at the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
+use caprock_http::{Reply, backlog};
 use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
 use caprock_model::faults::{self, Fault};
 use caprock_process::pauses::Stopwatch;
@@ -24,7 +26,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
 use super::direct::{Direct, DirectStream};
-use super::forward::Responded;
+use super::forward::{RETRY, Responded};
 use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::sessions::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
@@ -224,6 +226,10 @@ impl Session {
                         return End::Lost;
                     }
                 };
+                let leader_lost = self.gateway.leader.other_than(&answer.leader);
+                if let Some(end) = self.wait_for_scheduler(leader_lost).await {
+                    return end;
+                }
                 let continues = if first {
                     self.forward_first_event(&record, &resumed, code.as_deref())
                 } else {
@@ -243,6 +249,16 @@ impl Session {
         let shared = Arc::clone(&self.shared);
         let relay = async {
             while let Some(event) = stream.events.next().await {
+                let deposed = async {
+                    while shared.is_direct() {
+                        tokio::time::sleep(RETRY).await;
+                    }
+                };
+                match self.wait_for_scheduler(deposed).await {
+                    None => {}
+                    Some(End::Lost) => break,
+                    Some(end) => return end,
+                }
                 let mut record = Vec::new();
                 caprock_proto::encode(self.event_media, &*event, &mut record);
                 let kind = self.shared.subscription().note_event(event);
@@ -259,6 +275,20 @@ impl Session {
             biased;
             () = shared.scheduler_left() => End::Finished,
             end = relay => end,
+        }
+    }
+
+    /// Waits while the session is far ahead of the scheduler. The wait must not delay a
+    /// resubscription, so it ends with the leader. The next one replaces the remaining events.
+    async fn wait_for_scheduler(&self, leader_lost: impl Future<Output = ()>) -> Option<End> {
+        // The other half of the queue is for the events of a failover.
+        let ahead = backlog::capacity(self.gateway.settings.event_buffer) / 2;
+        tokio::select! {
+            biased;
+            waited = self.shared.wait_for_reader(ahead) => {
+                (!self.is_delivered(waited)).then_some(End::Finished)
+            }
+            () = leader_lost => Some(End::Lost),
         }
     }
 

@@ -197,6 +197,11 @@ impl SharedSession {
         self.to_scheduler.send(record)
     }
 
+    /// Waits until fewer than this many events, and few bytes, are queued for the scheduler.
+    pub async fn wait_for_reader(&self, events: usize) -> Result<(), Undelivered> {
+        self.to_scheduler.wait_for_reader(events).await
+    }
+
     /// Waits while the scheduler's queue is nearly full, at most until the deadline.
     pub async fn wait_for_space(&self, deadline: Instant) {
         self.to_scheduler.wait_for_space(deadline).await;

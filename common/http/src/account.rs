@@ -151,11 +151,18 @@ impl Account {
     pub fn make_room(&self) -> bool {
         let connection = &self.connection.0;
         self.evict(lock(&connection.responses.ledger), self.client);
-        lock(&connection.responses.ledger).has_room(connection.budget, self.client)
+        let now = connection.responses.now();
+        lock(&connection.responses.ledger).has_room(connection.budget, self.client, now)
+    }
+
+    /// Returns the limit of the bytes that may wait for this client.
+    pub(crate) fn limit(&self) -> usize {
+        let budget = self.connection.0.budget;
+        budget.per_client.min(budget.total)
     }
 
     /// Charges bytes until the result is dropped. Other responses may share them.
-    pub(crate) fn charge(&self, bytes: Bytes) -> Bytes {
+    pub fn charge(&self, bytes: Bytes) -> Bytes {
         let connection = &self.connection.0;
         let buffer = Buffer {
             bytes: bytes.len() + OVERHEAD_BYTES,
@@ -192,7 +199,8 @@ impl Account {
         queues.push(Arc::downgrade(queue));
     }
 
-    pub(crate) fn is_evicted(&self) -> bool {
+    /// Returns whether the connection must be closed because too many bytes wait for it.
+    pub fn is_evicted(&self) -> bool {
         self.connection.0.evicted.is_cancelled()
     }
 

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 const BURST: usize = 8;
 /// How long a peer that is over its limit may read nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often [`wait_for_space`] checks the queue.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a producer that waits checks the queue.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the capacity of a channel whose reader has this limit.
 pub const fn capacity(limit: usize) -> usize {
@@ -48,24 +48,33 @@ impl Backlog {
     /// # Errors
     /// Returns `Full` if the reader should be disconnected.
     pub fn try_send<T>(&self, sender: &Sender<T>, message: T) -> Result<(), TrySendError<T>> {
+        match self.is_stalled(sender, 1) {
+            true => Err(TrySendError::Full(message)),
+            false => sender.try_send(message),
+        }
+    }
+
+    /// Returns whether the reader is over its limit and has read nothing for too long. The caller
+    /// is about to queue `added` messages.
+    pub(crate) fn is_stalled<T>(&self, sender: &Sender<T>, added: usize) -> bool {
         let waiting = sender.max_capacity() - sender.capacity();
         let mut stall = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *stall {
             _ if waiting < sender.max_capacity() / BURST => *stall = None,
             Some(stall) if waiting >= stall.waiting => {
                 if stall.since.elapsed() >= STALL_TIMEOUT {
-                    return Err(TrySendError::Full(message));
+                    return true;
                 }
-                stall.waiting += 1;
+                stall.waiting += added;
             }
             _ => {
                 *stall = Some(Stall {
                     since: Stopwatch::start(),
-                    waiting: waiting + 1,
+                    waiting: waiting + added,
                 });
             }
         }
-        sender.try_send(message)
+        false
     }
 }
 

@@ -5,6 +5,9 @@
 //! large responses should wait for [`Ledger::has_room`]. Above the limit, the largest connections
 //! are closed however fast they read. The largest single buffer does not count towards that, so
 //! that a response which exceeds the limit can still be delivered.
+//!
+//! The first stage spares one slow connection that still reads, and does not count its backlog. A
+//! lone reader on a slow link therefore gets its whole response, and delays no other client.
 
 use core::time::Duration;
 use std::cmp::Reverse;
@@ -15,6 +18,9 @@ use std::net::IpAddr;
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A step is this fraction of the backlog.
 const STEPS: usize = 16;
+/// A connection has stopped reading if it takes nothing for this long. TCP reports the progress of
+/// a slow reader only in steps of a few hundred kilobytes.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Closing a connection that holds less than this fraction of a client's limit frees too little to
 /// be worth it before a limit is reached.
 const SMALL_FRACTION: usize = 256;
@@ -69,6 +75,34 @@ struct Holder {
     largest_buffer: usize,
     step_began: Duration,
     written_in_step: usize,
+    last_write: Option<Duration>,
+}
+
+impl Holder {
+    fn is_slow(&self, now: Duration) -> bool {
+        now.saturating_sub(self.step_began) >= STEP_TIMEOUT
+    }
+
+    fn still_reads(&self, now: Duration) -> bool {
+        (self.last_write).is_some_and(|at| now.saturating_sub(at) < READ_TIMEOUT)
+    }
+}
+
+/// The connections are closed in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pace {
+    Slow,
+    Spared,
+    Fast,
+}
+
+impl Budget {
+    fn limits(self) -> [(Exceeded, usize); 2] {
+        [
+            (Exceeded::PerClient, self.per_client),
+            (Exceeded::Total, self.total),
+        ]
+    }
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +158,7 @@ impl<C: Ord + Clone> Ledger<C> {
             largest_buffer: 0,
             step_began: now,
             written_in_step: 0,
+            last_write: None,
         });
         holder.bytes += buffer.bytes;
         holder.largest_buffer = holder.largest_buffer.max(buffer.bytes);
@@ -152,6 +187,7 @@ impl<C: Ord + Clone> Ledger<C> {
     /// Records that the peer of a connection has taken some bytes.
     pub fn wrote(&mut self, connection: &C, bytes: usize, now: Duration) {
         if let Some(holder) = self.holders.get_mut(connection) {
+            holder.last_write = Some(now);
             holder.written_in_step += bytes;
             if holder.written_in_step >= holder.bytes / STEPS {
                 (holder.step_began, holder.written_in_step) = (now, 0);
@@ -160,42 +196,50 @@ impl<C: Ord + Clone> Ledger<C> {
     }
 
     /// Returns whether another large response should be built for a client.
-    pub fn has_room(&self, budget: Budget, client: IpAddr) -> bool {
-        self.total.bytes <= budget.total / 2 && self.bytes_of(client) <= budget.per_client / 2
+    pub fn has_room(&self, budget: Budget, client: IpAddr, now: Duration) -> bool {
+        budget.limits().into_iter().all(|(scope, limit)| {
+            let excess = self.used(scope, client).saturating_sub(limit / 2);
+            let spared = || self.spared(scope, client, now);
+            excess == 0 || spared().is_some_and(|(_, it)| excess <= it.bytes)
+        })
     }
 
     /// Returns the connections to close because this client, or all together, hold too much.
     pub fn evict(&mut self, budget: Budget, client: IpAddr, now: Duration) -> Vec<Eviction<C>> {
-        let is_over = self.total.bytes > budget.total || self.bytes_of(client) > budget.per_client;
-        if self.has_room(budget, client) || (!is_over && now < self.next_search) {
+        let exceeds = |divisor: usize| {
+            let mut limits = budget.limits().into_iter();
+            limits.any(|(scope, limit)| self.used(scope, client) > limit / divisor)
+        };
+        if !exceeds(2) || (!exceeds(1) && now < self.next_search) {
             return Vec::new();
         }
         self.next_search = now + SEARCH_INTERVAL;
         let mut evicted = Vec::new();
-        for (exceeded, limit) in [
-            (Exceeded::PerClient, budget.per_client),
-            (Exceeded::Total, budget.total),
-        ] {
-            let used = |ledger: &Self| match exceeded {
-                Exceeded::PerClient => ledger.bytes_of(client),
-                Exceeded::Total => ledger.total.bytes,
-            };
-            let in_scope = |it: &Holder| exceeded == Exceeded::Total || it.client == client;
-            let is_slow = |it: &Holder| now.saturating_sub(it.step_began) >= STEP_TIMEOUT;
-            let holders = self.holders.iter().filter(|(_, it)| in_scope(it));
-            let fast = holders.clone().filter(|(_, it)| !is_slow(it));
-            let allowance = fast.map(|(_, it)| it.largest_buffer).max().unwrap_or(0);
-            let mut order: Vec<_> = holders
-                .map(|(id, it)| (!is_slow(it), Reverse(it.bytes), id.clone()))
-                .collect();
-            order.sort_unstable();
-            for (is_fast, Reverse(bytes), connection) in order {
-                let tolerated = match is_fast {
-                    false if bytes >= budget.per_client / SMALL_FRACTION => limit / 2,
-                    _ => limit.saturating_add(allowance),
+        for (scope, limit) in budget.limits() {
+            let spared = self.spared(scope, client, now);
+            let spared_bytes = spared.map_or(0, |(_, it)| it.bytes);
+            let holders = self.holders_in(scope, client).map(|(id, it)| {
+                let pace = match spared {
+                    Some((spared, _)) if spared == id => Pace::Spared,
+                    _ if it.is_slow(now) => Pace::Slow,
+                    _ => Pace::Fast,
                 };
-                if used(self) > tolerated {
-                    evicted.extend(self.forget(connection, exceeded));
+                (pace, Reverse(it.bytes), id.clone(), it.largest_buffer)
+            });
+            let mut order: Vec<_> = holders.collect();
+            order.sort_unstable();
+            let reading = order.iter().filter(|(pace, ..)| *pace != Pace::Slow);
+            let allowance = reading.map(|(.., largest)| *largest).max().unwrap_or(0);
+            let hard_limit = limit.saturating_add(allowance);
+            for (pace, Reverse(bytes), connection, _) in order {
+                let tolerated = match pace {
+                    Pace::Slow if bytes >= budget.per_client / SMALL_FRACTION => {
+                        hard_limit.min(limit / 2 + spared_bytes)
+                    }
+                    _ => hard_limit,
+                };
+                if self.used(scope, client) > tolerated {
+                    evicted.extend(self.forget(connection, scope));
                 }
             }
         }
@@ -210,6 +254,25 @@ impl<C: Ord + Clone> Ledger<C> {
     /// Returns the bytes that the connections of one client hold.
     pub fn bytes_of(&self, client: IpAddr) -> usize {
         self.clients.get(&client).map_or(0, |pool| pool.bytes)
+    }
+
+    fn used(&self, scope: Exceeded, client: IpAddr) -> usize {
+        match scope {
+            Exceeded::PerClient => self.bytes_of(client),
+            Exceeded::Total => self.total.bytes,
+        }
+    }
+
+    fn holders_in(&self, scope: Exceeded, client: IpAddr) -> impl Iterator<Item = (&C, &Holder)> {
+        let holders = self.holders.iter();
+        holders.filter(move |(_, it)| scope == Exceeded::Total || it.client == client)
+    }
+
+    /// Returns the largest of the slow connections that still read.
+    fn spared(&self, scope: Exceeded, client: IpAddr, now: Duration) -> Option<(&C, &Holder)> {
+        let holders = self.holders_in(scope, client);
+        let slow = holders.filter(|(_, it)| it.is_slow(now) && it.still_reads(now));
+        slow.max_by_key(|(_, it)| it.bytes)
     }
 
     fn forget(&mut self, connection: C, exceeded: Exceeded) -> Option<Eviction<C>> {
@@ -272,17 +335,41 @@ mod tests {
         }
         assert_eq!(evict(&mut ledger, 1, STEP_TIMEOUT), []);
         ledger.add(&4, address(1), private(4_000), NOW);
-        assert!(!ledger.has_room(BUDGET, address(1)) && ledger.has_room(BUDGET, address(2)));
+        let has_room = [1, 2].map(|client| ledger.has_room(BUDGET, address(client), NOW));
+        assert_eq!(has_room, [false, true]);
         assert_eq!(evict(&mut ledger, 1, STEP_TIMEOUT / 2), []);
         ledger.wrote(&4, 250, STEP_TIMEOUT);
-        // A trickle does not count as reading.
-        ledger.wrote(&1, 100, STEP_TIMEOUT);
         assert_eq!(
             evict(&mut ledger, 1, STEP_TIMEOUT),
             [(1, Exceeded::PerClient), (2, Exceeded::PerClient)]
         );
         ledger.remove(&1, private(3_000));
         assert_eq!(ledger.bytes(), 4_010);
+    }
+
+    #[test]
+    fn one_slow_reader_is_spared_until_it_stops_reading() {
+        for bytes in [9_000, 50_000] {
+            let (mut ledger, now) = (Ledger::default(), STEP_TIMEOUT * 5);
+            ledger.add(&1, address(1), private(bytes), NOW);
+            ledger.add(&2, address(1), private(6_000), NOW);
+            ledger.add(&3, address(1), private(100), now);
+            [1, 2].iter().for_each(|it| ledger.wrote(it, 1, now));
+            assert!(!ledger.has_room(BUDGET, address(1), now));
+            assert_eq!(evict(&mut ledger, 1, now), [(2, Exceeded::PerClient)]);
+            assert!(ledger.has_room(BUDGET, address(1), now));
+            let evicted = evict(&mut ledger, 1, now + READ_TIMEOUT);
+            assert_eq!(evicted, [(1, Exceeded::PerClient)]);
+        }
+    }
+
+    #[test]
+    fn spared_reader_cannot_grow_beyond_the_limit() {
+        let mut ledger = Ledger::default();
+        (0..102).for_each(|_| _ = ledger.add(&1, address(1), private(100), NOW));
+        ledger.wrote(&1, 1, STEP_TIMEOUT);
+        let evicted = evict(&mut ledger, 1, STEP_TIMEOUT);
+        assert_eq!(evicted, [(1, Exceeded::PerClient)]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod announcements;
 mod event_loop;
 mod proposer;
 mod sessions;
+mod spool;
 mod timers;
 
 use std::sync::Arc;

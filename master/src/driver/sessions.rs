@@ -1,13 +1,17 @@
 //! Open scheduler streams and the requests that wait for an answer.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
 
+use caprock_http::account::Account;
 use caprock_http::backlog::{self, Backlog};
 use caprock_leader::{Reply, RequestId, SessionId, SubscribeError};
 use caprock_proto::mesos::v1::scheduler::Event;
 use tokio::sync::{mpsc, oneshot};
+
+use super::spool::Spool;
 
 /// The response to a waiting HTTP request.
 #[derive(Debug)]
@@ -25,7 +29,9 @@ pub struct EventStream {
     pub stream_id: String,
     /// The error, if the stream closes after an ERROR event.
     pub error: Option<SubscribeError>,
+    /// All events of the job runner. The stream of a client must be read with [`Self::poll_next`].
     pub events: mpsc::Receiver<Arc<Event>>,
+    spool: Option<Arc<Mutex<Spool>>>,
     /// Set when the leadership ends, before the stream is closed because of that.
     pub is_deposed: Arc<AtomicBool>,
     guard: SessionGuard,
@@ -49,6 +55,35 @@ impl EventStream {
     pub fn session(&self) -> SessionId {
         self.guard.session
     }
+
+    /// Returns the next event, or `None` at the end of the stream.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<Event>>> {
+        let budget = ready!(tokio::task::coop::poll_proceed(context));
+        let spooled = self.spool.as_deref().and_then(|spool| {
+            let mut spool = lock(spool);
+            self.events.is_empty().then(|| spool.pop())?
+        });
+        let Some(event) = spooled else {
+            drop(budget);
+            return self.events.poll_recv(context);
+        };
+        budget.made_progress();
+        let event = event.inspect_err(|error| {
+            tracing::error!(%error, "cannot decode a queued event; closing its stream");
+        });
+        Poll::Ready(event.ok().map(Arc::new))
+    }
+}
+
+/// The sending end of a scheduler's stream.
+struct Open {
+    sender: mpsc::Sender<Arc<Event>>,
+    backlog: Backlog,
+    spool: Option<Arc<Mutex<Spool>>>,
+}
+
+fn lock(spool: &Mutex<Spool>) -> MutexGuard<'_, Spool> {
+    spool.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Why an event could not be queued.
@@ -70,7 +105,7 @@ struct Waiting {
 /// All sessions and waiting requests of this leadership.
 pub struct Sessions {
     buffer: usize,
-    open: BTreeMap<SessionId, (mpsc::Sender<Arc<Event>>, Backlog)>,
+    open: BTreeMap<SessionId, Open>,
     waiting: BTreeMap<RequestId, Waiting>,
     is_deposed: Arc<AtomicBool>,
     closed: mpsc::UnboundedSender<SessionId>,
@@ -89,16 +124,24 @@ impl Sessions {
         }
     }
 
-    /// Creates a stream for a SUBSCRIBE that the leader has yet to accept.
+    /// Creates a stream for a SUBSCRIBE that the leader has yet to accept. `account` is that of
+    /// the client, which the job runner does not have.
     pub fn open(
         &mut self,
         request: RequestId,
         session: SessionId,
         stream_id: String,
+        account: Option<Account>,
         answer: oneshot::Sender<Answer>,
     ) {
         let (sender, events) = mpsc::channel(backlog::capacity(self.buffer));
-        self.open.insert(session, (sender, Backlog::default()));
+        let spool = account.map(|account| Arc::new(Mutex::new(Spool::new(account))));
+        let open = Open {
+            sender,
+            backlog: Backlog::default(),
+            spool: spool.clone(),
+        };
+        self.open.insert(session, open);
         let guard = SessionGuard {
             session,
             closed: self.closed.clone(),
@@ -107,6 +150,7 @@ impl Sessions {
             stream_id,
             error: None,
             events,
+            spool,
             is_deposed: Arc::clone(&self.is_deposed),
             guard,
         });
@@ -151,10 +195,19 @@ impl Sessions {
 
     /// Queues an event without ever waiting for the scheduler.
     pub fn deliver(&mut self, session: SessionId, event: Arc<Event>) -> Result<(), Undelivered> {
-        let Some((sender, backlog)) = self.open.get(&session) else {
-            return Err(Undelivered::Unknown);
+        let open = self.open.get(&session).ok_or(Undelivered::Unknown)?;
+        let sender = &open.sender;
+        let event = match open.spool.as_deref().map(lock) {
+            None => event,
+            Some(spool) if spool.is_evicted() => return Err(Undelivered::TooSlow),
+            Some(mut spool) => {
+                match spool.push(event, sender.capacity() == sender.max_capacity()) {
+                    Some(event) => event,
+                    None => return Ok(()),
+                }
+            }
         };
-        match backlog.try_send(sender, event) {
+        match open.backlog.try_send(sender, event) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Undelivered::TooSlow),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Undelivered::Gone),
@@ -198,7 +251,7 @@ mod tests {
 
     fn open(sessions: &mut Sessions) -> oneshot::Receiver<Answer> {
         let (answer, receiver) = oneshot::channel();
-        sessions.open(RequestId(1), SessionId(7), "stream".to_owned(), answer);
+        sessions.open(RequestId(1), SessionId(7), String::new(), None, answer);
         receiver
     }
 
@@ -258,5 +311,38 @@ mod tests {
             Ok(Answer::Reply(Reply::Unavailable(_)))
         ));
         assert_eq!(sessions.len(), 0);
+    }
+
+    #[tokio::test]
+    async fn burst_for_a_client_keeps_its_order_and_is_limited_in_bytes() {
+        let mut limits = caprock_http::limits::Limits::default();
+        limits.max_response_memory_per_client = 2 << 20;
+        let account = Some(limits.account([10, 0, 0, 1].into()));
+        let ((mut sessions, _reports), (answer, receiver)) = (sessions(8_192), oneshot::channel());
+        sessions.open(RequestId(1), SessionId(7), String::new(), account, answer);
+        sessions.reply(RequestId(1), Reply::Stream(SessionId(7)));
+        let Ok(Answer::Stream(mut stream)) = receiver.await else {
+            panic!("no stream")
+        };
+        let event = |number| {
+            Arc::new(Event {
+                r#type: Some(number),
+                ..Event::default()
+            })
+        };
+        let (mut sent, mut read) = (0..i32::MAX, 0..i32::MAX);
+        for (burst, reads) in [(100_000, 60_000), (5, 40_005), (3, 3)] {
+            for number in sent.by_ref().take(burst) {
+                assert_eq!(sessions.deliver(SessionId(7), event(number)), Ok(()));
+            }
+            for number in read.by_ref().take(reads) {
+                let next = std::future::poll_fn(|context| stream.poll_next(context));
+                assert_eq!(next.await, Some(event(number)));
+            }
+        }
+        assert_eq!(limits.responses().bytes(), 0);
+        let mut unread = sent.take(1_000_000);
+        let refusal = unread.find_map(|it| sessions.deliver(SessionId(7), event(it)).err());
+        assert_eq!(refusal, Some(Undelivered::TooSlow));
     }
 }

@@ -1,8 +1,7 @@
-//! A scheduler's event stream. Each event is encoded as soon as the driver has queued it, so that
-//! the bytes that wait for a slow scheduler are counted.
+//! A scheduler's event stream. Events are converted to its media type as the scheduler reads.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,26 +12,38 @@ use caprock_model::FrameworkId;
 use caprock_model::scheduler_view::is_baseline;
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::scheduler::Event;
-use futures::{Stream, StreamExt};
+use futures::future::BoxFuture;
+use futures::{FutureExt, Stream, StreamExt};
+use http::HeaderMap;
 use http::request::Parts;
 
+use super::revocation::Tenure;
 use crate::config::MasterConfig;
 use crate::driver::EventStream;
 use crate::framework_metrics::FrameworkMetrics;
 
 /// The events of a stream, which are counted as they are taken. Dropping it notifies the driver.
-struct Counted {
+/// It ends early if the scheduler loses its tenure.
+pub(super) struct Counted {
     stream: EventStream,
     metrics: Arc<FrameworkMetrics>,
-    framework: Option<FrameworkId>,
+    framework: Arc<OnceLock<FrameworkId>>,
+    lost: BoxFuture<'static, ()>,
 }
 
 impl Counted {
-    fn new(stream: EventStream, metrics: &Arc<FrameworkMetrics>) -> Self {
+    pub fn new(
+        stream: EventStream,
+        metrics: &Arc<FrameworkMetrics>,
+        tenure: Tenure,
+        headers: &HeaderMap,
+    ) -> Self {
+        let framework = Arc::default();
         Self {
             stream,
             metrics: Arc::clone(metrics),
-            framework: None,
+            lost: tenure.lost(headers, Arc::clone(&framework)).boxed(),
+            framework,
         }
     }
 }
@@ -41,13 +52,16 @@ impl Stream for Counted {
     type Item = Arc<Event>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Arc<Event>>> {
-        let Some(event) = ready!(self.stream.events.poll_recv(context)) else {
+        if self.lost.poll_unpin(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        let Some(event) = ready!(self.stream.poll_next(context)) else {
             return Poll::Ready(None);
         };
         if let Some(subscribed) = &event.subscribed {
-            self.framework = Some(FrameworkId::from(&subscribed.framework_id));
+            (self.framework).get_or_init(|| FrameworkId::from(&subscribed.framework_id));
         }
-        if let Some(framework) = self.framework.as_ref().filter(|_| !is_baseline(&event)) {
+        if let Some(framework) = self.framework.get().filter(|_| !is_baseline(&event)) {
             self.metrics.count_event(framework, &event);
         }
         Poll::Ready(Some(event))
@@ -55,51 +69,50 @@ impl Stream for Counted {
 }
 
 /// Returns these events in the form in which the gateway keeps a stream open.
-pub fn direct(
+pub(super) fn direct(
     config: &MasterConfig,
-    metrics: &Arc<FrameworkMetrics>,
-    events: EventStream,
+    events: Counted,
     media: MediaType,
     term: u64,
 ) -> DirectStream {
     DirectStream {
-        stream_id: events.stream_id.clone(),
+        stream_id: events.stream.stream_id.clone(),
         term,
         media,
-        is_deposed: Arc::clone(&events.is_deposed),
+        is_deposed: Arc::clone(&events.stream.is_deposed),
         reconnect_grace: Duration::from_millis(config.framework_reconnect_grace_ms),
-        events: Counted::new(events, metrics).boxed(),
+        events: events.boxed(),
     }
 }
 
 /// Returns the response whose body carries these events, and ends with the leadership.
-pub fn open(
+pub(super) fn open(
     config: &MasterConfig,
-    metrics: &Arc<FrameworkMetrics>,
     parts: &Parts,
-    events: EventStream,
+    events: Counted,
     media: MediaType,
 ) -> Reply {
     let account = config.limits.account_of(&parts.extensions);
     let limit = config.scheduler_event_buffer;
     let (outbox, reply) = Outbox::open(account, media.as_str(), limit);
-    let events = Counted::new(events, metrics);
     tokio::spawn(async move {
         tokio::select! {
             biased;
             () = outbox.closed() => {}
-            () = pass_on(events, media, &outbox) => {}
+            // The outbox never reaches its limit, so a gateway may wait for its own scheduler.
+            () = pass_on(events, media, &outbox, limit / 2) => {}
         }
     });
     reply
 }
 
-/// Runs until either side ends the stream.
-async fn pass_on(mut events: Counted, media: MediaType, outbox: &Outbox) {
+/// Runs until either side ends the stream. It stays at most `ahead` events ahead of the reader.
+async fn pass_on(mut events: Counted, media: MediaType, outbox: &Outbox, ahead: usize) {
     while let Some(event) = events.next().await {
         let mut record = Vec::new();
         caprock_proto::encode(media, &*event, &mut record);
-        match outbox.send(&record) {
+        let waited = outbox.wait_for_reader(ahead).await;
+        match waited.and_then(|()| outbox.send(&record)) {
             Ok(()) => {}
             Err(Undelivered::Gone) => return,
             Err(Undelivered::TooSlow) => {

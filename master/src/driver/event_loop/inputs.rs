@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::scheduler;
 use tokio::sync::oneshot;
 
 use super::Driver;
+use crate::audit::Requester;
 use crate::driver::proposer::Ended;
 use crate::driver::{AgentStream, Answer, Command};
 
@@ -80,9 +81,9 @@ impl Driver {
                 caller,
                 framework_id,
                 subscribe,
+                requester,
                 answer,
-                ..
-            } => self.subscribe(caller, framework_id, *subscribe, answer),
+            } => self.subscribe(caller, framework_id, *subscribe, &requester, answer),
             Command::Call {
                 caller,
                 call,
@@ -157,14 +158,16 @@ impl Driver {
         caller: Caller,
         framework_id: Option<String>,
         subscribe: scheduler::call::Subscribe,
+        requester: &Requester,
         answer: oneshot::Sender<Answer>,
     ) {
         let request = self.request();
         let session = SessionId(self.next_session);
         self.next_session += 1;
         let stream_id = uuid::Uuid::new_v4().to_string();
+        let account = requester.account().cloned();
         self.sessions
-            .open(request, session, stream_id.clone(), answer);
+            .open(request, session, stream_id.clone(), account, answer);
         self.step(Input::Subscribe {
             request,
             caller,
