@@ -5,9 +5,13 @@
 //! ```
 //!
 //! Reading order: [`policy`], [`credentials`], [`token`], [`acl`]. Certificates and their roles are
-//! checked in `caprock-tls`.
+//! checked in `caprock-tls`. Agents and the masters' proxy share [`containers`] and [`proxied`].
+//! [`standing`] ends open streams.
 
 pub mod acl;
+pub mod containers;
 pub mod credentials;
 pub mod policy;
+pub mod proxied;
+pub mod standing;
 pub mod token;

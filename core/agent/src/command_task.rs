@@ -2,6 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
+use caprock_model::owner::RunOwner;
 use caprock_model::task::{eviction_priority, is_job_runner};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -78,6 +79,7 @@ impl Agent {
                     .clone()
                     .unwrap_or_else(|| owner.info.user.clone()),
             ),
+            owner: RunOwner::of(&owner.info, found.info.command.as_ref(), Some(&task.info)),
             command,
             container_info: task.info.container.clone(),
             resources: ContainerResources {

@@ -1,6 +1,7 @@
 //! Custom executors: launching their processes, delivering their tasks, and enforcing their
 //! registration timeouts.
 
+use caprock_model::owner::RunOwner;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId, format_duration};
 use caprock_proto::mesos::v1::executor::{Event, event};
 use caprock_proto::mesos::v1::{
@@ -68,6 +69,7 @@ impl Agent {
                     .clone()
                     .unwrap_or_else(|| owner.info.user.clone()),
             ),
+            owner: RunOwner::of(&owner.info, Some(&command), tasks.first()),
             command,
             container_info: found.info.container.clone(),
             resources,

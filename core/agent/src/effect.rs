@@ -1,6 +1,7 @@
 //! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
 //! after an [`Effect::Checkpoint`] only once it is on disk. [`take_early`] is the exception.
 
+use caprock_model::owner::RunOwner;
 use caprock_model::secrets::HasSecrets;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, DurationMs, Millis};
@@ -148,6 +149,8 @@ pub struct LaunchSpec {
     pub resources: ContainerResources,
     /// The user to run as. The I/O shell applies it only with `--switch-user`.
     pub user: Option<String>,
+    /// The owner of the executor, which is stored with its sandbox.
+    pub owner: Option<RunOwner>,
     /// Whether the framework checkpoints, so that the container survives an agent restart.
     pub checkpoint: bool,
     pub allocation_role: Option<String>,

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use caprock_model::owner::RunOwner;
 use caprock_model::{ExecutorId, FrameworkId, Resources, TaskId};
 use caprock_proto::mesos::v1::TaskState;
 
@@ -82,14 +83,13 @@ impl Agent {
     }
 
     pub(crate) fn executor_view(&self, framework: &FrameworkId, found: &Executor) -> ExecutorView {
-        let user = self
-            .frameworks
-            .get(framework)
-            .map(|owner| owner.info.user.clone());
+        let info = self.frameworks.get(framework).map(|owner| &owner.info);
+        let user = info.map(|info| info.user.clone());
         let mut view = ExecutorView {
             id: found.id.clone(),
             framework_id: framework.clone(),
             info: found.info.clone(),
+            owner: None,
             kind: found.kind,
             state: found.state,
             is_evicted: found.eviction().is_some(),
@@ -118,6 +118,9 @@ impl Agent {
                 view.queued_tasks.push(task_view);
             }
         }
+        let (command, task) = (found.info.command.as_ref(), view.tasks().next());
+        let task = task.map(|task| &*task.info);
+        view.owner = info.and_then(|info| RunOwner::of(info, command, task));
         view
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_model::owner::RunOwner;
 use caprock_model::secrets::redacted;
 use caprock_model::{AgentId, ContainerId, ExecutorId, FrameworkId, Millis, Resources, TaskId};
 use caprock_proto::mesos::v1::agent::response::get_containers::Container;
@@ -88,6 +89,8 @@ pub struct ExecutorView {
     pub id: ExecutorId,
     pub framework_id: FrameworkId,
     pub info: Arc<ExecutorInfo>,
+    /// `None` for the executor of a job of which no task is known.
+    pub owner: Option<RunOwner>,
     pub kind: ExecutorKind,
     pub state: ExecutorState,
     /// Whether the agent has evicted it.

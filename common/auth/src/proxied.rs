@@ -1,0 +1,81 @@
+//! The headers with which masters and agents tell each other about callers, owners and teams.
+
+use caprock_model::owner::RunOwner;
+use caprock_proto::caprock::registry::Origin;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// In a proxied request, the caller's principal. It is absent for an anonymous caller.
+pub const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
+/// In a proxied request, the caller as the audit trail names it.
+const REQUESTER: HeaderName = HeaderName::from_static("caprock-requester");
+/// In an agent's response, says that the agent adds the session to the audit trail.
+pub const RECORDED: HeaderName = HeaderName::from_static("caprock-recorded");
+/// In an agent's response, the owner of the sandbox that the request names.
+pub const SANDBOX_OWNER: HeaderName = HeaderName::from_static("caprock-sandbox-owner");
+/// The key of [`Recency`] in the metadata of a response to `Access.Teams`.
+pub const RECENCY: &str = "caprock-recency";
+
+/// Adds a header with any text, percent-encoded.
+pub fn insert(headers: &mut HeaderMap, name: HeaderName, text: &str) {
+    let encoded = utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+    let value = HeaderValue::from_str(&encoded).expect("percent-encoding leaves visible ASCII");
+    headers.insert(name, value);
+}
+
+/// Returns the text of a header that [`insert`] added.
+pub fn text(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
+    let decoded = percent_decode_str(headers.get(name)?.to_str().ok()?).decode_utf8();
+    Some(decoded.ok()?.into_owned())
+}
+
+/// Returns the owner that an agent's response names.
+pub fn sandbox_owner(headers: &HeaderMap) -> Option<RunOwner> {
+    RunOwner::parse(&text(headers, &SANDBOX_OWNER)?)
+}
+
+/// The sender of a request, for the audit trail. It is never used to authorize.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Requester {
+    /// Empty without authentication.
+    pub principal: String,
+    pub origin: Origin,
+}
+
+impl Requester {
+    pub fn add_to(&self, headers: &mut HeaderMap) {
+        let fields = [&self.principal, &self.origin.address, &self.origin.through];
+        insert(headers, REQUESTER, &serde_json::json!(fields).to_string());
+    }
+
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
+        let fields = text(headers, &REQUESTER)?;
+        let (principal, address, through) = serde_json::from_str(&fields).ok()?;
+        let origin = Origin { address, through };
+        Some(Self { principal, origin })
+    }
+}
+
+/// How current the registry of a master is. A greater value is more recent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Recency {
+    pub epoch: u64,
+    pub applied: u64,
+    /// Whether the master holds the leader's lease, so that no other has anything newer.
+    pub leads: bool,
+}
+
+impl Recency {
+    pub fn to_text(self) -> String {
+        serde_json::json!([self.epoch, self.applied, self.leads]).to_string()
+    }
+
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let (epoch, applied, leads) = serde_json::from_slice(text).ok()?;
+        Some(Self {
+            epoch,
+            applied,
+            leads,
+        })
+    }
+}
