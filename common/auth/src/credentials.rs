@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use caprock_http::{Reply, reply};
@@ -22,6 +24,35 @@ pub struct Credentials {
 impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.secrets.keys()).finish()
+    }
+}
+
+/// The credentials that a flag names, which can be replaced while the process runs.
+#[derive(Debug, Default)]
+pub struct Passwords {
+    current: ArcSwap<Credentials>,
+    is_required: bool,
+}
+
+impl Passwords {
+    /// Reads the list like [`Credentials::read`].
+    pub fn read(flag: Option<&str>, is_required: bool) -> Result<Self, BadCredentials> {
+        let current = ArcSwap::from_pointee(Credentials::read(flag, is_required)?);
+        Ok(Self {
+            current,
+            is_required,
+        })
+    }
+
+    /// Replaces the list, unless the process would refuse to start with the new one.
+    pub fn reload(&self, flag: Option<&str>) -> Result<(), BadCredentials> {
+        let credentials = Credentials::read(flag, self.is_required)?;
+        self.current.store(Arc::new(credentials));
+        Ok(())
+    }
+
+    pub fn current(&self) -> Arc<Credentials> {
+        self.current.load_full()
     }
 }
 

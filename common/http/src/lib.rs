@@ -19,6 +19,7 @@ pub mod backlog;
 pub mod body;
 pub mod call;
 pub mod cors;
+pub mod cutoff;
 pub mod limits;
 pub mod logging_level;
 pub mod outbox;

@@ -63,6 +63,13 @@ pub fn shown(value: &str) -> String {
     }
 }
 
+/// Returns whether a value names a file that can be read a second time, unlike a pipe. A missing
+/// file counts as one, so that reading it reports the error.
+pub fn can_read_again(value: &str) -> bool {
+    let is_stream = |found: std::fs::Metadata| !found.is_file() && !found.is_dir();
+    file_of(value).is_some_and(|path| !path.metadata().is_ok_and(is_stream))
+}
+
 fn file_of(value: &str) -> Option<&Path> {
     let inline = value.trim_start().starts_with(['{', '[']);
     let path = value.strip_prefix("file://").unwrap_or(value);
