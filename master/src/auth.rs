@@ -2,7 +2,7 @@
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
 use anyhow::Context;
-use caprock_auth::credentials::{self, Credentials};
+use caprock_auth::credentials::{self, Passwords};
 use caprock_auth::policy::{self, Flag, Realm};
 use caprock_http::Reply;
 use caprock_libprocess::cram_md5;
@@ -15,7 +15,7 @@ use crate::config::MasterConfig;
 /// Finds the principal of a request.
 #[derive(Debug, Default)]
 pub struct Authenticator {
-    credentials: Credentials,
+    pub passwords: Passwords,
     enabled: Vec<Flag>,
     authenticates_agents: bool,
     requires_tls: bool,
@@ -31,13 +31,13 @@ impl Authenticator {
             (Flag::Frameworks, config.authenticate_frameworks),
         ];
         let needs_passwords = config.authenticate_agents || flags.iter().any(|(_, is_set)| *is_set);
-        let credentials = Credentials::read(config.credentials.as_deref(), needs_passwords)
+        let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
         let requires_tls = config.tls.tls == Mode::Require;
         let enabled = flags.into_iter();
         let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
         Ok(Self {
-            credentials,
+            passwords,
             enabled: enabled.collect(),
             authenticates_agents: config.authenticate_agents,
             requires_tls,
@@ -58,17 +58,18 @@ impl Authenticator {
 
     /// Returns whether this is the secret of the principal.
     pub fn knows(&self, principal: &str, secret: &str) -> bool {
-        self.credentials.has(principal, secret)
+        self.passwords.current().has(principal, secret)
     }
 
     /// Returns whether any principal has a password.
     pub fn has_passwords(&self) -> bool {
-        !self.credentials.is_empty()
+        !self.passwords.current().is_empty()
     }
 
     /// Returns the password of a principal.
-    pub fn password_of(&self, principal: &str) -> Option<&str> {
-        self.credentials.secret(principal)
+    pub fn password_of(&self, principal: &str) -> Option<String> {
+        let passwords = self.passwords.current();
+        passwords.secret(principal).map(str::to_owned)
     }
 
     /// Returns whether the requests of a realm need a principal.
@@ -78,7 +79,7 @@ impl Authenticator {
 
     /// Returns the principal that a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
-        let by_password = self.credentials.principal(&parts.headers);
+        let by_password = self.passwords.current().principal(&parts.headers);
         by_password.or_else(|| certified_principal(parts))
     }
 
@@ -111,9 +112,10 @@ impl Authenticator {
         if is_optional && self.requires_tls {
             return Err("with --tls require, Mesos agents need --authenticate-agents");
         }
-        match cram_md5::principal(&self.credentials, proof) {
+        let passwords = self.passwords.current();
+        match cram_md5::principal(&passwords, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
-            None if is_optional && (proof.is_empty() || self.credentials.is_empty()) => Ok(None),
+            None if is_optional && (proof.is_empty() || passwords.is_empty()) => Ok(None),
             None if proof.is_empty() => {
                 Err("the masters have --authenticate-agents: start the agent with --credential")
             }
@@ -125,9 +127,10 @@ impl Authenticator {
     /// none is required.
     fn authenticate_driver(&self, proof: &str) -> Result<Option<String>, Box<Reply>> {
         let is_required = self.requires(Realm::Driver);
-        match cram_md5::principal(&self.credentials, proof) {
+        let passwords = self.passwords.current();
+        match cram_md5::principal(&passwords, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
-            None if !is_required && (proof.is_empty() || self.credentials.is_empty()) => Ok(None),
+            None if !is_required && (proof.is_empty() || passwords.is_empty()) => Ok(None),
             None => Err(unauthorized(Flag::Frameworks)),
         }
     }

@@ -2,6 +2,7 @@
 
 mod chores;
 mod parts;
+mod reload;
 mod settings;
 
 use std::net::SocketAddr;
@@ -13,12 +14,14 @@ use caprock_gateway::libmesos::{self, Drivers};
 use caprock_http::server;
 use caprock_model::faults::{self, Fault};
 use caprock_process::{open_files, supervise};
+use caprock_proto::caprock::access::access_server::AccessServer;
 use caprock_proto::caprock::admin::admin_server::AdminServer;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
 use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSessionServer;
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tonic::service::Routes;
 
@@ -70,7 +73,9 @@ async fn run_until(
     mut config: MasterConfig,
     mut shutdown: BoxFuture<'_, ()>,
 ) -> anyhow::Result<()> {
-    while let Err(error) = run_until_disk_full(&mut config, shutdown.as_mut()).await {
+    // This precedes the first reading of the files, so that no change is missed.
+    let mut hangups = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
+    while let Err(error) = run_until_disk_full(&mut config, &mut hangups, shutdown.as_mut()).await {
         if error.is::<AddressResolved>() {
             continue;
         }
@@ -116,6 +121,7 @@ fn is_disk_full(error: &anyhow::Error) -> bool {
 
 async fn run_until_disk_full(
     config: &mut MasterConfig,
+    hangups: &mut Signal,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let leader_config = leader_config(config)?;
@@ -191,6 +197,7 @@ async fn run_until_disk_full(
             tracing::info!(address = master.member.address, "address resolved; reinitializing");
             Some(AddressResolved.into())
         }
+        never = reload::on(hangups, &master) => match never {},
         never = master.answers.evict_expired() => match never {},
     };
     master.gateway.prepare_to_stop();
@@ -235,6 +242,7 @@ fn routes(master: &Master) -> Routes {
     let routes = master.store.routes().add_service(agents);
     let routes = routes.add_service(secrets::grpc::service(&master.secrets));
     let routes = routes.add_service(mesos_agents);
+    let routes = routes.add_service(AccessServer::from_arc(Arc::clone(&master.access_service)));
     let routes = routes.add_service(ForwardingService::server(Arc::clone(&master.server)));
     routes.add_service(admin).add_service(certificates)
 }

@@ -17,31 +17,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use caprock_auth::containers::{self, ContainerUse, Verb};
+use caprock_auth::proxied::{self, ON_BEHALF_OF, RECORDED};
 use caprock_gateway::relay::Relay;
 use caprock_gateway::relay::{self, FORWARDED, MESSAGE_CONTENT_TYPE, NoResponse, error};
 use caprock_http::{Reply, accept, call, path, query, reply};
 use caprock_master_api::headers;
 use caprock_model::AgentId;
+use caprock_process::clock;
+use caprock_proto::caprock::access::SessionRecord;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::{MediaType, recordio};
 use caprock_tls::Mode;
 use caprock_tls::Tls;
-use http::header::{self, HeaderName};
+use http::header;
 use http::request::Parts;
-use http::{HeaderValue, Method, StatusCode};
+use http::{Method, Response, StatusCode};
+use http_body::Body as _;
 use http_body_util::BodyExt;
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use hyper::body::Incoming;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use permission::Permission;
 
 use crate::acl::Acls;
+use crate::audit::Requester;
+use crate::audit::sessions::SessionLog;
 use crate::config::MasterConfig;
 use crate::published::Published;
 
-/// The caller's principal, percent-encoded; see `agent/src/http/on_behalf.rs`.
-const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
 /// Agents that predate the proxy do not serve this prefix, so they reject proxied requests. Without
 /// the prefix, they would grant the caller the rights of the master's certificate.
 const ON_BEHALF: &str = "/on-behalf";
@@ -83,6 +89,7 @@ pub(crate) struct AgentProxy {
     pub tls: Tls,
     pub published: Arc<Published>,
     pub acls: Arc<Acls>,
+    pub session_log: Arc<SessionLog>,
     pub caprock_relay: Relay,
     pub mesos_relay: Relay,
 }
@@ -122,12 +129,7 @@ where
     };
     match kind {
         Kind::Health => request.send(reply::full(""), Some(HEALTH_TIMEOUT)).await,
-        Kind::Files => {
-            let query = query::parse(parts.uri.query().unwrap_or_default());
-            let path = query.get("path").map_or("", String::as_str);
-            request.permission.check_sandbox(path)?;
-            request.send(reply::full(""), Some(TIMEOUT)).await
-        }
+        Kind::Files => request.files().await,
         Kind::Statistics => request.statistics().await,
         Kind::Calls if accept::content_type(&parts.headers) == Some(accept::RECORDIO) => {
             request.input(body).await
@@ -205,6 +207,34 @@ struct Proxied<'a> {
 }
 
 impl Proxied<'_> {
+    /// Forwards a request for a sandbox. The registry forgets tasks long before an agent deletes
+    /// their sandboxes. The agent's response then names the owner, and is withheld unless the
+    /// caller may read that owner's sandboxes.
+    async fn files(&self) -> Result<Reply, Refusal> {
+        let query = query::parse(self.parts.uri.query().unwrap_or_default());
+        let path = query.get("path").map_or("", String::as_str);
+        let holder = self.permission.sandbox_to_check(path);
+        if let Some(holder) = holder.as_ref().filter(|it| !it.owners.is_empty()) {
+            self.permission.check_sandbox(holder)?;
+        }
+        let response = self.exchange(reply::full(""), Some(TIMEOUT)).await;
+        let (status, stored) = match &response {
+            Ok(response) => (
+                response.status(),
+                proxied::sandbox_owner(response.headers()),
+            ),
+            Err(refusal) => (refusal.status(), None),
+        };
+        // An agent's own refusal says more than that the owner is unknown.
+        let has_failed = status.is_server_error() || status == StatusCode::FORBIDDEN;
+        let is_unchecked = holder.as_ref().is_some_and(|it| it.owners.is_empty());
+        if stored.is_some() || (is_unchecked && !has_failed) {
+            self.permission
+                .check_sandbox(&stored.into_iter().collect())?;
+        }
+        self.pass_on(response?)
+    }
+
     /// Lists the containers that the caller may see.
     async fn statistics(&self) -> Result<Reply, Refusal> {
         self.permission.check_endpoint(self.endpoint)?;
@@ -248,7 +278,32 @@ impl Proxied<'_> {
         let mut encoded = Vec::new();
         caprock_proto::encode(media.unwrap_or(MediaType::Json), &call, &mut encoded);
         let timeout = (call.r#type() != Type::WaitNestedContainer).then_some(TIMEOUT);
-        self.send(reply::full(encoded), timeout).await
+        let response = self.exchange(reply::full(encoded), timeout).await?;
+        if response.status() == StatusCode::OK
+            && !response.headers().contains_key(RECORDED)
+            && let Some(session) = self.session_of(&call)
+        {
+            self.proxy.session_log.submit(session);
+        }
+        self.pass_on(response)
+    }
+
+    /// Describes the session that a call opens, for an agent that does not report it itself.
+    fn session_of(&self, call: &Call) -> Option<SessionRecord> {
+        let usage = ContainerUse::of(call)?;
+        let opens_session = matches!(usage.verb, Verb::LaunchSession | Verb::AttachOutput);
+        let ids = containers::lineage(usage.container.filter(|_| opens_session)?);
+        let requester = Requester::current().for_agent(self.principal);
+        Some(SessionRecord {
+            id: uuid::Uuid::new_v4().to_string(),
+            principal: requester.principal,
+            origin: Some(requester.origin),
+            agent_id: self.agent.to_string(),
+            container: ids.into_iter().map(str::to_owned).collect(),
+            call: call.r#type().as_str_name().to_owned(),
+            terminal: containers::opens_terminal(call),
+            time_ms: clock::wall().0,
+        })
     }
 
     /// Forwards ATTACH_CONTAINER_INPUT, whose first record names the container.
@@ -280,11 +335,34 @@ impl Proxied<'_> {
         body: caprock_http::Body,
         timeout: Option<Duration>,
     ) -> Result<Reply, Refusal> {
+        self.pass_on(self.exchange(body, timeout).await?)
+    }
+
+    /// Converts an agent's response for the client. Mesos agents and older ones refuse without
+    /// giving a reason.
+    fn pass_on(&self, response: Response<Incoming>) -> Result<Reply, Refusal> {
+        if response.status() == StatusCode::FORBIDDEN && response.body().is_end_stream() {
+            let text = format!(
+                "the --acls of agent {} do not allow this request, and its version knows no teams: \
+                 upgrade the agent, or ask an administrator to allow the request in its --acls",
+                self.agent
+            );
+            return Err(reply::text(StatusCode::FORBIDDEN, text).into());
+        }
+        Ok(relay::from_agent(response))
+    }
+
+    async fn exchange(
+        &self,
+        body: caprock_http::Body,
+        timeout: Option<Duration>,
+    ) -> Result<Response<Incoming>, Refusal> {
         let mut headers = relay::only(&self.parts.headers, &FORWARDED);
         if let Some(principal) = self.principal {
-            let encoded = utf8_percent_encode(principal, NON_ALPHANUMERIC).to_string();
-            headers.extend(HeaderValue::from_str(&encoded).map(|value| (ON_BEHALF_OF, value)));
+            proxied::insert(&mut headers, ON_BEHALF_OF, principal);
         }
+        let requester = Requester::current().for_agent(self.principal);
+        requester.add_to(&mut headers);
         // An agent without a certificate cannot verify the master and checks the password itself.
         // Where TLS is required, passwords never reach an agent.
         if self.proxy.tls.mode() != Mode::Require {
@@ -311,17 +389,14 @@ impl Proxied<'_> {
             query.unwrap_or_default()
         );
         let sent = relay.send(&self.parts.method, &url, headers, body, timeout);
-        match sent.await {
-            Ok(response) => Ok(relay::from_agent(response)),
-            Err(cause) => {
-                let status = match cause {
-                    NoResponse::Timeout(_) => StatusCode::GATEWAY_TIMEOUT,
-                    NoResponse::Failed(_) => StatusCode::BAD_GATEWAY,
-                };
-                let text = format!("cannot reach agent {} at {address}: {cause}", self.agent);
-                Err(error(status, text))
-            }
-        }
+        sent.await.map_err(|cause| {
+            let status = match cause {
+                NoResponse::Timeout(_) => StatusCode::GATEWAY_TIMEOUT,
+                NoResponse::Failed(_) => StatusCode::BAD_GATEWAY,
+            };
+            let text = format!("cannot reach agent {} at {address}: {cause}", self.agent);
+            error(status, text)
+        })
     }
 }
 

@@ -12,6 +12,7 @@ mod legacy;
 mod migration;
 mod operator;
 mod own_routes;
+mod revocation;
 mod scheduler;
 mod scheduler_stream;
 mod server;

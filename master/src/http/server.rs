@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_auth::policy;
+use caprock_auth::policy::{self, Realm};
+use caprock_auth::standing;
 use caprock_gateway::{Gateway, SmallCall};
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, reply};
+use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint, Route};
@@ -28,6 +29,7 @@ use super::leadership::{self, Decision, Proof};
 use super::legacy;
 use super::operator::{self, OperatorApi};
 use super::own_routes::{self, OwnRoutes};
+use super::revocation::Grant;
 use super::scheduler::{self, SchedulerApi};
 use crate::acl::Acls;
 use crate::admission::{Admission, Kind};
@@ -99,7 +101,7 @@ impl Server {
         answer
     }
 
-    async fn answer(&self, mut parts: Parts, mut body: RequestBody) -> Result<Reply, Box<Reply>> {
+    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
         let first = route::find(parts.uri.path())?;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
@@ -111,6 +113,55 @@ impl Server {
             pipeline.settled().await;
         }
         let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
+        let grant = self.grant(route.endpoint, principal.as_deref(), &parts);
+        let is_proxied = route.endpoint == Endpoint::AgentProxy;
+        // The input of a session is a request that stays open.
+        let interrupted = async {
+            match grant.as_ref().filter(|_| is_proxied) {
+                Some(grant) => grant.lost().boxed().await,
+                None => std::future::pending().await,
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.answer_caller(route, of_method, principal, parts, body) => answer?,
+            () = interrupted => reply::text(http::StatusCode::FORBIDDEN, standing::LOST),
+        };
+        Ok(match grant {
+            // A download from an agent has a length, but may take long.
+            Some(grant) if is_proxied || cutoff::is_stream(&answer) => {
+                cutoff::until(answer, grant.lost())
+            }
+            _ => answer,
+        })
+    }
+
+    /// Notes the caller's access, if the route can answer with a stream. Schedulers have their own
+    /// rule.
+    fn grant(&self, to: Endpoint, principal: Option<&str>, parts: &Parts) -> Option<Grant<'_>> {
+        let principal = match to {
+            // SUBSCRIBE may need a principal although its route does not.
+            Endpoint::OperatorApi if principal.is_none() => {
+                self.authenticator.authenticate(Realm::Query, parts).ok()?
+            }
+            Endpoint::OperatorApi | Endpoint::Events | Endpoint::AgentProxy => {
+                principal.map(str::to_owned)
+            }
+            _ => return None,
+        };
+        let (authenticator, acls) = (&self.authenticator, &self.acls);
+        Some(Grant::new(authenticator, acls, principal, &parts.headers))
+    }
+
+    /// Answers an authenticated request. `of_method` is the row for its method, or the 405.
+    async fn answer_caller(
+        &self,
+        route: &Route,
+        of_method: Result<&Route, Box<Reply>>,
+        principal: Option<String>,
+        mut parts: Parts,
+        mut body: RequestBody,
+    ) -> Result<Reply, Box<Reply>> {
         if !route.leader_only || wants_local_copy(&parts) {
             return self
                 .dispatch(of_method?, principal, &parts, body, None)
@@ -192,7 +243,7 @@ impl Server {
     fn authorize(&self, route: &Route, principal: Option<&str>) -> Result<(), Box<Reply>> {
         Ok(route
             .rule
-            .authorize(&self.acls.common, principal, route.path)?)
+            .authorize(&self.acls.common(), principal, route.path)?)
     }
 
     /// `call` is the body of a request to the operator API, if it has been decoded already.
@@ -250,6 +301,7 @@ impl Server {
             | Endpoint::Explain
             | Endpoint::Simulate
             | Endpoint::Secrets
+            | Endpoint::Teams
             | Endpoint::Jobs
             | Endpoint::JobQueue
             | Endpoint::JobPlan

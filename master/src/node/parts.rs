@@ -17,6 +17,7 @@ use crate::admission::Admission;
 use crate::agent_proxy::AgentProxy;
 use crate::agent_versions::AgentVersions;
 use crate::alarm_checks::AlarmChecks;
+use crate::audit::sessions::SessionLog;
 use crate::auth::Authenticator;
 use crate::backups::{BackupTask, Backups};
 use crate::config::MasterConfig;
@@ -27,7 +28,7 @@ use crate::driver::{Driver, DriverHandle};
 use crate::events::http::Timeline;
 use crate::framework_metrics::FrameworkMetrics;
 use crate::freshness::Freshness;
-use crate::grpc::{AdminService, AgentService};
+use crate::grpc::{AccessService, AdminService, AgentService};
 use crate::http::{Migration, OperatorApi, OwnRoutes, SchedulerApi, Server};
 use crate::jobs::{self, JobContext, JobsHandle};
 use crate::leader_health::{Health, LeaderHealth};
@@ -70,6 +71,7 @@ pub(super) struct Master {
     pub driver: DriverHandle,
     pub gateway: Gateway,
     pub access: Arc<Access>,
+    pub access_service: Arc<AccessService>,
     pub admin: Arc<AdminService>,
     pub agent_service: Arc<AgentService>,
     pub alarm_checks: Arc<AlarmChecks>,
@@ -96,11 +98,12 @@ pub(super) async fn assemble(
     tls: Tls,
     keystore: Keystore,
 ) -> anyhow::Result<Parts> {
-    let (config, authenticator, acls) = (Arc::new(config), Arc::new(authenticator), Arc::new(acls));
+    let (config, authenticator) = (Arc::new(config), Arc::new(authenticator));
     let admission = Arc::new(Admission::new(&config)?);
     let member = MemberInfo::new(&config, config.listen);
     let keyring = Keyring::load(&config.data_dir, keystore.external_keys())?;
     let published = Arc::new(Published::new(shown(&config)));
+    let acls = Arc::new(acls.with_teams_of(&published));
     let machine = RegistryMachine::new(Arc::clone(&published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;
     let options = Options {
@@ -139,8 +142,9 @@ pub(super) async fn assemble(
 
     // These parts are used by others.
     let access = part! { Access: config, tls, published, authenticator, acls };
+    let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
-        AgentProxy: config, tls, published, acls,
+        AgentProxy: config, tls, published, acls, session_log,
         caprock_relay = Relay::new(tls.link(Peer::Agent)),
         mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
     };
@@ -159,6 +163,7 @@ pub(super) async fn assemble(
     };
 
     // These parts answer requests.
+    let access_service = part! { AccessService: store, published, access, session_log };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets
     };
@@ -174,8 +179,8 @@ pub(super) async fn assemble(
         agent_versions, backups, jobs, job_context
     };
     let scheduler_api = part! {
-        SchedulerApi: config, store, published, driver, access, acls, admission, framework_metrics,
-        requests, gateway, open_calls = Tally::default()
+        SchedulerApi: config, store, published, driver, acls, admission, framework_metrics,
+        requests, gateway, authenticator, open_calls = Tally::default()
     };
     let operator_api = part! {
         OperatorApi: config, member, started_at, store, published, driver, access, acls, admission,
@@ -205,7 +210,7 @@ pub(super) async fn assemble(
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
         alarm_checks, answers, backup_task, checker, discovery, freshness, health, job_context,
-        leader_health, mesos_host, pki, secrets, server, takeover
+        leader_health, mesos_host, pki, secrets, server, takeover, access_service
     };
     Ok(Parts {
         raft_threads,

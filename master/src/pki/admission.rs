@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use caprock_auth::credentials::Credentials;
 use caprock_model::AgentId;
 use caprock_pki::client::role_to_proto;
 use caprock_pki::request::key_hash;
@@ -22,6 +21,7 @@ use tonic::Status;
 
 use super::Pki;
 use super::issue::propose;
+use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 
 /// Names that have rights through `--acls`, `--credentials` or `--operators`. Logging in under one
@@ -29,7 +29,6 @@ use crate::config::MasterConfig;
 #[derive(Debug, Default)]
 pub(super) struct ReservedNames {
     listed: BTreeSet<String>,
-    credentials: Credentials,
     /// Whether the ACLs could not be read a second time, for example from a pipe. Every name then
     /// counts as reserved.
     is_incomplete: bool,
@@ -42,22 +41,18 @@ impl ReservedNames {
         if let Some(text) = acls.as_deref().filter(|text| !text.is_empty()) {
             listed.extend(principals_in(serde_json::from_str(text)?));
         }
-        let credentials = Credentials::read(config.credentials.as_deref(), false)?;
-        let is_incomplete = acls.is_some_and(|text| text.is_empty())
-            || (config.credentials.is_some() && credentials.is_empty());
         Ok(Self {
             listed,
-            credentials,
-            is_incomplete,
+            is_incomplete: acls.is_some_and(|text| text.is_empty()),
         })
     }
 
-    fn contains(&self, name: &str) -> bool {
+    fn contains(&self, name: &str, authenticator: &Authenticator) -> bool {
         // `master-ID` is the principal of a master's certificate.
         name.starts_with("master-")
             || self.is_incomplete
             || self.listed.contains(name)
-            || self.credentials.secret(name).is_some()
+            || authenticator.password_of(name).is_some()
     }
 }
 
@@ -92,7 +87,7 @@ pub(crate) async fn admit(pki: &Pki, role: Role, request: &JoinRequest) -> Resul
     if request.token_id.is_empty() {
         return by_key(&registry, role, &request.id, &key);
     }
-    let id = by_token(&registry, &pki.keystore.reserved, role, request)?;
+    let id = by_token(&registry, pki, role, request)?;
     if role != Role::Operator {
         for serial in superseded(&registry, request.role(), &id, &key) {
             revoke(pki, request.role(), &id, serial, "superseded").await?;
@@ -141,7 +136,7 @@ fn by_key(registry: &Registry, role: Role, id: &str, key: &[u8]) -> Result<Strin
 
 fn by_token(
     registry: &Registry,
-    reserved: &ReservedNames,
+    pki: &Pki,
     role: Role,
     request: &JoinRequest,
 ) -> Result<String, Status> {
@@ -175,7 +170,9 @@ fn by_token(
         let is_taken = records
             .iter()
             .any(|it| it.token != token.id && is_valid(registry, it));
-        if is_taken || reserved.contains(&id) {
+        let is_member = registry.teams().of_member(&id).next().is_some();
+        let reserved = pki.keystore.reserved.load();
+        if is_taken || is_member || reserved.contains(&id, &pki.authenticator) {
             return Err(Status::permission_denied(format!(
                 "the name '{id}' is in use or has rights in this cluster, and the join token is \
                  not bound to it: create one with `caprock token create --role operator --name \
@@ -318,16 +315,18 @@ mod tests {
     fn principals_with_rights_are_reserved_but_unix_users_are_not() {
         let acls = r#"{"run_tasks": [
             {"principals": {"values": ["alice"]}, "users": {"values": ["www"]}}]}"#;
-        let reserved = ReservedNames::new(&MasterConfig {
+        let config = MasterConfig {
             acls: Some(acls.to_owned()),
             credentials: Some(r#"[{"principal": "bob", "secret": "s"}]"#.to_owned()),
             operators: vec!["carol".to_owned()],
             ..MasterConfig::default()
-        });
-        let reserved = reserved.unwrap();
+        };
+        let reserved = ReservedNames::new(&config).unwrap();
+        let authenticator = Authenticator::new(&config).unwrap();
+        let contains = |name| reserved.contains(name, &authenticator);
         for name in ["alice", "bob", "carol", "master-1"] {
-            assert!(reserved.contains(name), "{name}");
+            assert!(contains(name), "{name}");
         }
-        assert!(!reserved.contains("www") && !reserved.contains("dave"));
+        assert!(!contains("www") && !contains("dave"));
     }
 }

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail, ensure};
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use caprock_pki::client::Proof;
 pub use caprock_pki::directory::directory_in;
@@ -74,7 +75,7 @@ pub struct Keystore {
     lifetime: Duration,
     /// False if the certificates come from an external PKI, or TLS is off.
     managed: bool,
-    reserved: admission::ReservedNames,
+    reserved: ArcSwap<admission::ReservedNames>,
     state: Mutex<State>,
 }
 
@@ -123,13 +124,20 @@ impl Keystore {
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
-            reserved: admission::ReservedNames::new(config)?,
+            reserved: ArcSwap::from_pointee(admission::ReservedNames::new(config)?),
             state: Mutex::default(),
         };
         if managed {
             keystore.begin(config).await?;
         }
         Ok(keystore)
+    }
+
+    /// Reads again which names `--acls` gives rights to.
+    pub(crate) fn reload_reserved_names(&self, config: &MasterConfig) -> anyhow::Result<()> {
+        let names = admission::ReservedNames::new(config)?;
+        self.reserved.store(Arc::new(names));
+        Ok(())
     }
 
     async fn begin(&mut self, config: &MasterConfig) -> anyhow::Result<()> {

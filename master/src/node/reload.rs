@@ -1,0 +1,40 @@
+//! Reads the ACLs, the credentials and the rate limits again when the master receives SIGHUP.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use caprock_auth::acl;
+use caprock_process::hangup;
+use tokio::signal::unix::Signal;
+
+use super::parts::Master;
+
+/// Reloads the files after each signal.
+pub(super) async fn on(hangups: &mut Signal, master: &Arc<Master>) -> Infallible {
+    while hangups.recv().await.is_some() {
+        let master = Arc::clone(master);
+        if let Err(error) = tokio::task::spawn_blocking(move || reload(&master)).await {
+            tracing::error!(%error, "cannot reload the files");
+        }
+    }
+    std::future::pending().await
+}
+
+/// Applies or rejects each file on its own.
+fn reload(master: &Master) {
+    tracing::info!("received SIGHUP; reloading files");
+    let (config, server) = (&master.config, &master.server);
+    let (acls, credentials) = (config.acls.as_deref(), config.credentials.as_deref());
+    hangup::reload("--acls", acls, || {
+        let file = acl::read(acls)?;
+        // A name must be reserved before it has any rights.
+        master.pki.keystore.reload_reserved_names(config)?;
+        server.acls.set_file(file);
+        anyhow::Ok(())
+    });
+    let reload_passwords = || server.authenticator.passwords.reload(credentials);
+    hangup::reload("--credentials", credentials, reload_passwords);
+    let rate_limits = config.admission.rate_limits.as_deref();
+    let reload_rate_limits = || server.admission.reload_rate_limits(config);
+    hangup::reload("--rate-limits", rate_limits, reload_rate_limits);
+}
