@@ -1,131 +1,160 @@
-//! Applies the ACL file to the objects of an agent: containers, sandboxes and tasks (Mesos:
-//! docs/authorization.md, src/authorizer/local/authorizer.cpp).
+//! The ACLs of an agent: its file, the owners of its executors, and what a reader may see of its
+//! state (Mesos: docs/authorization.md, src/authorizer/local/authorizer.cpp).
 
-use caprock_agent_core::view::{AgentView, ExecutorView, FrameworkView};
-use caprock_auth::acl::{Action as List, Common};
-use serde::Deserialize;
+use std::sync::{Mutex, PoisonError};
 
-/// The ACLs of an agent. If no ACLs are configured, everything is allowed.
-#[derive(Debug, Default, Deserialize)]
-#[serde(transparent)]
-pub struct Acls {
-    pub common: Common,
-}
+use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView, FrameworkView, TaskView};
+use caprock_auth::acl::{self, Action, BadAcls, Common, Owner};
+use caprock_auth::containers::{self, ContainerUse, Holder, Verb};
+use caprock_model::team;
+use caprock_proto::mesos::v1::{ContainerId, FrameworkInfo, Operation, Resource};
 
-/// What can be done with a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
-    Launch,
-    LaunchSession,
-    Kill,
-    Wait,
-    Remove,
-    AttachInput,
-    AttachOutput,
-    View,
-}
-
-impl Action {
-    fn of_nested(self) -> List {
-        match self {
-            Self::Launch => List::LaunchNestedUnderParent,
-            Self::LaunchSession => List::LaunchSessionsUnderParent,
-            Self::Kill => List::KillNestedContainers,
-            Self::Wait => List::WaitNestedContainers,
-            Self::Remove => List::RemoveNestedContainers,
-            Self::AttachInput => List::AttachContainersInput,
-            Self::AttachOutput => List::AttachContainersOutput,
-            Self::View => List::ViewContainers,
-        }
-    }
-
-    fn of_standalone(self) -> List {
-        match self {
-            Self::Launch | Self::LaunchSession => List::LaunchStandaloneContainers,
-            Self::Kill => List::KillStandaloneContainers,
-            Self::Wait => List::WaitStandaloneContainers,
-            Self::Remove => List::RemoveStandaloneContainers,
-            Self::AttachInput => List::AttachContainersInput,
-            Self::AttachOutput => List::AttachContainersOutput,
-            Self::View => List::ViewStandaloneContainers,
-        }
-    }
-}
-
-/// The owner of a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Owner<'a> {
-    /// The container is an executor of this user, or is nested in one.
-    Executor(&'a str),
-    /// The container belongs to no executor.
-    Standalone,
-}
+/// The file of `--acls`. Without one, everything is allowed.
+#[derive(Debug)]
+pub struct Acls(Mutex<Common>);
 
 impl Acls {
-    /// Returns whether this principal may read the sandbox of a user, or of an unknown user.
-    pub fn may_access_sandbox(&self, principal: Option<&str>, user: Option<&str>) -> bool {
-        self.common.allows(List::AccessSandboxes, principal, user)
+    pub fn read(flag: Option<&str>) -> Result<Self, BadAcls> {
+        acl::read(flag).map(Mutex::new).map(Self)
     }
 
-    /// Returns whether this principal may do this with a container. `command_user` is the user that
-    /// the command of a launch names.
-    pub fn may(
-        &self,
-        principal: Option<&str>,
-        action: Action,
-        owner: Owner<'_>,
-        command_user: Option<&str>,
-    ) -> bool {
-        let allows = |list, user| self.common.allows(list, principal, user);
-        let Owner::Executor(user) = owner else {
-            return allows(action.of_standalone(), command_user);
-        };
-        let as_user = match action {
-            Action::Launch => List::LaunchNestedAsUser,
-            Action::LaunchSession => List::LaunchSessionsAsUser,
-            _ => return allows(action.of_nested(), Some(user)),
-        };
-        allows(as_user, command_user.or(Some(user))) && allows(action.of_nested(), Some(user))
+    /// Replaces the rules, unless the file is invalid.
+    pub fn reload(&self, flag: Option<&str>) -> Result<(), BadAcls> {
+        let file = acl::read(flag)?;
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = file;
+        Ok(())
     }
 
-    /// Returns a copy without the frameworks and tasks that are hidden from this principal.
-    pub fn without_hidden(&self, principal: Option<&str>, view: &AgentView) -> AgentView {
-        let mut seen = view.clone();
-        if self.common.hides_nothing() {
-            return seen;
+    /// Returns the current rules, without any teams.
+    pub fn file(&self) -> Common {
+        let file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        file.clone()
+    }
+}
+
+/// Returns the holder of a container. The containerizer also finds a pod's task by its own ID
+/// alone, so every executor counts that any of the IDs belongs to.
+pub fn holder_of(view: &AgentView, container: Option<&ContainerId>) -> Holder {
+    let ids = container.map(containers::lineage).unwrap_or_default();
+    let is_named = |task: &&TaskView| {
+        let own = task.container.as_ref();
+        own.is_some_and(|own| ids.contains(&own.as_str()))
+    };
+    let mut holder = Holder::default();
+    for run in view.runs() {
+        let named: Vec<&TaskView> = run.tasks().filter(is_named).collect();
+        if named.is_empty() && !ids.contains(&run.container.as_str()) {
+            continue;
         }
-        for_frameworks(&mut seen, |framework| {
-            let user = framework.info.user.clone();
-            for run in runs_of(framework).into_iter().flatten() {
+        let Some(owner) = &run.owner else {
+            return Holder::default();
+        };
+        holder.owners.insert(owner.clone());
+        if run.kind == ExecutorKind::Pods {
+            let tasks = run.tasks().filter(|it| named.is_empty() || is_named(it));
+            let users = tasks.filter_map(|task| task.user.clone());
+            holder.task_users.extend(users);
+        }
+    }
+    // A client chooses the IDs below the first, so only the first proves that there is an executor.
+    let is_root = |run: &ExecutorView| ids.first() == Some(&run.container.as_str());
+    match (view.runs().any(is_root), holder.owners.is_empty()) {
+        (true, _) => holder,
+        (false, is_standalone) => Holder {
+            is_standalone,
+            ..Holder::default()
+        },
+    }
+}
+
+/// Decides what one reader sees.
+#[derive(Debug)]
+pub struct Viewer<'a> {
+    pub rules: Common,
+    pub principal: Option<&'a str>,
+}
+
+impl Viewer<'_> {
+    /// Returns a copy without the frameworks and tasks that are hidden.
+    pub fn without_hidden(&self, view: &AgentView) -> AgentView {
+        let mut seen = view.clone();
+        if !self.rules.hides_nothing() {
+            for_frameworks(&mut seen, |framework| self.filter_framework(framework));
+        }
+        seen
+    }
+
+    /// Returns whether the framework is shown. The job runner is shown to a team with its jobs.
+    fn filter_framework(&self, framework: &mut FrameworkView) -> bool {
+        let info = framework.info.clone();
+        let sees = |team: Option<&str>| {
+            let user = &info.user;
+            (self.rules).may_view_framework(self.principal, Owner { team, user })
+        };
+        let mut is_shown = sees(team::of_framework(&info));
+        for runs in runs_of(framework) {
+            runs.retain(|run| sees(run.owner.as_ref().and_then(|it| it.team.as_deref())));
+            is_shown |= !runs.is_empty();
+            for run in runs {
                 for tasks in [
                     &mut run.queued_tasks,
                     &mut run.launched_tasks,
                     &mut run.terminated_tasks,
                     &mut run.completed_tasks,
                 ] {
-                    tasks.retain(|task| {
-                        let user = task.user.as_ref().unwrap_or(&user);
-                        self.common.may_view_task(principal, user)
-                    });
+                    tasks.retain(|task| self.sees_task(&info, task));
                 }
             }
-            self.common.may_view_framework(principal, &user)
-        });
-        seen
+        }
+        is_shown
     }
 
-    /// Removes the executors that are hidden from this principal, and their tasks.
-    pub fn hide_executors(&self, principal: Option<&str>, seen: &mut AgentView) {
+    fn sees_task(&self, framework: &FrameworkInfo, task: &TaskView) -> bool {
+        let team = team::of_task(framework, task.info.labels.as_ref());
+        let user = task.user.as_ref().unwrap_or(&framework.user);
+        (self.rules).may_view_task(self.principal, Owner { team, user })
+    }
+
+    /// Removes the executors that are hidden, and their tasks.
+    pub fn hide_executors(&self, seen: &mut AgentView) {
         for_frameworks(seen, |framework| {
-            let user = framework.info.user.clone();
             for runs in runs_of(framework) {
-                runs.retain(|run| {
-                    let user = own_user(run).unwrap_or(&user);
-                    self.common.may_view_executor(principal, user)
-                });
+                runs.retain(|run| self.may(Action::ViewExecutors, run));
             }
             true
         });
+    }
+
+    /// Returns whether an action is allowed on an executor.
+    pub fn may(&self, action: Action, run: &ExecutorView) -> bool {
+        match run.owner.as_ref().map(containers::owner_of) {
+            Some(owner) => self.rules.allows_on(action, self.principal, owner),
+            None => self.rules.allows_all(action, self.principal),
+        }
+    }
+
+    pub fn sees_container(&self, view: &AgentView, container: &ContainerId) -> bool {
+        let usage = ContainerUse::new(Verb::View, Some(container));
+        let holder = holder_of(view, Some(container));
+        usage.check(&self.rules, self.principal, &holder).is_ok()
+    }
+
+    /// Returns whether a resource is unreserved, or reserved for a role that is shown.
+    pub fn sees_resource(&self, resource: &Resource) -> bool {
+        let last = resource.reservations.last();
+        let role = last.map_or_else(|| resource.role(), |last| last.role());
+        role == "*" || self.rules.may_view_role(self.principal, role)
+    }
+
+    pub fn sees_operation(&self, operation: &Operation) -> bool {
+        let info = &operation.info;
+        (info.reserve.iter().flat_map(|it| &it.resources))
+            .chain(info.unreserve.iter().flat_map(|it| &it.resources))
+            .chain(info.create.iter().flat_map(|it| &it.volumes))
+            .chain(info.destroy.iter().flat_map(|it| &it.volumes))
+            .chain(info.grow_volume.iter().map(|it| &it.volume))
+            .chain(info.shrink_volume.iter().map(|it| &it.volume))
+            .all(|resource| self.sees_resource(resource))
     }
 }
 
@@ -136,47 +165,4 @@ fn for_frameworks(view: &mut AgentView, keeps: impl Fn(&mut FrameworkView) -> bo
 
 fn runs_of(framework: &mut FrameworkView) -> [&mut Vec<ExecutorView>; 2] {
     [&mut framework.executors, &mut framework.completed_executors]
-}
-
-fn own_user(run: &ExecutorView) -> Option<&String> {
-    run.info.command.as_ref()?.user.as_ref()
-}
-
-/// Returns the user that an executor runs as.
-pub fn user_of<'a>(view: &'a AgentView, run: &'a ExecutorView) -> Option<&'a str> {
-    let mut frameworks = view.frameworks.iter().chain(&view.completed_frameworks);
-    let framework = frameworks.find(|framework| framework.id == run.framework_id);
-    let user = own_user(run).or_else(|| Some(&framework?.info.user));
-    user.map(String::as_str)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn launch_is_authorized_for_the_parent_user_and_the_command_user() {
-        let acls: Acls = serde_json::from_str(
-            r#"{"launch_nested_containers_as_user": [
-                {"principals": {"type": "ANY"}, "users": {"values": ["web", "db"]}},
-                {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}],
-               "launch_nested_containers_under_parent_with_user": [
-                {"principals": {"values": ["alice"]}, "users": {"values": ["web"]}},
-                {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}],
-               "kill_standalone_containers": [
-                {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#,
-        )
-        .unwrap();
-        let alice = Some("alice");
-        let launch = |who, above, own| acls.may(who, Action::Launch, Owner::Executor(above), own);
-        assert!(launch(alice, "web", None));
-        assert!(launch(alice, "web", Some("db")));
-        assert!(!launch(alice, "web", Some("root")));
-        assert!(!launch(alice, "db", None));
-        assert!(!launch(Some("bob"), "web", None));
-        assert!(!launch(None, "web", None));
-        assert!(acls.may(alice, Action::Kill, Owner::Executor("web"), None));
-        assert!(!acls.may(alice, Action::Kill, Owner::Standalone, None));
-        assert!(acls.may(alice, Action::Launch, Owner::Standalone, Some("root")));
-    }
 }

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
-use caprock_auth::credentials::{self, Credentials};
+use caprock_auth::credentials::{self, Passwords};
 use caprock_auth::policy::{self, Flag, Realm};
 use caprock_auth::token::{Claims, Key};
 use caprock_http::Reply;
@@ -64,7 +64,7 @@ impl ExecutorClaims {
 /// Authenticates the sender of a request.
 #[derive(Debug, Default)]
 pub struct Authenticator {
-    credentials: Credentials,
+    pub passwords: Passwords,
     enabled: Vec<Flag>,
     executors: Option<Key>,
 }
@@ -73,7 +73,7 @@ impl Authenticator {
     /// Reads the files that the settings name.
     pub fn new(config: &AgentConfig) -> anyhow::Result<Self> {
         let on = config.authenticate_http_readonly || config.authenticate_http_readwrite;
-        let credentials = Credentials::read(config.http_credentials.as_deref(), on)
+        let passwords = Passwords::read(config.http_credentials.as_deref(), on)
             .context("--http-credentials")?;
         let key = config.jwt_secret_key.as_deref();
         let key = key.map(|value| source::read_bytes(value).map(|key| Key::new(&key)));
@@ -90,7 +90,7 @@ impl Authenticator {
         let enabled = flags.into_iter();
         let enabled = enabled.filter_map(|(flag, is_set)| is_set.then_some(flag));
         Ok(Self {
-            credentials,
+            passwords,
             enabled: enabled.collect(),
             executors: key.filter(|_| config.authenticate_http_executors),
         })
@@ -140,7 +140,7 @@ impl Authenticator {
             let challenge = format!("Bearer realm=\"{name}\"{invalid}");
             return Err(Box::new(credentials::unauthorized(&challenge)));
         }
-        let proved = self.credentials.principal(headers);
+        let proved = self.passwords.current().principal(headers);
         match proved.or_else(|| peer?.principal()) {
             Some(principal) => Ok(Caller::Operator(Some(principal))),
             None => {
@@ -197,8 +197,9 @@ mod tests {
 
     #[test]
     fn operators_authenticate_with_their_password() {
+        let list = r#"[{"principal": "alice", "secret": "wonder"}]"#;
         let authenticator = Authenticator {
-            credentials: Credentials::parse("alice wonder").unwrap(),
+            passwords: Passwords::read(Some(list), true).unwrap(),
             enabled: vec![Flag::ReadOnly],
             ..Authenticator::default()
         };

@@ -10,6 +10,7 @@ pub mod rlimit;
 pub mod run_dir;
 pub mod sandbox;
 pub mod signal;
+pub mod stored_owner;
 #[cfg(test)]
 pub mod test_support;
 pub mod watch;

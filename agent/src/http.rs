@@ -3,6 +3,7 @@
 //! Reading order: `table`, `route`, `executor`, `operator`, then the `legacy` readers.
 
 mod access;
+mod audit;
 mod byte_range;
 mod clusterd;
 mod container_metrics;
@@ -15,6 +16,7 @@ mod nested;
 mod on_behalf;
 mod operator;
 mod output;
+mod permission;
 mod route;
 mod sandbox_file;
 mod session;
@@ -27,13 +29,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use caprock_agent_core::view::AgentView;
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::{Reply, reply};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 
-use crate::acl::Acls;
-use crate::auth::{Authenticator, Caller};
+use crate::auth::Caller;
 use crate::config::AgentConfig;
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
+pub use audit::Audit;
+pub use permission::{Guard, Permission};
 
 /// A response that ends the handling of a request early.
 type Refusal = Box<Reply>;
@@ -48,19 +51,19 @@ pub struct Context {
     pub config: Arc<AgentConfig>,
     /// The advertised host and port.
     pub address: String,
-    pub authenticator: Arc<Authenticator>,
-    pub acls: Arc<Acls>,
+    pub guard: Arc<Guard>,
+    pub audit: Arc<Audit>,
     pub tls: caprock_tls::Tls,
-    /// The caller's principal; `None` for executors and without authentication.
-    pub principal: Option<String>,
+    /// What the caller may do.
+    pub permission: Arc<Permission>,
     pub logging_level: Arc<LoggingLevel>,
 }
 
 impl Context {
     /// Returns the context for a request from this caller.
-    fn of(&self, caller: &Caller) -> Self {
+    fn of(&self, caller: &Caller, headers: &HeaderMap) -> Self {
         Self {
-            principal: caller.principal().map(str::to_owned),
+            permission: Permission::new(&self.guard, caller.principal(), headers),
             ..self.clone()
         }
     }

@@ -11,9 +11,9 @@
 //!
 //! Reading order: [`node`] assembles the agent; `driver`, `inbox`, `timers`, `links` and
 //! `connections` are the event loop; `checkpoint_store` and `disk_reserve` persist state;
-//! `master_link` and `http` (with `auth` and `acl`) are the network interfaces; `containerizer`
-//! with [`launcher`], `container`, `fetcher`, `secrets` and `checks` runs the tasks; `monitor`
-//! measures the machine.
+//! `master_link` and `http` (with `auth`, `acl` and `access_link`) are the network interfaces;
+//! `containerizer` with [`launcher`], `container`, `fetcher`, `secrets` and `checks` runs the
+//! tasks; `monitor` measures the machine.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.
@@ -21,6 +21,7 @@
 // The comments of flags are also their help text, where markup would be printed.
 #![allow(rustdoc::bare_urls)]
 
+mod access_link;
 mod acl;
 mod address;
 mod auth;

@@ -9,18 +9,19 @@ use anyhow::{Context, anyhow, bail};
 use caprock_agent_core::config::Config as CoreConfig;
 use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
-use caprock_auth::acl;
 use caprock_http::server;
 use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
 use caprock_pki::{Applicant, CertificateDir, Keeper, MasterList};
-use caprock_process::{open_files, supervise, version};
+use caprock_process::{hangup, open_files, supervise, version};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::Role;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::access_link::AccessLink;
+use crate::acl::Acls;
 use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::{AgentConfig, Launcher};
@@ -29,7 +30,7 @@ use crate::containerizer::tools::Tools;
 use crate::containerizer::{CollectionPolicy, Containerizer, Settings, environment};
 use crate::driver::{Driver, Ended};
 use crate::helpers::Helpers;
-use crate::http::Context as HttpContext;
+use crate::http::{Audit, Context as HttpContext, Guard, Permission};
 use crate::inbox::Inbox;
 use crate::monitor::{self, Monitor};
 use crate::secrets::Resolver;
@@ -90,7 +91,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
 
     let authenticator = Authenticator::new(&config)?;
     authenticator.warn_if_open(config.listen);
-    let acls = acl::read(config.acls.as_deref())?;
+    let acls = Acls::read(config.acls.as_deref())?;
 
     let (inbox, messages) = Inbox::new();
     let tls = config.tls.start()?;
@@ -102,6 +103,17 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         .with_context(|| format!("cannot use {}", config.work_dir.display()))?;
     let recovered = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
+    let link = Arc::new(AccessLink::new(
+        known_masters.clone(),
+        tls.link(Role::Master),
+    ));
+    let (audit, delivery) = Audit::new(Arc::clone(&link), inbox.clone());
+    tasks.spawn(supervise::essential("audit records", delivery));
+    let guard = Arc::new(Guard {
+        authenticator,
+        acls,
+        link,
+    });
     let http = HttpContext {
         tls: tls.clone(),
         inbox: inbox.clone(),
@@ -109,9 +121,9 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         recovered: Arc::clone(&recovered),
         config: Arc::new(config.clone()),
         address: advertised.clone(),
-        authenticator: Arc::new(authenticator),
-        acls: Arc::new(acls),
-        principal: None,
+        permission: Permission::new(&guard, None, &http::HeaderMap::new()),
+        guard,
+        audit: Arc::new(audit),
         logging_level: Arc::default(),
     };
     let cors = config.cors_allow_origin.clone().unwrap_or_default();
@@ -176,6 +188,13 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
             match signals.next().await {
                 Signal::Stop => forward.stop().await,
                 Signal::Retire => forward.input(Input::Retire).await,
+                Signal::Reload => {
+                    let http = http.clone();
+                    let reloading = tokio::task::spawn_blocking(move || reload(&http));
+                    if let Err(error) = reloading.await {
+                        tracing::error!(%error, "cannot reload the files");
+                    }
+                }
             }
         }
     }));
@@ -193,6 +212,15 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         Ok(Ended::Exit(Some(error))) => bail!(error),
         Err(_) => bail!("the driver panicked"),
     }
+}
+
+/// Reads the ACLs and the credentials again. Each file is applied or rejected on its own.
+fn reload(HttpContext { config, guard, .. }: &HttpContext) {
+    tracing::info!("received SIGHUP; reloading files");
+    let (acls, credentials) = (config.acls.as_deref(), config.http_credentials.as_deref());
+    hangup::reload("--acls", acls, || guard.acls.reload(acls));
+    let reload_passwords = || guard.authenticator.passwords.reload(credentials);
+    hangup::reload("--http-credentials", credentials, reload_passwords);
 }
 
 /// Sets up the certificate with which the agent authenticates.

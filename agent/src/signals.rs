@@ -1,15 +1,18 @@
 //! The signals that an operator sends to an agent.
 
 use anyhow::Context;
+use caprock_process::hangup::{Hangup, Hangups};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
 /// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM or SIGINT: exit and leave the executors running.
+    /// SIGTERM, SIGINT or a closed terminal: exit and leave the executors running.
     Stop,
     /// SIGUSR1: kill the executors, unregister, stop.
     Retire,
+    /// SIGHUP: read the ACLs and the credentials again.
+    Reload,
 }
 
 /// The signals that have arrived.
@@ -18,6 +21,7 @@ pub struct Signals {
     terminate: Stream,
     interrupt: Stream,
     retire: Stream,
+    hangups: Hangups,
 }
 
 impl Signals {
@@ -29,14 +33,18 @@ impl Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
             retire: listen(SignalKind::user_defined1())?,
+            hangups: Hangups::listen().context("cannot install signal handlers")?,
         })
     }
 
-    /// Waits for SIGTERM or SIGINT. SIGUSR1 stays pending for `next`.
+    /// Waits for [`Signal::Stop`], before the agent has read the files that it can reload. SIGUSR1
+    /// stays pending for `next`.
     pub async fn stop_requested(&mut self) {
+        let terminal_closed = async { while self.hangups.next().await == Hangup::Reload {} };
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
+            () = terminal_closed => {}
         }
     }
 
@@ -46,6 +54,10 @@ impl Signals {
             _ = self.terminate.recv() => Signal::Stop,
             _ = self.interrupt.recv() => Signal::Stop,
             _ = self.retire.recv() => Signal::Retire,
+            hangup = self.hangups.next() => match hangup {
+                Hangup::Reload => Signal::Reload,
+                Hangup::TerminalClosed => Signal::Stop,
+            },
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use caprock_agent_core::LaunchSpec;
 use caprock_model::ContainerId;
+use caprock_model::owner::RunOwner;
 
 use super::account::Account;
 
@@ -19,6 +20,8 @@ pub struct Sandbox {
     pub path: PathBuf,
     /// A symbolic link to the sandbox, such as `latest`.
     link: Option<Link>,
+    /// The owner to store with the sandbox of an executor.
+    owner: Option<RunOwner>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +33,8 @@ struct Link {
 impl Sandbox {
     /// Creates a sandbox without a link.
     pub fn at(path: PathBuf) -> Self {
-        Self { path, link: None }
+        let (link, owner) = (None, None);
+        Self { path, link, owner }
     }
 
     /// Returns the sandbox of an executor, a command task or a pod. IDs become path components, so
@@ -47,6 +51,7 @@ impl Sandbox {
         Ok(Self {
             path: runs.join(name),
             link: Some(latest),
+            owner: spec.owner.clone(),
         })
     }
 
@@ -62,12 +67,16 @@ impl Sandbox {
         Ok(Self {
             path: pod.join("containers").join(name),
             link: link.transpose()?,
+            owner: None,
         })
     }
 
     /// Creates the directory and its link, owned by the account if there is one.
     pub fn create(&self, account: Option<&Account>) -> io::Result<()> {
         make_owned(&self.path, account)?;
+        if let Some(owner) = &self.owner {
+            super::stored_owner::write(&self.path, owner);
+        }
         let Some(link) = &self.link else {
             return Ok(());
         };

@@ -6,6 +6,7 @@ use caprock_proto::mesos::v1::CommandInfo;
 /// Builds the launch of a custom executor that does nothing, in a container of this name.
 pub fn launch_spec(container: &str) -> LaunchSpec {
     LaunchSpec {
+        owner: None,
         container: container.into(),
         framework_id: "F0".into(),
         executor_id: "e1".into(),

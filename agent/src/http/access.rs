@@ -1,36 +1,33 @@
 //! Applies the access table to the requests of an agent. An executor may only use the containers
-//! nested in its own. Operators are subject to `--acls` (Mesos: docs/authorization.md).
+//! nested in its own. Operators are subject to `--acls` and to their teams (Mesos:
+//! docs/authorization.md).
 
-use caprock_agent_core::view::{AgentView, ExecutorView};
-use caprock_auth::policy::{self, Route};
+use caprock_auth::acl::Action;
+use caprock_auth::containers::{ContainerUse, Holder, Verb};
+use caprock_auth::policy::{self, Acl, Route, Rule};
 use caprock_http::reply;
+use caprock_model::owner::RunOwner;
+use caprock_proto::mesos::v1::ContainerId;
 use caprock_proto::mesos::v1::agent::Call;
-use caprock_proto::mesos::v1::agent::call::Type;
-use caprock_proto::mesos::v1::{CommandInfo, ContainerId};
 use caprock_tls::{Mode, Peer};
 use http::{Extensions, HeaderMap, StatusCode};
 
 use super::table::{CALLS, Endpoint};
 use super::{Context, Refusal, nested};
-use crate::acl::{self, Action, Owner};
+use crate::acl;
 use crate::auth::{Caller, ExecutorClaims};
 
-/// The container that a call acts on.
-struct ContainerUse<'a> {
-    action: Action,
-    container: &'a ContainerId,
-    /// The command that the call launches.
-    command: Option<&'a CommandInfo>,
-}
+const OUTSIDE_OF_EXECUTOR: &str = "an executor's token only allows the executor API, and calls for \
+    the containers that are nested in its own; authenticate as an operator";
 
-/// Applies the rule of a route, and returns the caller.
-pub fn check_route(
+/// Applies the rule of a route. Returns the caller, and the context with its permissions.
+pub async fn check_route(
     context: &Context,
     route: &Route<Endpoint>,
     headers: &HeaderMap,
     extensions: &Extensions,
-) -> Result<Caller, Refusal> {
-    let (rule, authenticator) = (route.rule, &context.authenticator);
+) -> Result<(Caller, Context), Refusal> {
+    let (rule, authenticator) = (route.rule, &context.guard.authenticator);
     rule.check_origin(extensions)?;
     let caller = authenticator.authenticate(rule.realm, headers, extensions)?;
     check_transport(extensions.get::<Peer>(), route.endpoint, &caller)?;
@@ -38,9 +35,22 @@ pub fn check_route(
         route.endpoint,
         Endpoint::ExecutorApi | Endpoint::OperatorApi
     );
-    allow(is_api || matches!(caller, Caller::Operator(_)))?;
-    rule.authorize(&context.acls.common, caller.principal(), route.path)?;
-    Ok(caller)
+    allow_executor(is_api || matches!(caller, Caller::Operator(_)))?;
+    let context = context.of(&caller, headers);
+    check_rule(&context, rule, route.path).await?;
+    Ok((caller, context))
+}
+
+/// Applies the part of a rule that does not depend on the request's objects.
+pub async fn check_rule(context: &Context, rule: Rule, path: &str) -> Result<(), Refusal> {
+    let is_open_to_members = match rule.acl {
+        Acl::Require(action) => action.needed_in_team().is_some(),
+        _ => true,
+    };
+    let required = context.permission.require(is_open_to_members, |acls, who| {
+        Ok(rule.authorize(acls, who, path)?)
+    });
+    required.await
 }
 
 /// Checks the transport of a request. With `--tls require`, only executors may use plaintext: from
@@ -59,29 +69,28 @@ fn check_transport(peer: Option<&Peer>, to: Endpoint, caller: &Caller) -> Result
     Err(reply::text(StatusCode::FORBIDDEN, refused).into())
 }
 
-/// Applies the rule of a call of the operator API. Returns the context with the caller's principal.
+/// Applies the rule of a call of the operator API. Returns the caller, and the context with its
+/// permissions.
 pub async fn check_call(
     context: &Context,
     call: &Call,
     headers: &HeaderMap,
     extensions: &Extensions,
-) -> Result<Context, Refusal> {
+) -> Result<(Caller, Context), Refusal> {
     let name = call.r#type().as_str_name();
-    let (rule, authenticator) = (policy::rule_of_call(CALLS, name)?, &context.authenticator);
+    let rule = policy::rule_of_call(CALLS, name)?;
     rule.check_origin(extensions)?;
-    let caller = authenticator.authenticate(rule.realm, headers, extensions)?;
-    let context = context.of(&caller);
-    let usage = use_of(call);
+    let caller = (context.guard.authenticator).authenticate(rule.realm, headers, extensions)?;
+    let (context, usage) = (context.of(&caller, headers), ContainerUse::of(call));
     if let Caller::Executor(claims) = &caller {
-        check_executor(claims, usage.map(|usage| usage.container))?;
-        return Ok(context);
+        check_executor(claims, usage.and_then(|usage| usage.container))?;
+        return Ok((caller, context));
     }
-    rule.authorize(&context.acls.common, caller.principal(), name)?;
+    check_rule(&context, rule, name).await?;
     if let Some(usage) = usage {
-        let view = context.view().await?;
-        allow(is_allowed(&context, &view, &usage))?;
+        check_use(&context, usage).await?;
     }
-    Ok(context)
+    Ok((caller, context))
 }
 
 /// Authorizes the first record of ATTACH_CONTAINER_INPUT.
@@ -92,124 +101,44 @@ pub async fn check_input(
 ) -> Result<(), Refusal> {
     match (caller, container) {
         (Caller::Executor(claims), _) => check_executor(claims, container),
-        (Caller::Operator(_), Some(container)) => {
-            let view = context.view().await?;
-            let usage = ContainerUse {
-                action: Action::AttachInput,
-                container,
-                command: None,
-            };
-            allow(is_allowed(context, &view, &usage))
+        (Caller::Operator(_), Some(_)) => {
+            check_use(context, ContainerUse::new(Verb::AttachInput, container)).await
         }
         (Caller::Operator(_), None) => Ok(()),
     }
 }
 
-/// Returns whether a container may be shown.
-pub fn shows(context: &Context, view: &AgentView, container: &ContainerId) -> bool {
-    let usage = ContainerUse {
-        action: Action::View,
-        container,
-        command: None,
-    };
-    is_allowed(context, view, &usage)
-}
-
-/// Authorizes reading the sandbox of an executor, which the agent may no longer know.
-pub fn check_sandbox(
-    context: &Context,
-    view: &AgentView,
-    run: Option<&ExecutorView>,
-) -> Result<(), Refusal> {
-    let user = run.and_then(|run| acl::user_of(view, run));
-    let principal = context.principal.as_deref();
-    allow(context.acls.may_access_sandbox(principal, user))
-}
-
-fn is_allowed(context: &Context, view: &AgentView, usage: &ContainerUse<'_>) -> bool {
-    let mut top = usage.container;
-    while let Some(above) = &top.parent {
-        top = above;
+/// Authorizes reading a sandbox, whose owner may be unknown.
+pub async fn check_sandbox(context: &Context, owner: Option<RunOwner>) -> Result<(), Refusal> {
+    let (permission, holder) = (&context.permission, Holder::from_iter(owner.clone()));
+    let required = permission.require(owner.is_some(), |acls, who| {
+        holder.check(acls, Action::AccessSandboxes, who)
+    });
+    required.await?;
+    if let Some(owner) = owner {
+        permission.sandbox_owner.get_or_init(|| owner);
     }
-    let run = view.executor_of(&top.value.as_str().into());
-    let user = run.and_then(|run| acl::user_of(view, run));
-    let owner = user.map_or(Owner::Standalone, Owner::Executor);
-    let command_user = usage.command.and_then(|command| command.user.as_deref());
-    let principal = context.principal.as_deref();
-    context
-        .acls
-        .may(principal, usage.action, owner, command_user)
+    Ok(())
 }
 
-/// Reads only the field of the call's type, because a call may also carry the fields of others.
-fn use_of(call: &Call) -> Option<ContainerUse<'_>> {
-    let (action, container, command) = match call.r#type() {
-        Type::LaunchContainer => {
-            let of = call.launch_container.as_ref()?;
-            (Action::Launch, &of.container_id, of.command.as_ref())
-        }
-        Type::LaunchNestedContainer => {
-            let of = call.launch_nested_container.as_ref()?;
-            (Action::Launch, &of.container_id, of.command.as_ref())
-        }
-        Type::LaunchNestedContainerSession => {
-            let of = call.launch_nested_container_session.as_ref()?;
-            (Action::LaunchSession, &of.container_id, of.command.as_ref())
-        }
-        Type::WaitContainer => {
-            let of = call.wait_container.as_ref()?;
-            (Action::Wait, &of.container_id, None)
-        }
-        Type::WaitNestedContainer => {
-            let of = call.wait_nested_container.as_ref()?;
-            (Action::Wait, &of.container_id, None)
-        }
-        Type::KillContainer => {
-            let of = call.kill_container.as_ref()?;
-            (Action::Kill, &of.container_id, None)
-        }
-        // Setting too low a limit kills the container.
-        Type::UpdateContainerMemoryLimit => {
-            let of = call.update_container_memory_limit.as_ref()?;
-            (Action::Kill, &of.container_id, None)
-        }
-        Type::KillNestedContainer => {
-            let of = call.kill_nested_container.as_ref()?;
-            (Action::Kill, &of.container_id, None)
-        }
-        Type::RemoveContainer => {
-            let of = call.remove_container.as_ref()?;
-            (Action::Remove, &of.container_id, None)
-        }
-        Type::RemoveNestedContainer => {
-            let of = call.remove_nested_container.as_ref()?;
-            (Action::Remove, &of.container_id, None)
-        }
-        Type::AttachContainerOutput => {
-            let of = call.attach_container_output.as_ref()?;
-            (Action::AttachOutput, &of.container_id, None)
-        }
-        _ => return None,
-    };
-    Some(ContainerUse {
-        action,
-        container,
-        command,
-    })
+async fn check_use(context: &Context, usage: ContainerUse<'_>) -> Result<(), Refusal> {
+    let holder = acl::holder_of(&*context.view().await?, usage.container);
+    let (permission, has_owner) = (&context.permission, !holder.owners.is_empty());
+    let required = permission.require(has_owner, |acls, who| usage.check(acls, who, &holder));
+    required.await
 }
 
 /// Checks that an executor acts only on its own nested containers (Mesos: src/slave/slave.cpp, the
 /// implicit authorization of executors).
 fn check_executor(claims: &ExecutorClaims, container: Option<&ContainerId>) -> Result<(), Refusal> {
     let path = container.map(nested::path_of).transpose()?;
-    allow(path.is_some_and(|path| path.len() > 1 && path[0] == claims.container))
+    allow_executor(path.is_some_and(|path| path.len() > 1 && path[0] == claims.container))
 }
 
-/// Responds with 403 unless the action is allowed.
-pub fn allow(allowed: bool) -> Result<(), Refusal> {
+fn allow_executor(allowed: bool) -> Result<(), Refusal> {
     match allowed {
         true => Ok(()),
-        false => Err(reply::empty(StatusCode::FORBIDDEN).into()),
+        false => Err(reply::text(StatusCode::FORBIDDEN, OUTSIDE_OF_EXECUTOR).into()),
     }
 }
 
@@ -234,7 +163,7 @@ mod tests {
                     {{"value":"n","parent":{{"value":"own"}}}}}}}}"#
             );
             let call = Call::from_json(call.as_bytes()).unwrap();
-            check_executor(&claims, use_of(&call).map(|usage| usage.container))
+            check_executor(&claims, ContainerUse::of(&call).and_then(|it| it.container))
         };
         assert!(judge("own").is_ok());
         assert_eq!(judge("other").unwrap_err().status(), StatusCode::FORBIDDEN);

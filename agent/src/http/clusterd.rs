@@ -1,5 +1,7 @@
 //! The calls that clusterd, a fork of Mesos, has added to the agent's API.
 
+use caprock_auth::acl::Action;
+use caprock_auth::policy::{Acl, Realm, Rule};
 use caprock_http::{Reply, reply};
 use caprock_process::log_tail;
 use caprock_proto::mesos::v1::agent::call::read_log::Source;
@@ -19,12 +21,9 @@ pub async fn read_log(
 ) -> Result<response::ReadLog, Refusal> {
     match (wanted.source(), &wanted.container_id) {
         (Source::Agent, _) => {
-            access::allow(
-                context
-                    .acls
-                    .common
-                    .may_read_log(context.principal.as_deref()),
-            )?;
+            let acl = Acl::Require(Action::AccessMesosLogs);
+            let realm = Realm::Query;
+            access::check_rule(context, Rule { realm, acl }, "").await?;
             let (size, data) = log_tail::read(wanted.stdout_offset(), wanted.length);
             Ok(response::ReadLog {
                 stdout: Some(response::ReadFile { size, data }),

@@ -1,6 +1,7 @@
 //! Per-container usage metrics for Prometheus.
 
 use caprock_agent_core::view::AgentView;
+use caprock_auth::acl::Action::ViewContainers;
 use caprock_cgroups::Usage;
 use caprock_process::metrics::{Family, Values};
 
@@ -95,10 +96,16 @@ static GAUGES: [Metric; 7] = [
     ),
 ];
 
-/// Returns the counters and gauges of the running containers.
+/// Returns the counters and gauges of the running containers that the caller may see.
 pub async fn of(context: &Context, view: &AgentView) -> (Values, Values) {
     let (mut counters, mut gauges) = (Values::default(), Values::default());
+    // The agent's other metrics matter most while the masters are unreachable.
+    let viewer = context.permission.viewer(&[ViewContainers]).await;
+    let viewer = viewer.unwrap_or_else(|_| context.permission.viewer_without_teams());
     for executor in containers::running(view) {
+        if !viewer.may(ViewContainers, executor) {
+            continue;
+        }
         let Some(usage) = containers::measure(context, executor).await else {
             continue;
         };

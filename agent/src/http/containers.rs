@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_agent_core::view::{AgentView, ExecutorState, ExecutorView};
+use caprock_auth::acl::Action::ViewContainers;
 use caprock_cgroups::Usage;
 use caprock_http::{Reply, reply};
 use caprock_model::ContainerId;
@@ -16,7 +17,7 @@ use http::HeaderMap;
 use serde_json::{Value, json};
 
 use super::legacy::write;
-use super::{Context, Refusal, access, nested};
+use super::{Context, Refusal, nested};
 
 type Query = BTreeMap<String, String>;
 
@@ -32,11 +33,11 @@ pub async fn containers(
     }
     let view = context.view().await?;
     let mut rows = Vec::new();
-    let shows = |executor: &ExecutorView| {
-        let id = executor.container.to_proto();
-        access::shows(context, &view, &id) && is_wanted(executor, query)
-    };
-    for executor in running(&view).filter(|executor| shows(executor)) {
+    let viewer = context.permission.viewer(&[ViewContainers]).await?;
+    for executor in running(&view) {
+        if !(viewer.may(ViewContainers, executor) && is_wanted(executor, query)) {
+            continue;
+        }
         let mut row = row(context, executor).await;
         row["container_id"] = json!(executor.container.as_str());
         row["status"] = status(executor);
@@ -53,8 +54,11 @@ pub async fn statistics(
 ) -> Result<Reply, Refusal> {
     let view = context.view().await?;
     let mut rows = Vec::new();
+    let viewer = context.permission.viewer(&[ViewContainers]).await?;
     for executor in running(&view) {
-        rows.push(row(context, executor).await);
+        if viewer.may(ViewContainers, executor) {
+            rows.push(row(context, executor).await);
+        }
     }
     Ok(write(headers, query, &Value::Array(rows)))
 }

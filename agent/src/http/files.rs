@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView};
+use caprock_auth::acl::Action;
 use caprock_http::{Reply, reply, stream};
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::FileInfo;
@@ -27,7 +28,7 @@ use super::byte_range::{self, Wanted};
 use super::legacy::write;
 use super::sandbox_file::SandboxFile;
 use super::{Context, Refusal, access};
-use crate::container::{account, sandbox};
+use crate::container::{account, sandbox, stored_owner};
 use crate::{logs, volumes};
 
 type Query = BTreeMap<String, String>;
@@ -220,7 +221,9 @@ pub async fn debug(
     headers: &HeaderMap,
     query: &Query,
 ) -> Result<Reply, Refusal> {
-    let view = context.view().await?;
+    let mut view = AgentView::clone(&*context.view().await?);
+    let viewer = context.permission.viewer(&[Action::ViewExecutors]).await?;
+    viewer.hide_executors(&mut view);
     let work_dir = context.config.work_dir.clone();
     let rows = blocking(move || Ok(attached(&work_dir, &view))).await?;
     Ok(write(headers, query, &Value::Object(rows)))
@@ -354,16 +357,19 @@ async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let work_dir = context.config.work_dir.clone();
     let mut file = SandboxFile::parse(&work_dir, agent_id, path)
         .ok_or_else(|| reply::status_line(StatusCode::NOT_FOUND))?;
-    let (settled, mut file) = blocking(move || Ok((file.settle(), file))).await?;
+    let settle = move || Ok((file.settle(), stored_owner::read(file.sandbox()), file));
+    let (settled, stored, mut file) = blocking(settle).await?;
     let deletion = || context.containerizer.deletion_of(file.sandbox());
     if let Some(deletion) = settled.is_err().then(deletion).flatten() {
-        access::check_sandbox(context, &view, view.executor_of(&deletion.container))?;
+        let run = view.executor_of(&deletion.container);
+        access::check_sandbox(context, run.and_then(|run| run.owner.clone())).await?;
         let text = format!("404 Not Found.\n{}", deletion.explanation);
         return Err(reply::text(StatusCode::NOT_FOUND, text).into());
     }
     let container = settled.map_err(|error| refusal(&error))?;
     let run = view.executor_of(&container);
-    access::check_sandbox(context, &view, run)?;
+    let owner = run.and_then(|run| run.owner.clone());
+    access::check_sandbox(context, owner.or(stored)).await?;
     let given = run.map(ExecutorView::volumes).unwrap_or_default();
     let dirs = given.iter().map(|of| volumes::path_of(&work_dir, of));
     file.allow(dirs.filter_map(Result::ok).collect());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_auth::acl::Action::{ViewExecutors, ViewFlags, ViewFrameworks, ViewRoles, ViewTasks};
 use caprock_http::{Reply, reply};
 use caprock_process::version;
 use http::HeaderMap;
@@ -18,10 +19,17 @@ pub async fn state(
     query: &Query,
 ) -> Result<Reply, Refusal> {
     let view = context.view().await?;
-    let principal = context.principal.as_deref();
-    let mut seen = context.acls.without_hidden(principal, &view);
-    context.acls.hide_executors(principal, &mut seen);
-    let document = state::document(context, &seen);
+    let hiding = [
+        ViewFrameworks,
+        ViewTasks,
+        ViewExecutors,
+        ViewRoles,
+        ViewFlags,
+    ];
+    let viewer = context.permission.viewer(&hiding).await?;
+    let mut seen = viewer.without_hidden(&view);
+    viewer.hide_executors(&mut seen);
+    let document = state::document(context, &viewer, &seen);
     Ok(write(headers, query, &document))
 }
 

@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
+use caprock_auth::proxied::{self, ON_BEHALF_OF, Requester};
 use caprock_tls::{Certificate, Identity, Peer, Role};
 use http::{Request, Uri};
-use percent_encoding::percent_decode_str;
 
 const PREFIX: &str = "/on-behalf";
-/// The user's principal, percent-encoded. It is absent for an anonymous user.
-const PRINCIPAL: &str = "caprock-on-behalf-of";
 
 /// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch for
 /// a user, so any other sender keeps its own identity.
@@ -21,10 +19,14 @@ pub fn unwrap<B>(request: &mut Request<B>) {
         return;
     };
     *request.uri_mut() = inner;
-    let principal = request.headers_mut().remove(PRINCIPAL).and_then(|value| {
-        let decoded = percent_decode_str(value.to_str().ok()?).decode_utf8();
-        Some(decoded.ok()?.into_owned())
-    });
+    let principal = proxied::text(request.headers(), &ON_BEHALF_OF);
+    // Unless TLS is required, any peer without a certificate can be a master.
+    let peer = request.extensions().get::<Peer>();
+    if peer.is_some_and(|peer| peer.check_role(&[Role::Master]).is_ok())
+        && let Some(requester) = Requester::of(request.headers())
+    {
+        request.extensions_mut().insert(requester);
+    }
     let Some(peer) = request.extensions_mut().get_mut::<Peer>() else {
         return;
     };
@@ -68,7 +70,7 @@ mod tests {
         let mut request = Request::get(path).extension(peer).body(()).unwrap();
         if let Some(user) = user {
             let user = user.parse().unwrap();
-            request.headers_mut().insert(PRINCIPAL, user);
+            request.headers_mut().insert(ON_BEHALF_OF, user);
         }
         unwrap(&mut request);
         let peer = request.extensions().get::<Peer>().unwrap();

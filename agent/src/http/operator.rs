@@ -4,22 +4,26 @@
 use std::time::Duration;
 
 use caprock_agent_core::view::AgentView;
-use caprock_auth::policy;
+use caprock_auth::acl::Action::{
+    ViewContainers, ViewExecutors, ViewFrameworks, ViewRoles, ViewTasks,
+};
+use caprock_auth::{policy, standing};
 use caprock_http::{Reply, accept, call, reply};
 use caprock_process::version;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::mesos::v1::agent::response::{self, Type as Answer};
 use caprock_proto::mesos::v1::agent::{Call, Response};
-use caprock_proto::mesos::v1::{Flag, Metric};
+use caprock_proto::mesos::v1::{Flag, Metric, Resource};
 use caprock_proto::{MediaType, MesosMessage};
 use http::{HeaderMap, Request, StatusCode};
 use hyper::body::Incoming;
 
 use super::table::CALLS;
 use super::{
-    Context, Refusal, access, clusterd, containers, files, metrics, nested, output, recovering,
-    session,
+    Context, Refusal, access, audit, clusterd, containers, files, metrics, nested, output,
+    recovering, session,
 };
+use crate::acl::Viewer;
 use crate::auth::Caller;
 
 /// Handles one call.
@@ -40,7 +44,16 @@ async fn respond(
     if accept::content_type(request.headers()) == Some(accept::RECORDIO) {
         let rule = policy::rule_of_call(CALLS, Type::AttachContainerInput.as_str_name())?;
         rule.check_origin(request.extensions())?;
-        return session::attach_input(context, &caller, request).await;
+        let input = session::attach_input(context, &caller, request);
+        if matches!(caller, Caller::Executor(_)) {
+            return input.await;
+        }
+        return tokio::select! {
+            ended = Box::pin(input) => ended,
+            () = context.permission.lost() => {
+                Err(reply::text(StatusCode::FORBIDDEN, standing::LOST).into())
+            }
+        };
     }
     refuse_message_type(request.headers())?;
     let extensions = request.extensions().clone();
@@ -48,11 +61,21 @@ async fn respond(
     validate(&call).map_err(|message| {
         reply::bad_request(format!("Failed to validate agent::Call: {message}"))
     })?;
-    let context = &access::check_call(context, &call, &headers, &extensions).await?;
+    let (caller, context) = &access::check_call(context, &call, &headers, &extensions).await?;
     refuse_message_accept(&headers, call.r#type())?;
+    let record = audit::of_call(caller, &extensions, &call);
+    let mut reply = Box::pin(carry_out(context, &headers, call)).await?;
+    audit::note_call(context, record, &mut reply);
+    Ok(match caller {
+        Caller::Operator(_) => context.permission.limit(reply),
+        Caller::Executor(_) => reply,
+    })
+}
+
+async fn carry_out(context: &Context, headers: &HeaderMap, call: Call) -> Result<Reply, Refusal> {
     match call.r#type() {
-        Type::LaunchNestedContainerSession => session::launch(context, &headers, &call).await,
-        Type::AttachContainerOutput => output::attach(context, &headers, &call).await,
+        Type::LaunchNestedContainerSession => session::launch(context, headers, &call).await,
+        Type::AttachContainerOutput => output::attach(context, headers, &call).await,
         Type::AttachContainerInput => {
             let text = "Expecting 'Content-Type' of application/recordio for this call";
             Err(reply::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into())
@@ -80,9 +103,9 @@ async fn respond(
             Err(reply::text(StatusCode::NOT_FOUND, text).into())
         }
         _ => {
-            let media = call::answer_media(&headers)?;
+            let media = call::answer_media(headers)?;
             let response = answer(context, &call).await?;
-            Ok(encode(&headers, media, &response))
+            Ok(encode(headers, media, &response))
         }
     }
 }
@@ -211,7 +234,9 @@ async fn answer(context: &Context, call: &Call) -> Result<Response, Refusal> {
         Type::ReadFile => read_file(context, call).await,
         Type::GetState | Type::GetFrameworks | Type::GetExecutors | Type::GetTasks => {
             let view = context.view().await?;
-            Ok(seen_from(context, &view, call.r#type()))
+            let hiding = [ViewFrameworks, ViewTasks, ViewExecutors];
+            let viewer = context.permission.viewer(&hiding).await?;
+            Ok(seen_from(&viewer, &view, call.r#type()))
         }
         Type::GetMetrics
         | Type::GetContainers
@@ -219,7 +244,7 @@ async fn answer(context: &Context, call: &Call) -> Result<Response, Refusal> {
         | Type::GetAgent
         | Type::GetResourceProviders => {
             let view = context.view().await?;
-            Ok(answer_from(context, &view, call).await)
+            answer_from(context, &view, call).await
         }
         Type::WaitContainer | Type::WaitNestedContainer => nested::wait(context, call).await,
         _ => Err(reply::status_line(StatusCode::NOT_IMPLEMENTED).into()),
@@ -227,12 +252,11 @@ async fn answer(context: &Context, call: &Call) -> Result<Response, Refusal> {
 }
 
 /// Filters the state to what the caller may see.
-fn seen_from(context: &Context, view: &AgentView, kind: Type) -> Response {
-    let principal = context.principal.as_deref();
-    let mut seen = context.acls.without_hidden(principal, view);
+fn seen_from(viewer: &Viewer<'_>, view: &AgentView, kind: Type) -> Response {
+    let mut seen = viewer.without_hidden(view);
     // Filter tasks first, because a visible task may have a hidden executor.
     let get_tasks = Some(seen.get_tasks());
-    context.acls.hide_executors(principal, &mut seen);
+    viewer.hide_executors(&mut seen);
     let get_executors = Some(seen.get_executors());
     let get_frameworks = Some(seen.get_frameworks());
     match kind {
@@ -259,43 +283,63 @@ fn seen_from(context: &Context, view: &AgentView, kind: Type) -> Response {
     }
 }
 
-async fn answer_from(context: &Context, view: &AgentView, call: &Call) -> Response {
-    match call.r#type() {
+async fn answer_from(
+    context: &Context,
+    view: &AgentView,
+    call: &Call,
+) -> Result<Response, Refusal> {
+    // The file shows the roles of teams only to a principal that sees all tasks.
+    let viewer_of_roles = || context.permission.viewer(&[ViewRoles, ViewTasks]);
+    Ok(match call.r#type() {
         Type::GetMetrics => Response {
             get_metrics: Some(get_metrics(context, view)),
             ..of(Answer::GetMetrics)
         },
         Type::GetContainers => {
+            let viewer = context.permission.viewer(&[ViewContainers]).await?;
             let wanted = call.get_containers.unwrap_or_default();
             let mut found = view.get_containers(wanted.show_nested());
             containers::add_statistics(context, view, &mut found).await;
             containers::add_nested(context, wanted, &mut found).await;
             let rows = &mut found.containers;
-            rows.retain(|row| access::shows(context, view, &row.container_id));
+            rows.retain(|row| viewer.sees_container(view, &row.container_id));
             Response {
                 get_containers: Some(found),
                 ..of(Answer::GetContainers)
             }
         }
-        Type::GetOperations => Response {
-            get_operations: Some(response::GetOperations {
-                operations: view.operations.clone(),
-            }),
-            ..of(Answer::GetOperations)
-        },
-        Type::GetAgent => Response {
-            get_agent: Some(response::GetAgent {
-                agent_info: Some(view.info.clone()),
-                drain_config: view.drain.map(|drain| drain.config),
-                estimated_drain_start_time: view.drain.map(|drain| drain.started_at.to_proto()),
-            }),
-            ..of(Answer::GetAgent)
-        },
+        Type::GetOperations => {
+            let (viewer, mut operations) = (viewer_of_roles().await?, view.operations.clone());
+            operations.retain(|operation| viewer.sees_operation(operation));
+            Response {
+                get_operations: Some(response::GetOperations { operations }),
+                ..of(Answer::GetOperations)
+            }
+        }
+        Type::GetAgent => {
+            let mut info = view.info.clone();
+            if info.resources.iter().any(is_reserved) {
+                let viewer = viewer_of_roles().await?;
+                info.resources.retain(|it| viewer.sees_resource(it));
+            }
+            Response {
+                get_agent: Some(response::GetAgent {
+                    agent_info: Some(info),
+                    drain_config: view.drain.map(|drain| drain.config),
+                    estimated_drain_start_time: view.drain.map(|it| it.started_at.to_proto()),
+                }),
+                ..of(Answer::GetAgent)
+            }
+        }
         _ => Response {
             get_resource_providers: Some(response::GetResourceProviders::default()),
             ..of(Answer::GetResourceProviders)
         },
-    }
+    })
+}
+
+fn is_reserved(resource: &Resource) -> bool {
+    !resource.reservations.is_empty() || resource.role() != "*"
 }
 
 fn of(kind: Answer) -> Response {

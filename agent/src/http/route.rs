@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use caprock_auth::policy::{self, Route};
+use caprock_auth::proxied::{self, SANDBOX_OWNER};
 use caprock_http::limits::Limits;
 use caprock_http::path::{self, BadPath};
 use caprock_http::server::{self, AnyBody, any_body};
@@ -17,6 +18,7 @@ use hyper::body::Incoming;
 
 use super::table::{Endpoint, ROUTES, WITH_JSON_SUFFIX};
 use super::{Context, Refusal, access, containers, executor, files, legacy, metrics, operator};
+use crate::auth::Caller;
 
 /// Name of the agent's actor in Mesos' paths.
 const ACTOR: &str = "slave(1)";
@@ -74,13 +76,32 @@ async fn answer(context: &Context, request: Request<Incoming>) -> Result<Reply, 
     let of_method = policy::for_method(ROUTES, first.path, request.method());
     let route = of_method.as_ref().map_or(first, |route| *route);
     let headers = request.headers();
-    let caller = access::check_route(context, route, headers, request.extensions())?;
-    let route = of_method?;
-    let context = &context.of(&caller);
+    let checked = access::check_route(context, route, headers, request.extensions());
+    let (caller, context) = &checked.await?;
+    let handled = handle(context, caller.clone(), of_method?, request).await;
+    let mut reply = handled.unwrap_or_else(|refused| *refused);
+    // A master may have forgotten the owner, and needs it to apply its own ACLs.
+    if let Some(owner) = context.permission.sandbox_owner.get() {
+        proxied::insert(reply.headers_mut(), SANDBOX_OWNER, &owner.to_string());
+    }
+    Ok(match route.endpoint {
+        // Executors are not subject to the ACLs, and each call has its own caller.
+        Endpoint::ExecutorApi | Endpoint::OperatorApi => reply,
+        _ => context.permission.limit(reply),
+    })
+}
+
+async fn handle(
+    context: &Context,
+    caller: Caller,
+    route: &Route<Endpoint>,
+    request: Request<Incoming>,
+) -> Result<Reply, Refusal> {
+    let headers = request.headers();
     let query = &query::parse(request.uri().query().unwrap_or_default());
     match route.endpoint {
         Endpoint::ExecutorApi => Ok(executor::handle(context, caller, request).await),
-        Endpoint::OperatorApi => Ok(operator::handle(context, caller, request).await),
+        Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
         Endpoint::ResourceProviderApi => Ok(reply::status_line(StatusCode::SERVICE_UNAVAILABLE)),
         Endpoint::Ui => Ok(reply::ok(headers, "text/html; charset=utf-8", UI)),
         Endpoint::Health => Ok(reply::empty(StatusCode::OK)),

@@ -19,6 +19,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
+use super::audit::{self, Opener};
 use super::nested::{not_found, path_of};
 use super::{Context, Refusal, access};
 use crate::auth::Caller;
@@ -62,7 +63,7 @@ pub async fn launch(context: &Context, headers: &HeaderMap, call: &Call) -> Resu
         let _ = session.input.try_send(size);
     }
     let (records, reply) = open_records(media);
-    tokio::spawn(forward(open, records));
+    tokio::spawn(forward(open, records, Opener::new(context, id)));
     Ok(reply)
 }
 
@@ -124,7 +125,7 @@ pub fn output_media(headers: &HeaderMap) -> Result<MediaType, Refusal> {
     Ok(media)
 }
 
-async fn forward(mut open: OpenSession, records: Records) {
+async fn forward(mut open: OpenSession, records: Records, _opener: Opener) {
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
     // The first tick completes immediately.
     heartbeat.tick().await;
@@ -201,6 +202,9 @@ pub async fn attach_input(
                 None => {
                     access::check_input(context, caller, input.container_id.as_ref()).await?;
                     session = Some(find(context, &input).await?);
+                    if let Some(id) = &input.container_id {
+                        audit::note_input(context, caller, &parts.extensions, id);
+                    }
                 }
                 Some(session) => {
                     let Some(input) = input_of(&input) else {

@@ -10,10 +10,11 @@ use serde_json::{Map, Value, json};
 
 use super::Context;
 use super::containers::proto_value;
+use crate::acl::Viewer;
 use crate::container::sandbox;
 
 /// Builds the `/state` document.
-pub fn document(context: &Context, view: &AgentView) -> Value {
+pub fn document(context: &Context, viewer: &Viewer<'_>, view: &AgentView) -> Value {
     let mut document = version::fields();
     let info = &view.info;
     let agent_id = view.agent_id.as_ref().map_or("", |id| id.as_str());
@@ -31,7 +32,7 @@ pub fn document(context: &Context, view: &AgentView) -> Value {
         "resource_providers": [],
     });
     extend(&mut document, fields);
-    let (acls, principal) = (&context.acls.common, context.principal.as_deref());
+    let (acls, principal) = (&viewer.rules, viewer.principal);
     if acls.may_view_flags(principal) {
         document.insert("flags".into(), json!(context.config.flags()));
     }
