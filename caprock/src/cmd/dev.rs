@@ -2,6 +2,7 @@
 
 mod agents;
 
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::ExitCode;
@@ -63,6 +64,7 @@ async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<()> {
     let mut members = Vec::new();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    let hangup = crate::stop::hangup_signal()?;
     let (masters, agents) = plan.split_at(usize::from(flags.masters));
     start_all(masters, &mut members)?;
     let up = async {
@@ -80,6 +82,7 @@ async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<()> {
         result = up => result,
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
+        () = hangup => Ok(()),
     };
     stop(&mut members).await;
     result
@@ -233,7 +236,9 @@ fn quoted(word: &str) -> String {
 
 /// Stops the agents first, so that they are not reported as lost, and then the masters.
 async fn stop(members: &mut [Member]) {
-    eprintln!("stopping the cluster");
+    // The terminal may be closed, and the members must be stopped even then.
+    let report = |text: String| drop(writeln!(std::io::stderr(), "{text}"));
+    report("stopping the cluster".to_owned());
     for Member { process, .. } in members.iter_mut().rev() {
         if process.pid().is_none() {
             continue;
@@ -244,12 +249,12 @@ async fn stop(members: &mut [Member]) {
             false => Signal::TERM,
         };
         if let Err(error) = process.signal(signal) {
-            eprintln!("{error:#}");
+            report(format!("{error:#}"));
         }
         if process.wait_for_exit(STOP_TIMEOUT).await.is_err() {
-            eprintln!("{} did not stop in time; killing it", process.name);
+            report(format!("{} did not stop in time; killing it", process.name));
             if let Err(error) = process.kill() {
-                eprintln!("cannot kill {}: {error:#}", process.name);
+                report(format!("cannot kill {}: {error:#}", process.name));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use crate::cli::MasterFlags;
-use crate::stop::stop_signal;
+use crate::stop::server_stop_signal;
 
 /// The exit status after which the packaged systemd unit does not restart a master. An invalid flag
 /// has the same status.
@@ -14,7 +14,9 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config()?;
     crate::logging::start(&flags.log)?;
     let runtime = caprock_process::threads::runtime()?;
-    match runtime.block_on(async { caprock_master::run(config, stop_signal()?).await }) {
+    // The master reloads its files itself.
+    let stop = || server_stop_signal(|| {});
+    match runtime.block_on(async { caprock_master::run(config, stop()?).await }) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if caprock_master::is_permanent(&error) => {
             crate::failure(&error);
