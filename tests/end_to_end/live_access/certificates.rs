@@ -1,0 +1,73 @@
+//! Teams, records of sessions and reloaded files with `--tls require` and users with certificates.
+
+use anyhow::Result;
+use caprock_local_cluster::Signal;
+use caprock_tests::cluster::test_dir;
+use serde_json::json;
+
+use super::acls;
+use crate::secure_cluster::SecureCluster;
+
+#[tokio::test]
+async fn certificate_users_enter_their_teams_tasks_until_they_are_removed() -> Result<()> {
+    let dir = test_dir()?;
+    let file = dir.path().join("acls");
+    let admin = json!({"role": "admin", "principals": ["admin"]});
+    std::fs::write(&file, acls(std::slice::from_ref(&admin)))?;
+    let flag = format!("--acls={}", file.display());
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &[&flag]).await?;
+    cluster.start_agent("node-a", &[&flag])?;
+    let script = "set -e; for pair in shop:cara blog:dave; do team=${pair%:*} name=${pair#*:}
+        caprock team create $team --users $ME; caprock team add $team $name
+        caprock token create --role operator --name $name > $name.token
+        XDG_CONFIG_HOME=$PWD/$name caprock login --masters $MASTERS --join-token-file $name.token
+        done";
+    cluster.output(script).await?;
+    let by = |name: &str, script: &str| {
+        format!("export XDG_CONFIG_HOME=$PWD/{name} CAPROCK_MASTERS=$MASTERS; {script}")
+    };
+    let script = "caprock job submit --service --name web --cpus 0.1 \
+                  --command 'echo private; exec sleep 1000'";
+    cluster.output(&by("cara", script)).await?;
+    cluster
+        .until(&by("cara", "caprock job logs web"), "private")
+        .await;
+    cluster
+        .until(&by("cara", "caprock tasks"), "TASK_RUNNING")
+        .await;
+    let script = "echo typed | caprock exec -i --masters $GATEWAY web cat";
+    cluster.prints(&by("cara", script), "typed").await?;
+    cluster
+        .fails(&by("dave", "caprock exec web true"), "web")
+        .await?;
+
+    let script = "caprock exec web sh -c 'echo open; exec sleep 1000' > session 2>&1; \
+                  echo status $? >> session";
+    let script = by("cara", script);
+    let removal = async {
+        cluster.until("cat session", "open").await;
+        cluster.output("caprock team remove shop cara").await
+    };
+    tokio::try_join!(cluster.output(&script), removal)?;
+    cluster
+        .prints("cat session", "caprock team add shop cara")
+        .await?;
+    let script = "caprock audit --what session --who cara | grep -c 'task web'";
+    cluster.until(script, "2").await;
+
+    let joiner = json!({"role": "viewer", "principals": ["erin"]});
+    std::fs::write(&file, acls(&[admin, joiner]))?;
+    for master in &cluster.masters {
+        master.signal(Signal::HUP);
+        let script = format!("cat {}", master.spec.log.display());
+        cluster.until(&script, "reloaded a file").await;
+    }
+    cluster.output("caprock team add blog fred").await?;
+    for name in ["erin", "fred"] {
+        let script = "caprock token create --role operator > unnamed.token";
+        cluster.output(script).await?;
+        let script = format!("caprock login --join-token-file unnamed.token --name {name}");
+        cluster.fails(&by(name, &script), "has rights").await?;
+    }
+    Ok(())
+}
