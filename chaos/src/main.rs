@@ -185,6 +185,11 @@ impl RunFlags {
             );
         }
         let upgrade_to = self.upgrade_to.map(|program| program.canonicalize());
+        let (caprock, upgrade_to) = (caprock.canonicalize()?, upgrade_to.transpose()?);
+        let evictions = match &upgrade_to {
+            Some(new) if self.jobs => upgrade::can_evict(&caprock)? && upgrade::can_evict(new)?,
+            _ => self.jobs,
+        };
         std::fs::create_dir_all(&self.dir)?;
         Ok(Settings {
             dir: self.dir.canonicalize()?,
@@ -202,8 +207,9 @@ impl RunFlags {
             nemeses,
             tls: self.tls,
             jobs: self.jobs,
-            caprock: caprock.canonicalize()?,
-            upgrade_to: upgrade_to.transpose()?,
+            evictions,
+            caprock,
+            upgrade_to,
             // pymesos does not support TLS.
             python: self.python.filter(|_| self.tls != TlsMode::Require),
             own_disks: !self.shared_disk,

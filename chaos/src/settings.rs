@@ -26,6 +26,8 @@ pub struct Settings {
     pub tls: TlsMode,
     /// The workload includes batch jobs and services.
     pub jobs: bool,
+    /// The workload also includes gangs and evictions.
+    pub evictions: bool,
     /// The binary under test.
     pub caprock: PathBuf,
     /// The binary that replaces it, if the run is an upgrade.
@@ -62,10 +64,9 @@ pub enum TlsMode {
 }
 
 impl Settings {
-    /// Returns the number of additional agents for which jobs compete. An upgrade has none, because
-    /// older releases cannot evict tasks or lend resources.
+    /// Returns the number of additional agents for which jobs compete.
     pub fn shared_agents(&self) -> usize {
-        match self.jobs && self.upgrade_to.is_none() {
+        match self.evictions {
             true => 2,
             false => 0,
         }

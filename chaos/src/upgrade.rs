@@ -12,6 +12,7 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use crate::nemesis::complain;
+use crate::work::sharing::upgrade::{await_eviction, release_gang, release_victims};
 use crate::world::{Slot, World};
 
 /// The time within which a process must exit after SIGTERM.
@@ -37,8 +38,19 @@ const OLD_TOOLS: [&[&str]; 8] = [
     &["run", "--name", "old-tool", "--command", "echo done"],
 ];
 
+/// Returns whether a binary has evictions, and with them gangs and lending.
+pub fn can_evict(program: &Path) -> Result<bool> {
+    let schema = std::process::Command::new(program)
+        .args(["job", "schema"])
+        .output()
+        .with_context(|| format!("cannot run {}", program.display()))?;
+    // A release without this command prints no schema.
+    Ok(String::from_utf8_lossy(&schema.stdout).contains("\"preemptible\""))
+}
+
 /// Replaces all processes with this binary, masters first.
 pub async fn run(world: &World, new: &Path) -> Result<()> {
+    await_eviction(world).await?;
     let leader = world.leader();
     let mut masters = world.slots();
     masters.sort_by_key(|slot| Some(&slot.name) == leader.as_ref());
@@ -63,7 +75,7 @@ pub async fn run(world: &World, new: &Path) -> Result<()> {
     old_tools_work(world).await;
     kill_leader(world).await?;
     tokio::time::sleep(WORK).await;
-    Ok(())
+    release_gang(world)
 }
 
 async fn replace(world: &World, name: &str, new: &Path) -> Result<()> {
@@ -93,6 +105,8 @@ async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
         drop(world.admin()?.transfer_leader(Some(new.member)).await);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+    tokio::time::sleep(WORK).await;
+    release_victims(world)?;
     tokio::time::sleep(WORK).await;
     compare_registries(world, "a new leader of old members").await;
     kill_leader(world).await?;
@@ -160,7 +174,7 @@ async fn agents_are_back(world: &World) -> Result<()> {
         let answer = operator.get(call::Type::GetAgents).await?;
         let agents = answer.get_agents.unwrap_or_default().agents;
         let active = agents.iter().filter(|agent| agent.active).count();
-        if active == world.settings.agents {
+        if active == world.settings.agents + world.settings.shared_agents() {
             return Ok(());
         }
         ensure!(

@@ -1,6 +1,8 @@
 //! Jobs that compete for two small agents, whose resources are reserved for one role. In each round
 //! a job fills both agents, and then an urgent job of that role needs one of them.
 
+pub mod upgrade;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -40,7 +42,11 @@ pub async fn start_agents(world: &World) -> Result<()> {
     let resources = format!(
         "cpus({OWNER}):1.5;mem({OWNER}):256;disk({OWNER}):256;ports({OWNER}):[40000-40001]"
     );
-    let flags = ["--lend-idle-resources", "--attributes=pool:shared"];
+    let mut flags = vec!["--lend-idle-resources", "--attributes=pool:shared"];
+    let grace = format!("--max-eviction-grace-period={}", upgrade::GRACE);
+    if world.settings.upgrade_to.is_some() {
+        flags.push(&grace);
+    }
     for number in 1..=world.settings.shared_agents() {
         let name = format!("agent-shared-{number}");
         world.start_agent(&name, &resources, &flags).await?;
@@ -62,11 +68,20 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
         stopped_at: None,
     };
     rounds.set_fair_policy().await;
+    let lasting_gang = match rounds.jobs.world.settings.upgrade_to {
+        Some(_) => Some(rounds.start_lasting_gang().await),
+        None => None,
+    };
     for (number, filler) in ROUNDS.into_iter().cycle().enumerate() {
         rounds.round(number, filler).await;
         if rounds.stop.load(Ordering::Relaxed) {
             break;
         }
+    }
+    if let Some(spec) = lasting_gang {
+        let name = upgrade::GANG.to_owned();
+        let gang = rounds.result(name, upgrade::GANG_SIZE, &spec).await;
+        rounds.jobs.world.history.fact(NAME, Fact::Competitor(gang));
     }
     let queue = rounds.read_until("/job-queue", |_| true).await;
     let fact = Fact::Queue {
@@ -115,18 +130,21 @@ impl Rounds {
         if let Filler::Tasks(role) | Filler::Gang(role) = filler {
             // Waiting for the urgent job forces an eviction, however slow the machine is.
             let has_run = format!("grep -q '^{urgent_name} finished' {}", file.display());
-            let wait = format!("trap 'exit 1' TERM; until {has_run}; do sleep 0.5; done");
+            let is_held = number == 0 && settings.upgrade_to.is_some();
+            let exit = match is_held {
+                true => upgrade::delayed_exit(&self.jobs.world),
+                false => "exit 1".to_owned(),
+            };
+            let wait = format!("trap '{exit}' TERM; until {has_run}; do sleep 0.5; done");
             spec = self.spec(&name, count, &wait);
+            if is_held {
+                spec["stop_grace"] = json!(upgrade::GRACE);
+            }
             spec["role"] = json!(role);
             spec["preemptible"] = json!(true);
             spec["gang"] = json!(matches!(filler, Filler::Gang(_)));
         }
-        self.jobs.submit(&name, &spec).await;
-        while self.attempts(&name, "started", count).contains(&Vec::new()) {
-            if !self.may_retry().await {
-                break;
-            }
-        }
+        self.submit_and_await_start(&name, count, &spec).await;
         let mut urgent = self.spec(&urgent_name, 1, "sleep 1");
         // The owner needs no priority to reclaim its reservation.
         let is_borrowed = spec["role"] == BORROWER;
@@ -146,12 +164,27 @@ impl Rounds {
         history.fact(NAME, Fact::Competitor(urgent));
     }
 
-    fn spec(&self, name: &str, count: usize, work: &str) -> Value {
+    async fn submit_and_await_start(&mut self, name: &str, count: usize, spec: &Value) {
+        self.jobs.submit(name, spec).await;
+        while self.attempts(name, "started", count).contains(&Vec::new()) {
+            if !self.may_retry().await {
+                break;
+            }
+        }
+    }
+
+    /// Describes a job whose tasks record the start and the end of each attempt.
+    fn recorded_spec(&self, name: &str, count: usize, work: &str) -> Value {
         // The executor has the ID of its task, which ends with the number of the attempt.
         let task = "$CAPROCK_JOB_INDEX ${MESOS_EXECUTOR_ID##*.}";
         let (file, started) = (self.jobs.file(), format!("started {task}"));
         let then = format!("{work}; echo {name} finished {task} >> {}", file.display());
-        let mut spec = self.jobs.spec(name, count as u64, &started, &then);
+        self.jobs.spec(name, count as u64, &started, &then)
+    }
+
+    /// Describes a job of which each task fills one of the small agents.
+    fn spec(&self, name: &str, count: usize, work: &str) -> Value {
+        let mut spec = self.recorded_spec(name, count, work);
         spec["cpus"] = json!(1);
         spec["role"] = json!(OWNER);
         spec["constraints"] = json!(["pool == shared"]);
