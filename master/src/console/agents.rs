@@ -19,6 +19,7 @@ pub(super) fn show(reader: &Reader) -> Built {
     let snapshot = &reader.snapshot();
     let is_mapped = reader.parameter("map").is_some();
     let row = |agent| AgentRow {
+        reader,
         snapshot,
         agent,
         is_mapped,
@@ -30,10 +31,9 @@ pub(super) fn show(reader: &Reader) -> Built {
     let agent = snapshot.registry.agent(&AgentId::from(id));
     let agent = agent.ok_or_else(|| not_found("agent", id))?;
     let mut detail = row(agent).to_json();
-    let acls = &reader.console.acls.common;
     let reserved = agent.total.reservations().into_iter();
     let reserved = reserved
-        .filter(|(role, _)| acls.may_view_role(reader.principal.as_deref(), role.as_str()))
+        .filter(|(role, _)| reader.sees_role(role.as_str()))
         .map(|(role, resources)| (role.to_string(), Amounts::of(&resources)));
     detail["reserved"] = json!(reserved.collect::<BTreeMap<_, _>>());
     let versions = &reader.console.agent_versions;
@@ -66,6 +66,7 @@ pub(super) fn state(snapshot: &Snapshot, agent: &Agent) -> &'static str {
 }
 
 struct AgentRow<'a> {
+    reader: &'a Reader,
     snapshot: &'a Snapshot,
     agent: &'a Agent,
     is_mapped: bool,
@@ -79,6 +80,7 @@ impl AgentRow<'_> {
 
     fn mapped_tasks(&self) -> Value {
         let tasks = tasks::live_on(self.snapshot, self.agent);
+        let tasks = tasks.filter(|row| tasks::is_listed(self.reader, row.framework, row.task));
         let mut tasks: Vec<_> = tasks.filter(|row| !row.task.has_ended()).collect();
         tasks.sort_by_key(|row| std::cmp::Reverse(row.task.resources.cpus()));
         let shown = tasks.iter().take(MAPPED_TASKS_MAX);

@@ -1,14 +1,16 @@
 //! `/console/effects`: what an action would do, as sentences for the confirmations of the console
 //! and the CLI. It takes one of `drain=AGENT`, `shut_down=AGENT`, `remove=AGENT`,
-//! `drain_and_remove=AGENT` and `teardown=FRAMEWORK`.
+//! `drain_and_remove=AGENT` and `teardown=FRAMEWORK`. These actions affect all teams, so `team` has
+//! no effect.
 
 use std::collections::BTreeMap;
 
+use caprock_auth::acl::Owner;
 use caprock_http::{Reply, reply};
 use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::{Displaced, Fate, Jobs};
 use caprock_model::task::is_job_runner;
-use caprock_model::{AgentId, FrameworkId, Millis, Resource};
+use caprock_model::{AgentId, FrameworkId, Millis, Resource, team};
 use caprock_registry::{Agent, Framework};
 use serde_json::json;
 
@@ -99,9 +101,11 @@ fn of_eviction(
     let agent = agent.ok_or_else(|| not_found("agent", id.as_str()))?;
     // An idle runner does not track which agents are silent.
     AgentTracker::default().refresh(&mut jobs, (&*snapshot.registry, &*snapshot.view), now);
-    let (acls, principal) = (&reader.console.acls.common, reader.principal.as_deref());
     let mut displaced = jobs.plan_drain(now, id.as_str());
-    displaced.retain(|job| acls.may_view_task(principal, &job.user));
+    displaced.retain(|job| {
+        let (team, user) = (job.team.as_deref(), job.user.as_str());
+        reader.sees_job(Owner { team, user })
+    });
     let frameworks = tasks_of_frameworks(snapshot, agent);
     let listed = displaced.iter().map(|job| job.tasks);
     let listed: usize = listed.chain(frameworks.values().copied()).sum();
@@ -141,18 +145,21 @@ fn of_eviction(
 }
 
 /// Counts the visible tasks on an agent by the name of their framework, without those of jobs.
-fn tasks_of_frameworks<'a>(snapshot: &'a Snapshot, agent: &'a Agent) -> BTreeMap<&'a str, usize> {
+fn tasks_of_frameworks(snapshot: &Snapshot, agent: &Agent) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for row in tasks::live_on(snapshot, agent).filter(|row| !row.task.has_ended()) {
         if !is_job_runner(row.framework.id.as_str()) {
-            *counts.entry(row.framework.info.name.as_str()).or_default() += 1;
+            let info = &row.framework.info;
+            let name = team::qualify(&info.name, team::of_framework(info));
+            *counts.entry(name).or_default() += 1;
         }
     }
     counts
 }
 
 fn of_job(job: &Displaced, eviction: Eviction) -> String {
-    let (name, instances) = (&job.name, count(job.tasks, "instance"));
+    let name = team::qualify(&job.name, job.team.as_deref());
+    let instances = count(job.tasks, "instance");
     match (&job.fate, eviction.comeback) {
         (Fate::Tied, Some(comeback)) => format!(
             "Service {name} stops {instances} until {comeback}, because its persistent volumes \

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use caprock_http::{Reply, reply};
 use caprock_jobs::view::{State, Summary, Task};
 use caprock_jobs::{JobId, Jobs};
-use caprock_model::{AgentId, Millis};
+use caprock_model::{AgentId, Millis, team};
 use caprock_process::clock;
 use caprock_registry::Registry;
 use http::StatusCode;
@@ -17,19 +17,24 @@ use serde_json::{Value, json};
 use super::listing::{self, Key, Row};
 use super::overview::RECENT_MS;
 use super::{Built, Parameters, Reader, not_found, tally};
+use crate::acl::owners;
 
 /// The overview names this many jobs that need attention, and counts the rest.
 const TROUBLED_SHOWN: usize = 5;
 
 pub(super) async fn show(reader: Reader) -> Built {
     let Some(id) = reader.parameter("id").map(str::to_owned) else {
-        let jobs = visible(&reader).await?;
+        let jobs = listed(&reader).await?;
         let page = move |it: &Reader| listing::page(rows(&jobs, it), &it.parameters);
         return reader.build(page).await;
     };
     let missing = not_found("job", &id);
+    let id = match id.parse::<JobId>() {
+        Ok(_) => id,
+        Err(_) => reader.selection.resolve(&id),
+    };
     let detail = ask(&reader, move |jobs| jobs.detail(&id).ok()).await?;
-    let detail = detail.filter(|detail| may_see(&reader, &detail.summary));
+    let detail = detail.filter(|detail| reader.sees_job(owners::of_job(&detail.summary)));
     let mut detail = detail.ok_or(missing)?;
     let build = move |reader: &Reader| {
         crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
@@ -49,7 +54,8 @@ pub(super) async fn show(reader: Reader) -> Built {
         )?;
         page["job"] = json!(detail);
         page["job"]["state"] = state(&detail.summary).into();
-        page["job"]["may_change"] = reader.may.change_job(&detail.summary.user).into();
+        let owner = owners::of_job(&detail.summary);
+        page["job"]["may_change"] = reader.may.change_job(owner).into();
         Ok(page)
     };
     reader.build(build).await
@@ -76,7 +82,7 @@ fn rows<'a>(jobs: &'a [Summary], reader: &'a Reader) -> impl Iterator<Item = Job
 
 /// Returns the jobs' part of the overview, or null if the job runner does not respond.
 pub(super) async fn health(reader: &Reader) -> Value {
-    let Ok(jobs) = visible(reader).await else {
+    let Ok(jobs) = listed(reader).await else {
         return Value::Null;
     };
     let since = clock::wall().0 - RECENT_MS;
@@ -92,15 +98,13 @@ pub(super) async fn health(reader: &Reader) -> Value {
     })
 }
 
-async fn visible(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
+async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
     let mut jobs = ask(reader, |jobs| jobs.list(true)).await?;
-    jobs.retain(|job| may_see(reader, job));
+    jobs.retain(|job| {
+        let owner = owners::of_job(job);
+        reader.selection.lists(owner.team) && reader.sees_job(owner)
+    });
     Ok(jobs)
-}
-
-fn may_see(reader: &Reader, job: &Summary) -> bool {
-    let acls = &reader.console.acls.common;
-    acls.may_view_task(reader.principal.as_deref(), &job.user)
 }
 
 pub(super) async fn ask<T: Send + 'static>(
@@ -166,11 +170,12 @@ impl Row for JobRow<'_> {
         let job = self.job;
         let labels = job.labels.iter();
         let labels: String = labels.map(|(name, it)| format!(" {name}={it}")).collect();
-        format!("{} {} {} {}{labels}", job.id, job.name, job.kind, job.user)
+        let name = team::qualify(&job.name, job.team.as_deref());
+        format!("{} {name} {} {}{labels}", job.id, job.kind, job.user)
     }
 
     fn key(&self, column: &str) -> Key<'_> {
-        let (job, id) = (self.job, self.job.id as f64);
+        let (job, id) = (self.job, self.job.id.0 as f64);
         match column {
             // Unfinished jobs come first, and the newest first within both groups.
             "active" if job.state.is_finished() => Key::Number(-1.0 / (id + 1.0)),
@@ -225,7 +230,7 @@ impl Row for RunRow<'_> {
             "state" => Key::text(self.state()),
             "agent" => Key::text(self.hostname),
             "failures" => Key::Number(self.run.failures.into()),
-            _ => Key::Number(self.run.index.into()),
+            _ => Key::Number(self.run.index.0.into()),
         }
     }
 

@@ -8,7 +8,7 @@ use http::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Built, Reader};
+use super::{Built, Reader, teams};
 use crate::audit::Requester;
 use crate::events;
 use crate::peer_identity::probe;
@@ -58,6 +58,7 @@ pub(super) async fn show(reader: &Reader) -> Value {
         "cluster_id": own.cluster_id,
         "cluster": console.config.cluster,
         "may": reader.may.general(),
+        "teams": teams::choices(reader),
         "member": own_id,
         "leader": own.leader.as_ref().map(|leader| leader.member_id),
         "term": own.term,

@@ -3,6 +3,10 @@
 //! The leader builds each response from one snapshot on a blocking thread, so neither its event
 //! loop nor the log waits for a browser. Actions use the public API.
 //!
+//! The ACLs decide by its stored owner whether the caller sees an object. With `?team`, lists and
+//! counts cover only that team. A single object is found in any team, so that its link works
+//! whichever team is selected.
+//!
 //! Reading order: [`session`], `members`, `listing` (search, sorting and paging), then one file
 //! for each kind of object.
 
@@ -20,13 +24,14 @@ mod roles;
 mod secrets;
 pub mod session;
 mod tasks;
+mod teams;
 mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Common, Owner};
 use caprock_http::{Reply, query, reply};
 use caprock_master_api::route::{self, ConsoleEndpoint};
 use caprock_model::Resources;
@@ -37,7 +42,7 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
-use crate::acl::Acls;
+use crate::acl::{Acls, Selection};
 use crate::admission::{Admission, Kind};
 use crate::agent_versions::AgentVersions;
 use crate::auth::Authenticator;
@@ -80,33 +85,30 @@ pub async fn handle(
     parts: &Parts,
     body: Bytes,
 ) -> Result<Reply, Box<Reply>> {
-    let reader = Reader {
-        console: Arc::clone(console),
-        principal,
-        may: Permissions::of(&console.authenticator, &console.acls, parts),
-        parameters: query::parse(parts.uri.query().unwrap_or_default()),
-    };
+    // The public routes have no reader, because its error would reveal which teams exist.
+    let reader = || Reader::new(console, principal, parts);
     let mut value = match endpoint {
         ConsoleEndpoint::Assets => return Ok(asset(parts)),
         ConsoleEndpoint::Session => {
             session::handle(&console.authenticator, &console.published, parts, &body)?
         }
-        ConsoleEndpoint::Members => members::show(&reader).await,
-        ConsoleEndpoint::TransferLeader => members::transfer(reader, parts, &body).await?,
+        ConsoleEndpoint::Members => members::show(&reader()?).await,
+        ConsoleEndpoint::TransferLeader => members::transfer(reader()?, parts, &body).await?,
         ConsoleEndpoint::Overview => {
+            let reader = reader()?;
             let jobs = jobs::health(&reader).await;
             reader.build(|it| Ok(overview::show(it, jobs))).await?
         }
-        ConsoleEndpoint::Agents => reader.build(agents::show).await?,
-        ConsoleEndpoint::Frameworks => reader.build(frameworks::show).await?,
-        ConsoleEndpoint::Tasks => reader.build(tasks::show).await?,
-        ConsoleEndpoint::Roles => reader.build(roles::show).await?,
-        ConsoleEndpoint::Jobs => jobs::show(reader).await?,
-        ConsoleEndpoint::Secrets => secrets::show(reader).await?,
-        ConsoleEndpoint::Volumes => reader.build(volumes::show).await?,
-        ConsoleEndpoint::Effects => effects::show(reader).await?,
-        ConsoleEndpoint::Log => Box::pin(log::show(&reader, parts)).await?,
-        ConsoleEndpoint::JobFile => reader.build(move |_| job_file::convert(&body)).await?,
+        ConsoleEndpoint::Agents => reader()?.build(agents::show).await?,
+        ConsoleEndpoint::Frameworks => reader()?.build(frameworks::show).await?,
+        ConsoleEndpoint::Tasks => reader()?.build(tasks::show).await?,
+        ConsoleEndpoint::Roles => reader()?.build(roles::show).await?,
+        ConsoleEndpoint::Jobs => jobs::show(reader()?).await?,
+        ConsoleEndpoint::Secrets => secrets::show(reader()?).await?,
+        ConsoleEndpoint::Volumes => reader()?.build(volumes::show).await?,
+        ConsoleEndpoint::Effects => effects::show(reader()?).await?,
+        ConsoleEndpoint::Log => Box::pin(log::show(&reader()?, parts)).await?,
+        ConsoleEndpoint::JobFile => reader()?.build(move |_| job_file::convert(&body)).await?,
     };
     // The console computes ages from this time, because the browser's clock may be wrong.
     value["now_ms"] = clock::wall().0.into();
@@ -129,29 +131,60 @@ pub fn asset(parts: &Parts) -> Reply {
 struct Reader {
     console: Arc<Console>,
     principal: Option<String>,
+    acls: Common,
+    selection: Selection,
     may: Permissions,
     parameters: Parameters,
 }
 
 impl Reader {
+    fn new(
+        console: &Arc<Console>,
+        principal: Option<String>,
+        parts: &Parts,
+    ) -> Result<Self, Box<Reply>> {
+        Ok(Self {
+            console: Arc::clone(console),
+            acls: console.acls.common(),
+            selection: console.acls.selected_team(principal.as_deref(), parts)?,
+            principal,
+            may: Permissions::of(&console.authenticator, &console.acls, parts),
+            parameters: query::parse(parts.uri.query().unwrap_or_default()),
+        })
+    }
+
     fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.get(name).map(String::as_str)
     }
 
     fn allows_all(&self, action: Action) -> bool {
-        let acls = &self.console.acls.common;
-        acls.allows_all(action, self.principal.as_deref())
+        self.acls.allows_all(action, self.principal.as_deref())
+    }
+
+    fn sees_job(&self, owner: Owner<'_>) -> bool {
+        self.acls.may_view_task(self.principal.as_deref(), owner)
+    }
+
+    fn sees_role(&self, role: &str) -> bool {
+        self.acls.may_view_role(self.principal.as_deref(), role)
+    }
+
+    fn sees_all_work(&self) -> bool {
+        self.allows_all(Action::ViewFrameworks) && self.allows_all(Action::ViewTasks)
+    }
+
+    /// Returns whether the ACLs or the selected team may keep jobs, tasks or frameworks from lists.
+    fn is_filtered(&self) -> bool {
+        self.selection.is_explicit() || !self.sees_all_work()
     }
 
     /// Returns the state that the caller may see, without the costly totals of resources.
     fn snapshot(&self) -> Snapshot {
         let published = &self.console.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
-        let sees_all =
-            self.allows_all(Action::ViewFrameworks) && self.allows_all(Action::ViewTasks);
         let viewer = self.console.acls.viewer(self.principal.as_deref());
         Snapshot::without_sums(registry, view, published.shown)
-            .seen_by(viewer.filter(|_| !sees_all))
+            .seen_by(viewer.filter(|_| !self.sees_all_work()))
     }
 
     async fn build(self, build: impl FnOnce(&Self) -> Built + Send + 'static) -> Built {

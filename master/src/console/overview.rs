@@ -28,6 +28,7 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
     let mut recent_failures = 0;
     let task_states = (snapshot.frameworks().chain(snapshot.completed_frameworks()))
         .flat_map(|framework| tasks::all_of(snapshot, framework))
+        .filter(|row| tasks::is_listed(reader, row.framework, row.task))
         .map(|row| {
             let state = tasks::state(row.task);
             let is_recent = || row.ended_ms().is_some_and(|at| at >= now_ms - RECENT_MS);
@@ -35,9 +36,12 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
             state
         });
     let task_states = tally(task_states);
+    let listed = snapshot.frameworks();
+    let listed = listed.filter(|it| frameworks::is_listed(reader, it));
     let mut overview = json!({
+        "is_filtered": reader.is_filtered(),
         "agents": tally(snapshot.registry.agents().map(|it| agents::state(snapshot, it))),
-        "frameworks": tally(snapshot.frameworks().map(|it| frameworks::state(snapshot, it))),
+        "frameworks": tally(listed.map(|it| frameworks::state(snapshot, it))),
         "tasks": task_states,
         "total": total,
         "allocated": allocated,

@@ -3,22 +3,17 @@
 
 use std::sync::Arc;
 
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Common, Owner};
 use caprock_auth::policy::Realm;
+use caprock_proto::mesos::v1::FrameworkInfo;
 use http::request::Parts;
 use serde_json::{Value, json};
 
 use crate::acl::Acls;
 use crate::auth::Authenticator;
 
-/// The user that the form for a new job proposes, because every agent has it.
+/// The user that the form proposes for a job of the default team, because every agent has it.
 const DEFAULT_USER: &str = "nobody";
-/// What a terminal in a task needs.
-const EXEC: [Action; 3] = [
-    Action::LaunchSessionsUnderParent,
-    Action::LaunchSessionsAsUser,
-    Action::AttachContainersInput,
-];
 
 /// A caller, as the routes of one realm see it.
 enum Caller {
@@ -34,6 +29,7 @@ impl Caller {
 
 pub(super) struct Permissions {
     acls: Arc<Acls>,
+    common: Common,
     read_only: Caller,
     read_write: Caller,
     jobs: Caller,
@@ -47,57 +43,68 @@ impl Permissions {
         };
         Self {
             acls: Arc::clone(acls),
+            common: acls.common(),
             read_only: caller(Realm::ReadOnly),
             read_write: caller(Realm::ReadWrite),
             jobs: caller(Realm::Jobs),
         }
     }
 
-    fn allows(&self, caller: &Caller, action: Action, object: Option<&str>) -> bool {
-        caller.may(|principal| self.acls.common.allows(action, principal, object))
+    fn allows(&self, caller: &Caller, action: Action) -> bool {
+        caller.may(|principal| self.common.allows(action, principal, None))
     }
 
     /// Returns the permissions that do not depend on an object.
     pub fn general(&self) -> Value {
-        let operates = |action| self.allows(&self.read_write, action, None);
+        let operates = |action| self.allows(&self.read_write, action);
         json!({
             "transfer": operates(Action::ManageMembers),
             "drain": operates(Action::DrainAgents),
             "deactivate": operates(Action::DeactivateAgents),
             "reactivate": operates(Action::ReactivateAgents),
-            "read_logs": self.allows(&self.read_only, Action::AccessMesosLogs, None),
-            "submit_as": self.user_for_jobs(),
+            "read_logs": self.allows(&self.read_only, Action::AccessMesosLogs),
+            "submit_as": self.user_for_jobs(None),
         })
     }
 
-    /// Returns a user as which the caller may run jobs.
-    fn user_for_jobs(&self) -> Option<&str> {
+    /// Returns a user as which the caller may run jobs in a team.
+    pub fn user_for_jobs(&self, team: Option<&str>) -> Option<&str> {
         let Caller::Admitted(principal) = &self.jobs else {
             return None;
         };
-        let named = self.acls.common.named_users();
-        let mut users = [DEFAULT_USER]
-            .into_iter()
-            .chain(named)
-            .chain(principal.as_deref());
-        users.find(|user| self.change_job(user))
+        let principal = principal.as_deref();
+        let own = self.common.teams().get(team).into_iter();
+        let own = own.flat_map(|team| &team.users).map(String::as_str);
+        let of_file = [DEFAULT_USER].into_iter().chain(self.common.named_users());
+        let of_file = of_file.chain(principal).take_while(|_| team.is_none());
+        own.chain(of_file)
+            .find(|user| self.acls.may_run_job(principal, Owner { team, user }))
     }
 
-    pub fn change_job(&self, user: &str) -> bool {
-        self.jobs.may(|it| self.acls.may_run_job(it, user))
+    pub fn change_job(&self, owner: Owner<'_>) -> bool {
+        self.jobs.may(|it| self.acls.may_change_job(it, owner))
     }
 
-    pub fn tear_down(&self, owner: Option<&str>) -> bool {
-        self.read_write.may(|it| self.acls.may_teardown(it, owner))
+    pub fn tear_down(&self, framework: &FrameworkInfo) -> bool {
+        self.read_write
+            .may(|it| self.acls.may_teardown(it, framework))
     }
 
-    /// Returns the permissions on a task that runs as this user.
-    pub fn on_task(&self, user: &str) -> Value {
-        let allows = |action| self.allows(&self.jobs, action, Some(user));
+    pub fn manage_members(&self, team: Option<&str>) -> bool {
+        self.jobs.may(|it| self.common.may_manage_members(it, team))
+    }
+
+    /// Returns the permissions on a task of this owner.
+    pub fn on_task(&self, owner: Owner<'_>) -> Value {
+        let common = &self.common;
+        let allows = |caller: &Caller, action| caller.may(|it| common.allows_on(action, it, owner));
+        let starts = |action| self.jobs.may(|it| common.allows_start(action, it, owner));
         json!({
-            "kill": allows(Action::KillNestedContainers),
-            "exec": EXEC.into_iter().all(allows),
-            "read": self.allows(&self.read_only, Action::AccessSandboxes, Some(user)),
+            "kill": allows(&self.jobs, Action::KillNestedContainers),
+            "exec": allows(&self.jobs, Action::LaunchSessionsUnderParent)
+                && starts(Action::LaunchSessionsAsUser)
+                && allows(&self.jobs, Action::AttachContainersInput),
+            "read": allows(&self.read_only, Action::AccessSandboxes),
         })
     }
 }

@@ -15,18 +15,22 @@ pub(super) fn show(reader: &Reader) -> Built {
     let snapshot = Snapshot::take(&console.published);
     let mut rows = role_uses(&snapshot, console.config.roles.as_deref())
         .into_iter()
-        .filter(|(role, _)| console.acls.common.may_view_role(principal, role.as_str()))
+        .filter(|(role, _)| reader.sees_role(role.as_str()))
         .map(|(role, used)| {
             let quota = snapshot.registry.quota(&role).map(AsRef::as_ref);
             RoleRow {
                 quota: quota.filter(|_| console.acls.may_get_quota(principal, role.as_str())),
                 weight: snapshot.registry.weight(&role),
+                team: reader.acls.teams().of_role(role.as_str()),
                 role,
                 used,
             }
         });
     match reader.parameter("id") {
-        None => listing::page(rows, &reader.parameters),
+        None => {
+            let rows = rows.filter(|row| reader.selection.lists(row.team));
+            listing::page(rows, &reader.parameters)
+        }
         Some(id) => {
             let found = rows.find(|row| row.role.as_str() == id);
             Ok(found.ok_or_else(|| not_found("role", id))?.to_json())
@@ -36,6 +40,7 @@ pub(super) fn show(reader: &Reader) -> Built {
 
 struct RoleRow<'a> {
     role: Role,
+    team: Option<&'a str>,
     used: RoleUse,
     weight: f64,
     quota: Option<&'a Quota>,
@@ -79,6 +84,7 @@ impl Row for RoleRow<'_> {
         let quota = self.quota.unwrap_or(&none);
         json!({
             "name": self.role.as_str(),
+            "team": self.team,
             "state": self.state(),
             "weight": self.weight,
             "framework_count": self.used.frameworks.len(),

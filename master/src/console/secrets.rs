@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_auth::acl::Action;
 use caprock_jobs::JobId;
+use caprock_model::team;
 use caprock_proto::caprock::registry::SecretRecord;
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Reader, jobs};
+use crate::acl::owners;
 
 /// A row names this many jobs, and counts the rest.
 const JOBS_SHOWN_MAX: usize = 10;
@@ -15,25 +18,25 @@ const JOBS_SHOWN_MAX: usize = 10;
 pub(super) async fn show(reader: Reader) -> Built {
     let specs = jobs::ask(&reader, |jobs| jobs.unfinished_specs()).await?;
     let build = move |reader: &Reader| {
-        let (acls, principal) = (&reader.console.acls, reader.principal.as_deref());
-        let mut users = BTreeMap::<&str, BTreeSet<(JobId, &str)>>::new();
-        let mut used = BTreeSet::new();
+        let (acls, principal) = (&reader.acls, reader.principal.as_deref());
+        let mut users = BTreeMap::<String, BTreeSet<(JobId, &str)>>::new();
         for (id, spec) in &specs {
             for (_, name) in spec.secret_names() {
-                used.insert(name);
-                if acls.common.may_view_task(principal, &spec.user) {
-                    users.entry(name).or_default().insert((*id, &spec.name));
+                let jobs = users.entry(team::qualify(name, spec.team())).or_default();
+                if reader.sees_job(owners::of_spec(spec)) {
+                    jobs.insert((*id, &spec.name));
                 }
             }
         }
         let registry = reader.console.published.registry_to_keep();
         let visible = registry.secrets().filter(|secret| {
-            acls.may_use_secret(principal, &secret.name)
-                || acls.may_manage_secret(principal, &secret.name)
+            let allows = |action| acls.allows(action, principal, Some(&secret.name));
+            reader.selection.lists(team::split(&secret.name).1)
+                && (allows(Action::UseSecrets) || allows(Action::ManageSecrets))
         });
         let rows = visible.map(|secret| SecretRow {
             secret,
-            is_used: used.contains(secret.name.as_str()),
+            is_used: users.contains_key(&secret.name),
             jobs: users.remove(secret.name.as_str()).unwrap_or_default(),
         });
         listing::page(rows, &reader.parameters)
@@ -71,8 +74,10 @@ impl Row for SecretRow<'_> {
     fn to_json(&self) -> Value {
         let jobs = self.jobs.iter().take(JOBS_SHOWN_MAX);
         let jobs = jobs.map(|(id, name)| json!({"id": id, "name": name}));
+        let (name, team) = team::split(&self.secret.name);
         json!({
-            "name": self.secret.name,
+            "name": name,
+            "team": team,
             "state": self.state(),
             "version": self.secret.version,
             "updated_ms": self.secret.updated_ms,

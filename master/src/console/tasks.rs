@@ -1,12 +1,14 @@
 //! `/console/tasks`: the list, optionally of one `agent` or `framework`, and with `?id` one task.
 
-use caprock_model::{AgentId, FrameworkId};
+use caprock_jobs::job_of_task;
+use caprock_model::{AgentId, FrameworkId, team};
 use caprock_proto::mesos::v1::{ContainerId, TaskState};
 use caprock_registry::{Agent, Framework, PackedStatus, Task};
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Amounts, Built, Reader, not_found};
+use crate::acl::owners::TaskOwner;
 use crate::reads::{Snapshot, shown_state};
 
 /// A list shows this many characters of a status message.
@@ -22,6 +24,7 @@ pub(super) fn show(reader: &Reader) -> Built {
         .flat_map(|framework| all_of(snapshot, framework))
         .filter(|row| agent.as_ref().is_none_or(|id| row.task.agent_id == *id));
     let Some(id) = reader.parameter("id") else {
+        let rows = rows.filter(|row| is_listed(reader, row.framework, row.task));
         return listing::page(rows, &reader.parameters);
     };
     // A framework may reuse the ID of a finished task, so `launch` tells them apart.
@@ -30,11 +33,18 @@ pub(super) fn show(reader: &Reader) -> Built {
         .filter(|row| row.task.id.as_str() == id)
         .filter(|row| launch.is_none_or(|launch| launch == row.task.launch_index.to_string()))
         .max_by_key(|row| row.task.launch_index);
-    let mut detail = found.ok_or_else(|| not_found("task", id))?.detail();
-    detail["may"] = reader
-        .may
-        .on_task(detail["user"].as_str().unwrap_or_default());
+    let row = found.ok_or_else(|| not_found("task", id))?;
+    let (mut detail, owner) = (row.detail(), TaskOwner::of(row.framework, row.task));
+    detail["user"] = owner.get().user.into();
+    detail["may"] = reader.may.on_task(owner.get());
     Ok(detail)
+}
+
+/// Returns whether a task belongs to the selected team, if there is one.
+pub(super) fn is_listed(reader: &Reader, framework: &Framework, task: &Task) -> bool {
+    // The owner has to be decoded, which is too slow to do needlessly for all tasks.
+    let owner = || TaskOwner::of(framework, task);
+    !reader.selection.is_explicit() || reader.selection.lists(owner().get().team)
 }
 
 /// Returns the live, unreachable and finished tasks of a framework that the caller may see.
@@ -166,15 +176,6 @@ impl TaskRow<'_> {
                 container.as_ref().map(container_json).into(),
             ),
             (
-                "user",
-                json!(
-                    task.info
-                        .user()
-                        .as_ref()
-                        .unwrap_or(&self.framework.info.user)
-                ),
-            ),
-            (
                 "role",
                 json!(task.resources.allocation_role().map(ToString::to_string)),
             ),
@@ -238,8 +239,12 @@ impl Row for TaskRow<'_> {
             Some((end, _)) => format!("{}…", &message[..end]),
             None => message.to_owned(),
         };
+        let owner = TaskOwner::of(self.framework, task);
+        let job = job_of_task(task.id.as_str()).filter(|_| team::is_shared(&self.framework.info));
         json!({
             "id": task.id.as_str(),
+            "team": owner.get().team,
+            "job": job.map(|(name, id)| json!({"id": id, "name": name})),
             "name": task.info.name(),
             "launch": task.launch_index,
             "state": self.state(),

@@ -1,11 +1,13 @@
 //! `/console/volumes`: the persistent volumes of all agents, and the tasks that use them.
 
+use caprock_auth::acl::Action;
 use caprock_model::{Resource, Role, Scalar};
 use caprock_registry::Agent;
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Reader, tasks};
+use crate::acl::owners;
 use crate::reads::Snapshot;
 
 pub(super) fn show(reader: &Reader) -> Built {
@@ -15,19 +17,28 @@ pub(super) fn show(reader: &Reader) -> Built {
             snapshot,
             agent,
             volume,
+            team: team_of(reader, volume),
         })
     });
+    let rows = rows.filter(|row| reader.selection.lists(row.team.as_deref()));
     listing::page(rows, &reader.parameters)
 }
 
-/// Returns the volumes of an agent whose role the caller may see.
+/// Returns the volumes of an agent that the caller may see.
 pub(super) fn visible_on<'a>(
     reader: &'a Reader,
     agent: &'a Agent,
 ) -> impl Iterator<Item = &'a Resource> {
-    let (acls, principal) = (&reader.console.acls.common, reader.principal.as_deref());
     let volumes = agent.total.iter().filter(|it| it.is_persistent_volume());
-    volumes.filter(move |volume| acls.may_view_role(principal, role_of(volume)))
+    volumes.filter(move |volume| {
+        let (principal, team) = (reader.principal.as_deref(), team_of(reader, volume));
+        let role = Some(role_of(volume));
+        (reader.acls).allows_in(Action::ViewRoles, principal, team.as_deref(), role)
+    })
+}
+
+fn team_of(reader: &Reader, volume: &Resource) -> Option<String> {
+    owners::team_of_resource(reader.acls.teams(), &volume.to_proto()).map(str::to_owned)
 }
 
 fn role_of(volume: &Resource) -> &str {
@@ -38,6 +49,7 @@ struct VolumeRow<'a> {
     snapshot: &'a Snapshot,
     agent: &'a Agent,
     volume: &'a Resource,
+    team: Option<String>,
 }
 
 impl VolumeRow<'_> {
@@ -87,6 +99,7 @@ impl Row for VolumeRow<'_> {
         });
         json!({
             "id": self.id(),
+            "team": self.team,
             "state": self.state(),
             "agent_id": self.agent.id.as_str(),
             "hostname": self.agent.info.hostname,
