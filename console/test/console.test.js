@@ -5,38 +5,11 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { accessibilityProblems, launch, open } from "./browser.js";
 import { Cluster, eventually, USER } from "./cluster.js";
+import { act, follow, logIn, see, steps } from "./steps.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
 const MARKUP = "<img src=x onerror=alert(1)> größe";
-
-/** @param {Page} page @param {string} name @param {string} password */
-async function logIn(page, name, password = `secret-of-${name}`) {
-  await page.getByLabel("User name").fill(name);
-  await page.getByLabel("Password").fill(password);
-  await page.getByRole("button", { name: "Log in" }).click();
-}
-
-/** @param {Page} page @param {string} name */
-const follow = (page, name) => page.getByRole("link", { name, exact: true }).first().click();
-
-/** @param {Page} page @param {string | RegExp} text */
-const see = (page, text) => page.getByText(text).first().waitFor();
-
-/**
- * Clicks a button and confirms.
- * @param {Page} page
- * @param {string} name
- * @param {string} [value] for the dialog's field
- * @param {string} [effect] what the dialog must announce
- */
-async function act(page, name, value, effect) {
-  await page.getByRole("button", { name, exact: true }).click();
-  const dialog = page.getByRole("dialog");
-  if (effect) await dialog.getByText(effect).waitFor();
-  if (value) await dialog.locator("input").fill(value);
-  await dialog.getByRole("button").last().click();
-}
 
 /** Opens a terminal on the page of a task, and runs a command in it. @param {Page} page */
 async function useTerminal(page) {
@@ -63,17 +36,7 @@ test("an operator's day", async (context) => {
   /** @type {string[]} */
   const problems = [];
   const page = await open(browser, `https://${cluster.masters[0]}/`, problems);
-  let hasFailed = false;
-  const step = (/** @type {string} */ name, /** @type {() => Promise<void>} */ run) =>
-    context.test(name, { skip: hasFailed && "an earlier step failed" }, async () => {
-      hasFailed = true;
-      await run().catch(async (error) => {
-        console.error(await page.locator("body").innerText(), problems);
-        throw error;
-      });
-      assert.deepEqual(problems, []);
-      hasFailed = false;
-    });
+  const step = steps(context, page, problems);
 
   await step("only the right password logs in", async () => {
     await logIn(page, "ann", "secret-of-bob");
@@ -83,6 +46,8 @@ test("an operator's day", async (context) => {
     await see(page, "2 active");
     await page.getByRole("banner").getByText("shop-test").waitFor();
     assert.match(await page.title(), /shop-test/);
+    assert.equal(await page.getByLabel("Selected team").count(), 0);
+    assert.equal(await page.getByRole("link", { name: "Teams" }).count(), 0);
   });
 
   await step("a service is submitted, and its log is followed as text", async () => {

@@ -1,0 +1,53 @@
+// What a user does on a page, and the sequence of a test's steps.
+
+import assert from "node:assert/strict";
+
+/** @typedef {import("playwright-core").Page} Page */
+
+/** @param {Page} page @param {string} name @param {string} password */
+export async function logIn(page, name, password = `secret-of-${name}`) {
+  await page.getByLabel("User name").fill(name);
+  await page.getByLabel("Password").fill(password);
+  await page.getByRole("button", { name: "Log in" }).click();
+}
+
+/** @param {Page} page @param {string} name */
+export const follow = (page, name) => page.getByRole("link", { name, exact: true }).first().click();
+
+/** @param {Page} page @param {string | RegExp} text */
+export const see = (page, text) => page.getByText(text).first().waitFor();
+
+/**
+ * Clicks a button and confirms.
+ * @param {Page} page
+ * @param {string} name
+ * @param {string} [value] for the dialog's field
+ * @param {string} [effect] what the dialog must announce
+ */
+export async function act(page, name, value, effect) {
+  await page.getByRole("button", { name, exact: true }).click();
+  const dialog = page.getByRole("dialog");
+  if (effect) await dialog.getByText(effect).waitFor();
+  if (value) await dialog.locator("input").fill(value);
+  await dialog.getByRole("button").last().click();
+}
+
+/**
+ * Returns a function that runs a step, unless an earlier one has failed.
+ * @param {import("node:test").TestContext} context
+ * @param {Page} page is printed after a failure
+ * @param {string[]} problems must stay empty
+ */
+export function steps(context, page, problems) {
+  let hasFailed = false;
+  return (/** @type {string} */ name, /** @type {() => Promise<void>} */ run) =>
+    context.test(name, { skip: hasFailed && "an earlier step failed" }, async () => {
+      hasFailed = true;
+      await run().catch(async (error) => {
+        console.error(await page.locator("body").innerText(), problems);
+        throw error;
+      });
+      assert.deepEqual(problems, []);
+      hasFailed = false;
+    });
+}
