@@ -15,7 +15,8 @@ export const USER = userInfo().username;
 export const BINARY = process.env.CAPROCK ?? "caprock";
 /** Keeps a busy machine from causing an election. */
 const LASTING_LEADER = "--election-timeout-min 2secs --election-timeout-max 4secs";
-const CREDENTIALS = "ann secret-of-ann\nbob secret-of-bob\nvic secret-of-vic\n";
+const PRINCIPALS = ["ann", "bob", "vic", "sam", "bea"];
+const CREDENTIALS = PRINCIPALS.map((name) => `${name} secret-of-${name}\n`).join("");
 const ACLS = {
   permissive: false,
   role_bindings: [

@@ -27,6 +27,7 @@ import { submitPage } from "./pages/submit.js";
 import { closeTerminal } from "./pages/task/terminal.js";
 import { taskPage } from "./pages/task.js";
 import { tasksPage } from "./pages/tasks.js";
+import { teamPage, teamsPage } from "./pages/teams.js";
 import { volumesPage } from "./pages/volumes.js";
 
 /** The redraw interval. Displayed ages and staleness change even without new data. */
@@ -50,6 +51,8 @@ const PAGES = new Map([
   ["roles/*", rolePage],
   ["volumes", volumesPage],
   ["secrets", secretsPage],
+  ["teams", teamsPage],
+  ["teams/*", teamPage],
   ["logs", masterLogsPage],
   ["events", eventsPage],
   ["search", searchPage],

@@ -28,6 +28,33 @@ interface Session {
   local_user?: string | null;
 }
 
+interface Owned {
+  /** It is absent or null for the default team. */
+  team?: string | null;
+  /** Whether it is the job runner, which all teams use. */
+  is_shared?: boolean;
+}
+/** Where a job is submitted, and as which user. A cluster without teams takes no team. */
+interface Target {
+  team?: string;
+  user: string;
+}
+interface TeamMember {
+  principal: string;
+  permissions: "viewer" | "submitter" | "admin";
+}
+interface Team {
+  name: string;
+  roles: string[];
+  users: string[];
+  members: TeamMember[];
+  permissions: string | null;
+}
+interface TeamList {
+  enforced: boolean;
+  teams: Team[];
+}
+
 interface Page<Row> {
   rows: Row[];
   total: number;
@@ -72,6 +99,7 @@ interface Allowed {
 interface Quorum {
   cluster: string | null;
   may?: Allowed;
+  teams?: { name: string; submit_as: string | null; manage_members: boolean }[];
   member: number;
   leader: number | null;
   term: number;
@@ -82,6 +110,7 @@ interface Quorum {
 }
 
 interface Overview {
+  is_filtered?: boolean;
   agents: Counts;
   frameworks: Counts;
   tasks: Counts;
@@ -120,8 +149,9 @@ interface AgentDetail extends Agent {
   maintenance_ms: number | null;
 }
 
-interface Task {
+interface Task extends Owned {
   id: string;
+  job?: { id: number; name: string } | null;
   name: string;
   launch: number;
   state: string;
@@ -159,7 +189,7 @@ interface TaskDetail extends Task {
   sandbox: string;
 }
 
-interface Framework {
+interface Framework extends Owned {
   id: string;
   name: string;
   state: string;
@@ -175,7 +205,7 @@ interface Framework {
   may_tear_down?: boolean;
 }
 
-interface Role {
+interface Role extends Owned {
   name: string;
   state: string;
   weight: number;
@@ -187,7 +217,7 @@ interface Role {
   limits: Counts;
 }
 
-interface Secret {
+interface Secret extends Owned {
   name: string;
   state: string;
   version: number;
@@ -197,7 +227,7 @@ interface Secret {
   job_count: number;
 }
 
-interface Volume {
+interface Volume extends Owned {
   id: string;
   state: string;
   agent_id: string;
@@ -207,7 +237,7 @@ interface Volume {
   tasks: Task[];
 }
 
-interface Job {
+interface Job extends Owned {
   id: number;
   name: string;
   kind: string;
@@ -341,7 +371,7 @@ interface Explanation {
   }[];
 }
 
-interface Plan {
+interface Plan extends Owned {
   name: string;
   action: "create" | "update" | "unchanged";
   changes: { field: string; old: unknown; new: unknown }[];

@@ -8,7 +8,7 @@ import { button, notice } from "./basics.js";
 
 const TOAST_MS = 6000;
 
-/** @param {"ok" | "error"} tone @param {string} text */
+/** @param {"ok" | "warning" | "error"} tone @param {string} text */
 export function toast(tone, text) {
   document.querySelector(".toast")?.remove();
   const element = document.body.appendChild(document.createElement("div"));
@@ -61,7 +61,7 @@ export async function effectsOf(action) {
  * @param {string} action.done the message after it has succeeded
  * @param {boolean} [action.isDestructive]
  * @param {Child} [action.fields]
- * @param {(values: Record<string, string>) => Promise<unknown>} action.run
+ * @param {(values: Record<string, string>) => Promise<unknown>} action.run may return a `warning`
  */
 export function confirm({ title, text, verb, done, isDestructive, fields, run }) {
   const dialog = openDialog(title);
@@ -69,9 +69,10 @@ export function confirm({ title, text, verb, done, isDestructive, fields, run })
     const values = submitted(event);
     draw(true);
     try {
-      await run(values);
+      const { warning } = Object(await run(values));
       dialog.close();
-      toast("ok", done);
+      if (warning) toast("warning", `${done} Warning: ${warning}`);
+      else toast("ok", done);
     } catch (error) {
       const isUnknown = error instanceof ApiError && error.status === 0;
       const problem = messageOf(error) + (isUnknown ? ". The change may have been applied." : "");

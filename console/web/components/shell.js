@@ -6,9 +6,11 @@ import { redraw } from "../lib/redraw.js";
 import { href } from "../lib/router.js";
 import { logOut, session } from "../lib/session.js";
 import { store, stored } from "../lib/storage.js";
+import { teams } from "../lib/teams.js";
 import { button, link, muted } from "./basics.js";
 import { openDialog } from "./dialog.js";
 import { icon, logo } from "./icons.js";
+import { teamSwitcher } from "./teams.js";
 
 /** @type {[import("./icons.js").IconName, string, string][]} */
 const ENTRIES = [
@@ -20,6 +22,7 @@ const ENTRIES = [
   ["roles", "Roles", "r"],
   ["volumes", "Volumes", "v"],
   ["secrets", "Secrets", "s"],
+  ["teams", "Teams", "m"],
   ["events", "Events", "e"],
   ["logs", "Master logs", "l"],
 ];
@@ -29,6 +32,11 @@ export const SECTIONS = ENTRIES.map(([name, label, key]) => ({
   key,
   link: href([name]),
 }));
+
+const shownSections = () =>
+  SECTIONS.filter(
+    ({ name }) => (name !== "logs" || may().read_logs) && (name !== "teams" || teams().length > 0),
+  );
 
 /** Applies the chosen theme, or that of the system. */
 export function applyTheme() {
@@ -47,7 +55,7 @@ export function showShortcuts() {
     ["s", "Search the cluster"],
     ["j k", "Select the next or previous row; Enter opens it"],
     ["[ ]", "Previous or next page"],
-    ...SECTIONS.map(({ key, label }) => [`g ${key}`, `Go to ${label}`]),
+    ...shownSections().map(({ key, label }) => [`g ${key}`, `Go to ${label}`]),
   ];
   const dialog = openDialog("Keyboard shortcuts");
   patch(
@@ -87,9 +95,8 @@ function sidebar(current, quorum) {
     h(
       "nav",
       { "aria-label": "Main" },
-      SECTIONS.filter(({ name }) => name !== "logs" || may().read_logs).map(
-        ({ name, label, link: target }) =>
-          h("a", { href: target, "aria-current": name === current && "page" }, icon(name), label),
+      shownSections().map(({ name, label, link: target }) =>
+        h("a", { href: target, "aria-current": name === current && "page" }, icon(name), label),
       ),
     ),
     h(
@@ -133,6 +140,7 @@ export function shell(route, body, { isLive, banner }, quorum) {
         "header.topbar",
         null,
         quorum?.cluster && h("strong.cluster.clipped", { title: quorum.cluster }, quorum.cluster),
+        teamSwitcher(),
         h(
           "form.search",
           { role: "search", onsubmit: search },

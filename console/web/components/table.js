@@ -14,7 +14,8 @@ const TYPING_PAUSE_MS = 200;
  * @property {string} title
  * @property {(row: Row) => Child} cell
  * @property {string} [sort] the server's name of the column, with `-` if it starts descending
- * @property {"number" | "label" | "fill" | "wrap"} [kind] a label is a name that may be cut off
+ * @property {"number" | "label" | "team" | "fill" | "wrap"} [kind] a label or a team may be cut off
+ * @property {() => boolean} [isShown]
  */
 
 /** The parameters of the URL that the server's lists take. */
@@ -41,14 +42,16 @@ function showWhole({ currentTarget: cell }) {
   if (cell instanceof HTMLElement) cell.title = cell.textContent;
 }
 
-/** @template Row @param {Column<Row>[]} columns @param {Row[]} rows @param {string} [order] */
-export function table(columns, rows, order) {
+/** @template Row @param {Column<Row>[]} all @param {Row[]} rows @param {string} [order] */
+export function table(all, rows, order) {
+  const columns = all.filter(({ isShown }) => isShown?.() ?? true);
+  const isCut = (kind = "") => kind === "label" || kind === "team";
   const line = (/** @type {Row} */ row) =>
     h(
       "tr",
       null,
       columns.map(({ cell, kind }) =>
-        h("td", { class: kind, onmouseenter: kind === "label" ? showWhole : undefined }, cell(row)),
+        h("td", { class: kind, onmouseenter: isCut(kind) ? showWhole : undefined }, cell(row)),
       ),
     );
   return h(
@@ -141,15 +144,20 @@ export function pager({ rows, offset, limit, matched }, note) {
  * @param {string} options.noun in the plural
  * @param {Child} options.advice what to do if there are none at all
  * @param {Column<Row>[] | ((rows: Row[]) => Child)} options.layout
+ * @param {string} [options.team] the team that the list is limited to
  * @param {Child} [options.note]
  * @param {Child} [options.filters] more controls for the toolbar
  */
-export function list(source, { noun, advice, layout, note, filters }) {
+export function list(source, { noun, advice, layout, team, note, filters }) {
   const reset = hrefWith({ q: undefined, state: undefined, offset: undefined });
+  const where = team ? ` in the team ${team}` : "";
   const body = loaded(source, (page) => {
-    if (page.total === 0) return empty(`No ${noun}`, advice);
+    if (page.total === 0) return empty(`No ${noun}${where}`, advice);
     if (page.matched === 0) {
-      return empty(`No ${noun} match`, h("a", { href: reset }, `Show all ${number(page.total)}`));
+      return empty(
+        `No ${noun}${where} match`,
+        h("a", { href: reset }, `Show all ${number(page.total)}`),
+      );
     }
     const rows = Array.isArray(layout) ? table(layout, page.rows, page.sort) : layout(page.rows);
     return [rows, pager(page, note)];

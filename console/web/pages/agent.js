@@ -23,6 +23,7 @@ import { may } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { dateTime, plural, ranges, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { selectedTeam } from "../lib/teams.js";
 import { taskList } from "./tasks.js";
 
 const GRACE_SECONDS_MAX = 7 * 24 * 3600;
@@ -158,7 +159,8 @@ function details(agent) {
       isConnected && usageCard(id, total, "total"),
     ),
     tabs({
-      Tasks: () => taskList({ agent: id }, "No task has run on this agent recently."),
+      Tasks: () =>
+        taskList({ agent: id, team: selectedTeam() }, "No task has run on this agent recently."),
       Events: () => eventCard({ agent: id }),
       Explain: () => explainCard({ agent: id }),
     }),

@@ -6,6 +6,7 @@ import { list, listQuery } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { amount, number, plural, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { qualified, selectedTeam } from "../lib/teams.js";
 import { taskHref } from "./tasks.js";
 
 const MAPPED_AGENTS = 48;
@@ -35,10 +36,7 @@ export const AGENT_COLUMNS = [
 ];
 
 /** All jobs share one framework, so they are told apart by name. @param {Task} task */
-const workloadOf = (task) =>
-  task.framework_id.startsWith("caprock-jobs-")
-    ? task.id.split(".").slice(0, -3).join(".")
-    : task.framework;
+const workloadOf = ({ job, framework, team }) => qualified({ name: job?.name ?? framework, team });
 
 /** Gives colours to the workloads with the most CPUs. @param {Agent[]} agents */
 function chooseColours(agents) {
@@ -123,7 +121,10 @@ export function agentsPage() {
     });
   };
   const content = tabs(
-    { List: () => show({}, AGENT_COLUMNS), Map: () => show({ map: 1, limit: MAPPED_AGENTS }, map) },
+    {
+      List: () => show({}, AGENT_COLUMNS),
+      Map: () => show({ map: 1, limit: MAPPED_AGENTS, team: selectedTeam() }, map),
+    },
     ["q", "state", "sort"],
   );
   return { title: "Agents", body: [pageHeader("Agents"), content] };

@@ -5,9 +5,10 @@ import { eventTable } from "../components/events.js";
 import { searchField } from "../components/table.js";
 import { fieldValue, h } from "../lib/dom.js";
 import { setQuery } from "../lib/router.js";
+import { selectedTeam } from "../lib/teams.js";
 
 const KINDS =
-  "agent alarm certificate deployment drain election framework job maintenance member quota reservation secret task token volume weight".split(
+  "agent alarm certificate deployment drain election framework job maintenance member quota reservation secret session task team token volume weight".split(
     " ",
   );
 
@@ -43,7 +44,7 @@ export function eventsPage({ query }) {
     "section.card",
     { "aria-label": "events" },
     h("div.toolbar", null, searchField("Search events"), selects),
-    eventTable({ kind, severity, since, search: q }),
+    eventTable({ kind, severity, since, search: q, team: selectedTeam() }),
   );
   return { title: "Events", body: [pageHeader("Events"), content] };
 }

@@ -16,10 +16,12 @@ import { confirm, effectsOf } from "../components/dialog.js";
 import { eventCard } from "../components/events.js";
 import { explainCard } from "../components/explain.js";
 import { list, listQuery } from "../components/table.js";
+import { TEAM_COLUMN, teamFact } from "../components/teams.js";
 import { operatorCall } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { amount, number, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { qualified, selectedTeam } from "../lib/teams.js";
 import { taskList } from "./tasks.js";
 
 /** @param {Framework} framework */
@@ -38,6 +40,7 @@ export const FRAMEWORK_COLUMNS = [
     kind: "label",
     cell: (it) => link(it.name || it.id, ["frameworks", it.id]),
   },
+  TEAM_COLUMN,
   { title: "State", sort: "state", cell: (it) => badge(it.state) },
   { title: "User", kind: "label", cell: (it) => it.user },
   { title: "Tasks", sort: "-tasks", kind: "number", cell: (it) => number(it.task_count) },
@@ -49,15 +52,17 @@ export const FRAMEWORK_COLUMNS = [
 
 /** @returns {View} */
 export function frameworksPage() {
+  const team = selectedTeam();
   /** @type {import("../lib/live.js").Live<Page<Framework>>} */
-  const source = liveJson("console/frameworks", listQuery());
+  const source = liveJson("console/frameworks", { ...listQuery(), team });
   const advice = "A Mesos scheduler appears here when it subscribes to any master or gateway.";
-  const content = list(source, { noun: "frameworks", advice, layout: FRAMEWORK_COLUMNS });
+  const content = list(source, { noun: "frameworks", advice, layout: FRAMEWORK_COLUMNS, team });
   return { title: "Frameworks", body: [pageHeader("Frameworks"), content] };
 }
 
 /** @param {Framework} framework */
-async function tearDown({ id, name }) {
+async function tearDown(framework) {
+  const [id, name] = [framework.id, qualified(framework)];
   confirm({
     title: `Tear down ${name}`,
     text: await effectsOf({ teardown: id }),
@@ -92,6 +97,7 @@ function details(framework) {
       "section.card",
       null,
       facts([
+        teamFact(framework),
         ["Roles", roleLinks(framework)],
         ["Allocated", resources(framework.allocated)],
         ["User", framework.user],
@@ -105,7 +111,7 @@ function details(framework) {
     tabs({
       Tasks: () =>
         taskList(
-          { framework: id },
+          { framework: id, team: framework.is_shared ? selectedTeam() : undefined },
           "If the framework is waiting for offers, the Explain tab says why.",
         ),
       Events: () => eventCard({ framework: id }),
@@ -117,6 +123,6 @@ function details(framework) {
 /** @param {Route} route @returns {View} */
 export function frameworkPage({ path: [, id] }) {
   /** @type {import("../lib/live.js").Live<Framework>} */
-  const framework = liveJson("console/frameworks", { id });
+  const framework = liveJson("console/frameworks", { id, team: selectedTeam() });
   return { title: framework.data?.name ?? "Framework", body: loaded(framework, details) };
 }

@@ -21,9 +21,11 @@ import {
 import { legend, share, stateBar, width } from "../components/charts.js";
 import { eventCard } from "../components/events.js";
 import { list, listQuery, table } from "../components/table.js";
+import { teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount, dateTime, number, plural, relative, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { qualified, selectedTeam } from "../lib/teams.js";
 import { actionsOf, rollBack } from "./job/actions.js";
 import { definitionOf } from "./job/review.js";
 import { runList } from "./jobs.js";
@@ -185,6 +187,7 @@ function details(job, source) {
       null,
       facts([
         ["ID", `#${job.id}`],
+        teamFact(job),
         ["Kind", job.kind],
         ["Preemptible", spec.preemptible && `by priorities above ${spec.priority ?? 0}`],
         ["Gang", spec.gang && "the tasks start and stop together"],
@@ -237,10 +240,12 @@ function details(job, source) {
 
 /** @param {Route} route @returns {View} */
 export function jobPage({ path: [, id] }) {
+  // An ID is valid in all teams. A name means the job of the selected one.
+  const team = /^\d+$/.test(id) ? undefined : selectedTeam();
   /** @type {LiveJob} */
-  const source = liveJson("console/jobs", { ...listQuery(), id });
+  const source = liveJson("console/jobs", { ...listQuery(), id, team });
   return {
-    title: source.data?.job.name ?? "Job",
+    title: source.data ? qualified(source.data.job) : "Job",
     body: loaded(source, ({ job }) => details(job, source)),
   };
 }

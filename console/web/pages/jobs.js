@@ -3,11 +3,12 @@
 import { ago, badge, clipped, code, link, muted, pageHeader } from "../components/basics.js";
 import { stateBar } from "../components/charts.js";
 import { list, listQuery } from "../components/table.js";
-import { may } from "../lib/cluster.js";
+import { TEAM_COLUMN } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { number, plural, relative, sum } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { href, hrefWith } from "../lib/router.js";
+import { maySubmit, selectedTeam } from "../lib/teams.js";
 
 /** @param {Job} job */
 function progress({ id, kind, tasks, ended_at, run_states, last_run }) {
@@ -42,6 +43,7 @@ export const JOB_COLUMNS = [
     kind: "label",
     cell: (job) => [link(job.name, ["jobs", job.id]), muted(` #${job.id}`)],
   },
+  TEAM_COLUMN,
   { title: "State", sort: "state", cell: (job) => badge(job.state) },
   { title: "Kind", sort: "kind", cell: (job) => job.kind },
   { title: "Tasks", cell: progress },
@@ -54,19 +56,19 @@ export const JOB_COLUMNS = [
 export function runList(schedule) {
   /** @type {import("../lib/live.js").Live<Page<Job>>} */
   const source = liveJson("console/jobs", { ...listQuery(), schedule }, { name: "runs" });
-  const layout = JOB_COLUMNS.filter(({ sort }) => sort !== "kind" && sort !== "user");
+  const layout = JOB_COLUMNS.filter(({ title }) => !["Team", "Kind", "User"].includes(title));
   return list(source, { noun: "runs", advice: "None has started recently.", layout });
 }
 
 /** @param {Route} route @returns {View} */
 export function jobsPage({ query: { runs } }) {
+  const team = selectedTeam();
   /** @type {import("../lib/live.js").Live<Page<Job>>} */
-  const source = liveJson("console/jobs", { ...listQuery(), runs });
-  const advice = may().submit_as
+  const source = liveJson("console/jobs", { ...listQuery(), runs, team });
+  const advice = maySubmit()
     ? [link("Submit one here", ["submit"]), ", or with ", code("caprock job submit FILE"), "."]
     : "Jobs that you may see appear here.";
-  const actions =
-    may().submit_as && h("a.button.primary", { href: href(["submit"]) }, "Submit job");
+  const actions = maySubmit() && h("a.button.primary", { href: href(["submit"]) }, "Submit job");
   const filters =
     Boolean(runs || source.data?.states.scheduled) &&
     h(
@@ -82,7 +84,7 @@ export function jobsPage({ query: { runs } }) {
     title: "Jobs",
     body: [
       pageHeader("Jobs", { actions }),
-      list(source, { noun: "jobs", advice, layout: JOB_COLUMNS, filters }),
+      list(source, { noun: "jobs", advice, layout: JOB_COLUMNS, team, filters }),
     ],
   };
 }

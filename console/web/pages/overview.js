@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import { number, plural, sum } from "../lib/format.js";
 import { live, liveJson } from "../lib/live.js";
 import { href } from "../lib/router.js";
+import { selectedTeam } from "../lib/teams.js";
 import { sampleAgents } from "../lib/usage.js";
 import { attention } from "./overview/attention.js";
 import { electionsCard, membersCard } from "./overview/quorum.js";
@@ -77,7 +78,7 @@ function capacityCard(overview) {
 
 function recentEventsCard() {
   /** @type {import("../lib/live.js").Live<EventPage>} */
-  const source = liveJson("events", { limit: RECENT_EVENTS });
+  const source = liveJson("events", { limit: RECENT_EVENTS, team: selectedTeam() });
   const body = loaded(source, ({ events }) =>
     h(
       "ul.feed",
@@ -102,7 +103,7 @@ function recentEventsCard() {
 /** @returns {View} */
 export function overviewPage() {
   /** @type {import("../lib/live.js").Live<Overview>} */
-  const overview = liveJson("console/overview");
+  const overview = liveJson("console/overview", { team: selectedTeam() });
   /** @type {import("../lib/live.js").Live<Quorum>} */
   const quorum = liveJson("console/members", { probe: 1 }, { intervalMs: 2000 });
   const body = [

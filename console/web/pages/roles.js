@@ -4,9 +4,11 @@ import { badge, card, code, facts, link, loaded, muted, pageHeader } from "../co
 import { meter } from "../components/charts.js";
 import { explainCard } from "../components/explain.js";
 import { list, listQuery, table } from "../components/table.js";
+import { TEAM_COLUMN, teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount, number, resourceName, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { selectedTeam } from "../lib/teams.js";
 
 /** What a role consumes of a resource, against its limit if it has one. @param {Role} role @param {string} name */
 function consumption({ consumed, limits }, name) {
@@ -28,6 +30,7 @@ const COLUMNS = [
     kind: "label",
     cell: (role) => link(role.name === "*" ? "* (default)" : role.name, ["roles", role.name]),
   },
+  TEAM_COLUMN,
   { title: "Quota", cell: (role) => badge(role.state) },
   { title: "Weight", sort: "-weight", kind: "number", cell: (role) => number(role.weight) },
   {
@@ -43,15 +46,16 @@ const COLUMNS = [
 
 /** @returns {View} */
 export function rolesPage() {
+  const team = selectedTeam();
   /** @type {import("../lib/live.js").Live<Page<Role>>} */
-  const source = liveJson("console/roles", listQuery());
+  const source = liveJson("console/roles", { ...listQuery(), team });
   const advice = [
     "A role appears when a framework uses it, or after ",
     code("caprock quota set"),
     ".",
   ];
   const note = "Bars show consumption against the limit. Roles include their subroles.";
-  const content = list(source, { noun: "roles", advice, layout: COLUMNS, note });
+  const content = list(source, { noun: "roles", advice, layout: COLUMNS, team, note });
   return { title: "Roles", body: [pageHeader("Roles and quotas"), content] };
 }
 
@@ -67,6 +71,7 @@ function details(role) {
       "section.card",
       null,
       facts([
+        teamFact(role),
         ["Weight", number(role.weight)],
         ["Frameworks", number(role.framework_count)],
         ["Allocated", resources(role.allocated)],

@@ -4,6 +4,7 @@ import { card, empty, link, loaded, pageHeader } from "../components/basics.js";
 import { table } from "../components/table.js";
 import { number } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { selectedTeam } from "../lib/teams.js";
 import { AGENT_COLUMNS } from "./agents.js";
 import { FRAMEWORK_COLUMNS } from "./frameworks.js";
 import { JOB_COLUMNS } from "./jobs.js";
@@ -21,7 +22,7 @@ const SHOWN = 5;
 function results(title, columns, q) {
   const section = title.toLowerCase();
   /** @type {import("../lib/live.js").Live<Page<Row>>} */
-  const source = liveJson(`console/${section}`, { q, limit: SHOWN });
+  const source = liveJson(`console/${section}`, { q, limit: SHOWN, team: selectedTeam() });
   const matched = source.data?.matched;
   if (matched === 0) return null;
   const all = matched && link(`Show all ${number(matched)}`, [section], { q });
@@ -41,7 +42,7 @@ export function searchPage({ query: { q = "" } }) {
     results("Tasks", TASK_COLUMNS, q),
   ];
   const nothing = empty(
-    "Nothing matches",
+    selectedTeam() ? `Nothing in the team ${selectedTeam()} matches` : "Nothing matches",
     "Search for a name, an ID, a host, an attribute or a label.",
   );
   return {

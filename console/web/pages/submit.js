@@ -3,12 +3,13 @@
 import { empty, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
 import { field } from "../components/dialog.js";
 import { getJson, messageOf, send } from "../lib/api.js";
-import { cluster, may } from "../lib/cluster.js";
-import { h, submitted } from "../lib/dom.js";
+import { cluster } from "../lib/cluster.js";
+import { fieldValue, h, submitted } from "../lib/dom.js";
 import { live } from "../lib/live.js";
 import { redraw } from "../lib/redraw.js";
-import { withQuery } from "../lib/router.js";
+import { setQuery, withQuery } from "../lib/router.js";
 import { session } from "../lib/session.js";
+import { DEFAULT_TEAM, hasTeams, selectedTeam, targets, teamOf } from "../lib/teams.js";
 import { definitionOf, review } from "./job/review.js";
 
 const EXAMPLE = `name: web
@@ -22,11 +23,20 @@ service:
 
 /**
  * A login name is rarely an account on the agents. `caprock ui` knows the user that
- * `caprock job submit` would choose, and the ACLs may allow only certain users.
+ * `caprock job submit` would choose, and the ACLs or the team may allow only certain users.
+ * @param {Target} target
  */
-function defaultUser() {
-  const allowed = may().submit_as ?? "nobody";
-  return allowed === "nobody" ? (session.info?.local_user ?? allowed) : allowed;
+function defaultUser({ team = DEFAULT_TEAM, user }) {
+  return team === DEFAULT_TEAM && user === "nobody" ? (session.info?.local_user ?? user) : user;
+}
+
+/** @param {Target} target @param {Target[]} choices */
+function teamField({ team }, choices) {
+  const names = choices.map((choice) => choice.team);
+  const onchange = (/** @type {Event} */ event) => setQuery({ team: fieldValue(event) });
+  const options = names.map((value) => h("option", { value }, value));
+  const props = { key: names.join(), value: team, disabled: names.length === 1, onchange };
+  return hasTeams() && field("Team", h("select", props, options));
 }
 
 /** Why the last submission was rejected. */
@@ -66,13 +76,17 @@ function jobOf({
   };
 }
 
-/** @param {(values: Record<string, string>) => unknown} read @param {...Child} fields */
-function form(read, ...fields) {
+/**
+ * @param {Target} target
+ * @param {(values: Record<string, string>) => unknown} read
+ * @param {...Child} fields
+ */
+function form({ team }, read, ...fields) {
   const onsubmit = async (/** @type {Event} */ event) => {
     const values = submitted(event);
     rejection = "";
     try {
-      await review(await read(values));
+      await review(await read(values), team);
     } catch (error) {
       rejection = messageOf(error);
     }
@@ -88,7 +102,8 @@ function form(read, ...fields) {
   );
 }
 
-function fieldsForm() {
+/** @param {Target} target @param {Target[]} choices */
+function fieldsForm(target, choices) {
   const input = (/** @type {string} */ name, /** @type {object} */ more = {}) =>
     h("input", { name, autocomplete: "off", spellcheck: "false", ...more });
   const numeric = (/** @type {string} */ name, /** @type {number} */ value, step = "1") =>
@@ -98,10 +113,12 @@ function fieldsForm() {
     ["batch", "Batch: runs to completion"],
   ];
   return form(
+    target,
     jobOf,
     h(
       "div.fields",
       null,
+      teamField(target, choices),
       field("Name", input("name", { required: true })),
       field(
         "Kind",
@@ -113,7 +130,7 @@ function fieldsForm() {
       ),
       field(
         "Run as user",
-        input("user", { required: true, value: defaultUser() }),
+        input("user", { required: true, value: defaultUser(target) }),
         "An account on the agents.",
       ),
     ),
@@ -171,15 +188,17 @@ async function openFile({ currentTarget }) {
   redraw();
 }
 
-/** @param {string} definition */
-function fileForm(definition) {
+/** @param {string} definition @param {Target} target @param {Target[]} choices */
+function fileForm(definition, target, choices) {
   const editor = h("textarea", { name: "text", rows: 20, spellcheck: "false", value: definition });
-  const user = defaultUser();
+  const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) =>
     /** @type {{jobs: object[]}} */ (await send("POST", "console/job-file", { text, user })).jobs;
   const hint = `YAML or JSON, as for caprock job submit. Jobs without a user run as ${user}.`;
   return form(
+    target,
     read,
+    teamField(target, choices),
     field("Definition", editor, hint),
     field(
       "Open a file",
@@ -188,23 +207,36 @@ function fileForm(definition) {
   );
 }
 
+/** @param {string} [team] */
+const refusal = (team) =>
+  team && hasTeams()
+    ? empty(`You may not submit jobs in the team ${team}`, "Ask one of its administrators.")
+    : empty("You may not submit jobs", "Log in as a user who may.");
+
+/** @param {string} [wanted] the team to use, unless one is selected */
+function newJob(wanted) {
+  const choices = targets(selectedTeam());
+  const target = choices.find(({ team }) => team === wanted) ?? choices.at(0);
+  if (!target) return refusal(selectedTeam());
+  return tabs(
+    { Form: () => fieldsForm(target, choices), File: () => fileForm(EXAMPLE, target, choices) },
+    ["team"],
+  );
+}
+
+/** The job stays in its team, whichever is selected. @param {JobDetail} job */
+function existingJob(job) {
+  const target = targets(teamOf(job)).at(0);
+  return target ? fileForm(definitionOf(job), target, [target]) : refusal(teamOf(job));
+}
+
 /** @param {Route} route @returns {View} */
-export function submitPage({ query: { from } }) {
+export function submitPage({ query: { from, team } }) {
   const header = pageHeader(from ? `Edit job #${from}` : "Submit a job", {
     parent: link("Jobs", ["jobs"]),
   });
   if (!cluster.quorum) return { title: "Submit", body: header };
-  if (!may().submit_as) {
-    return {
-      title: "Submit",
-      body: [header, empty("You may not submit jobs", "Log in as a user who may.")],
-    };
-  }
-  if (!from)
-    return {
-      title: "Submit",
-      body: [header, tabs({ Form: fieldsForm, File: () => fileForm(EXAMPLE) })],
-    };
+  if (!from) return { title: "Submit", body: [header, newJob(team)] };
   // The definition is loaded once, because an update would overwrite the user's edits.
   /** @type {import("../lib/live.js").Live<{job: JobDetail}>} */
   const source = live(
@@ -215,6 +247,6 @@ export function submitPage({ query: { from } }) {
   );
   return {
     title: "Edit",
-    body: [header, loaded(source, ({ job }) => fileForm(definitionOf(job)))],
+    body: [header, loaded(source, ({ job }) => existingJob(job))],
   };
 }

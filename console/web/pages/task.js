@@ -21,6 +21,7 @@ import { usageCard } from "../components/charts.js";
 import { confirm } from "../components/dialog.js";
 import { eventCard } from "../components/events.js";
 import { table } from "../components/table.js";
+import { teamFact } from "../components/teams.js";
 import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, duration, ranges, resources } from "../lib/format.js";
@@ -33,7 +34,7 @@ import { agentLink } from "./tasks.js";
 /** @param {TaskDetail} task */
 function kill(task) {
   const { id, framework_id, hostname } = task;
-  const sequel = jobLink(task)
+  const sequel = task.job
     ? "A service replaces it, and a batch job may retry it. To stop a job, cancel the job."
     : "Its framework decides whether to start a replacement.";
   confirm({
@@ -80,12 +81,6 @@ function summaryTab(task) {
   ];
 }
 
-/** The IDs of the job runner's tasks are NAME.JOB.INDEX.ATTEMPT. @param {Task} task */
-function jobLink({ framework_id, id }) {
-  const parts = framework_id.startsWith("caprock-jobs-") && id.match(/^(.+)\.(\d+)\.\d+\.\d+$/);
-  return parts && link(parts[1], ["jobs", parts[2]]);
-}
-
 /** @param {TaskDetail} task */
 function details(task) {
   const last = task.history.at(-1);
@@ -107,7 +102,8 @@ function details(task) {
       null,
       facts([
         ["Name", !task.id.startsWith(task.name) && task.name],
-        ["Job", jobLink(task)],
+        teamFact(task),
+        ["Job", task.job && link(task.job.name, ["jobs", task.job.id])],
         ["Framework", link(task.framework, ["frameworks", task.framework_id])],
         ["Agent", agentLink(task)],
         ["Resources", resources(task.resources)],

@@ -2,11 +2,12 @@
 
 import { ago, clipped, code, link, muted, pageHeader, taskBadge } from "../components/basics.js";
 import { list, listQuery } from "../components/table.js";
-import { may } from "../lib/cluster.js";
+import { TEAM_COLUMN } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { href } from "../lib/router.js";
+import { maySubmit, selectedTeam } from "../lib/teams.js";
 
 /** @param {Task} task */
 export const taskHref = ({ framework_id, id, launch }) =>
@@ -27,6 +28,7 @@ export const TASK_COLUMNS = [
       !task.id.startsWith(task.name) && h("small.clipped", null, task.name),
     ],
   },
+  TEAM_COLUMN,
   { title: "State", sort: "state", cell: taskBadge },
   {
     title: "Framework",
@@ -51,18 +53,18 @@ export const TASK_COLUMNS = [
   { title: "Message", kind: "fill", cell: (task) => muted(clipped(task.message)) },
 ];
 
-/** @param {{agent?: string, framework?: string}} scope @param {Child} advice */
+/** @param {{agent?: string, framework?: string, team?: string}} scope @param {Child} advice */
 export function taskList(scope, advice) {
   /** @type {import("../lib/live.js").Live<Page<Task>>} */
   const source = liveJson("console/tasks", { ...listQuery(), ...scope });
   const layout = TASK_COLUMNS.filter(({ sort = "" }) => !(sort in scope));
   const note = "Only the most recent finished tasks of each framework are kept.";
-  return list(source, { noun: "tasks", advice, layout, note });
+  return list(source, { noun: "tasks", advice, layout, team: scope.team, note });
 }
 
 /** @returns {View} */
 export function tasksPage() {
-  const advice = may().submit_as
+  const advice = maySubmit()
     ? [
         link("Submit a job", ["submit"]),
         " or try ",
@@ -70,5 +72,8 @@ export function tasksPage() {
         ".",
       ]
     : "Tasks that you may see appear here.";
-  return { title: "Tasks", body: [pageHeader("Tasks"), taskList({}, advice)] };
+  return {
+    title: "Tasks",
+    body: [pageHeader("Tasks"), taskList({ team: selectedTeam() }, advice)],
+  };
 }

@@ -5,6 +5,7 @@ import { confirm, field } from "../../components/dialog.js";
 import { send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { href } from "../../lib/router.js";
+import { qualified } from "../../lib/teams.js";
 
 /** @param {JobDetail} job @param {string} action @param {object} [body] */
 const act = (job, action, body) => send("POST", `jobs/${job.id}/${action}`, body);
@@ -19,7 +20,7 @@ const interruption = ({ spec }) =>
 /** @param {JobDetail} job */
 function scale(job) {
   confirm({
-    title: `Scale ${job.name}`,
+    title: `Scale ${qualified(job)}`,
     text: [
       "Instances are started or stopped until the service has this many.",
       job.volumes && KEPT,
@@ -29,7 +30,7 @@ function scale(job) {
       h("input", { name: "count", type: "number", min: 0, required: true, value: job.spec.count }),
     ),
     verb: "Scale",
-    done: `${job.name} was scaled.`,
+    done: `${qualified(job)} was scaled.`,
     run: ({ count }) => act(job, "scale", { count: Number(count) }),
   });
 }
@@ -37,13 +38,13 @@ function scale(job) {
 /** @param {JobDetail} job @param {number} [version] by default, the previous one */
 export function rollBack(job, version) {
   confirm({
-    title: `Roll back ${job.name}`,
+    title: `Roll back ${qualified(job)}`,
     text: [
       `A rolling update returns all instances to ${version ? `version ${version}` : "the last version that was fully deployed"}.`,
       interruption(job),
     ],
     verb: "Roll back",
-    done: `${job.name} is being rolled back.`,
+    done: `${qualified(job)} is being rolled back.`,
     run: () => act(job, "rollback", { version }),
   });
 }
@@ -51,7 +52,7 @@ export function rollBack(job, version) {
 /** @param {JobDetail} job */
 function cancel(job) {
   confirm({
-    title: `Cancel ${job.name}`,
+    title: `Cancel ${qualified(job)}`,
     text:
       job.kind === "scheduled"
         ? "No further runs are started. Runs that have started continue."
@@ -62,7 +63,7 @@ function cancel(job) {
           ],
     verb: "Cancel job",
     isDestructive: true,
-    done: `${job.name} was cancelled.`,
+    done: `${qualified(job)} was cancelled.`,
     run: () => send("DELETE", `jobs/${job.id}`),
   });
 }
@@ -82,7 +83,13 @@ function simple(job, action) {
   const text = [effect, interruption(job)];
   const run = () => act(job, action);
   return button(verb, () =>
-    confirm({ title: `${verb}: ${job.name}`, text, verb, done: `${job.name} ${result}.`, run }),
+    confirm({
+      title: `${verb}: ${qualified(job)}`,
+      text,
+      verb,
+      done: `${qualified(job)} ${result}.`,
+      run,
+    }),
   );
 }
 

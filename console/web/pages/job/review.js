@@ -6,7 +6,8 @@ import { table } from "../../components/table.js";
 import { send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
-import { href } from "../../lib/router.js";
+import { href, withQuery } from "../../lib/router.js";
+import { qualified } from "../../lib/teams.js";
 import { toYaml } from "../../lib/yaml.js";
 
 const ACTIONS = { create: "is created", update: "is updated", unchanged: "is unchanged" };
@@ -21,7 +22,8 @@ function placement(verb, agents) {
 }
 
 /** @param {Plan} plan */
-function describe({ name, action, changes, starts, stops, evicts, unplaced, reason, notes }) {
+function describe(plan) {
+  const { action, changes, starts, stops, evicts, unplaced, reason, notes } = plan;
   const columns = [
     { title: "Field", cell: (/** @type {Plan["changes"][0]} */ change) => change.field },
     { title: "Old", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.old) },
@@ -31,7 +33,7 @@ function describe({ name, action, changes, starts, stops, evicts, unplaced, reas
     h(
       "p",
       null,
-      h("strong", null, name),
+      h("strong", null, qualified(plan)),
       ` ${ACTIONS[action]}.`,
       placement("Starts", starts),
       placement("Stops", stops),
@@ -45,12 +47,13 @@ function describe({ name, action, changes, starts, stops, evicts, unplaced, reas
 
 /**
  * @param {unknown} jobs one job or a list
+ * @param {string} [team] is absent in a cluster without teams
  * @throws if the master rejects them
  */
-export async function review(jobs) {
+export async function review(jobs, team) {
   /** @type {Plan[]} */
-  const plans = await send("POST", "job-plan", jobs);
-  const subject = plans.length === 1 ? plans[0].name : plural(plans.length, "job");
+  const plans = await send("POST", withQuery("job-plan", { team }), jobs);
+  const subject = plans.length === 1 ? qualified(plans[0]) : plural(plans.length, "job");
   confirm({
     title: `Submit ${subject}`,
     text: h("div.stack", null, plans.map(describe)),
@@ -58,7 +61,7 @@ export async function review(jobs) {
     done: `Submitted ${subject}.`,
     run: async () => {
       /** @type {{ids: number[]}} */
-      const { ids } = await send("POST", "jobs", jobs);
+      const { ids } = await send("POST", withQuery("jobs", { team }), jobs);
       location.hash = href(ids.length === 1 ? ["jobs", ids[0]] : ["jobs"]);
     },
   });

@@ -1,10 +1,11 @@
 // Decides what needs an operator's attention.
 
-import { card, link, notice } from "../../components/basics.js";
+import { card, link, muted, notice } from "../../components/basics.js";
 import { icon } from "../../components/icons.js";
 import { now } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural, relative } from "../../lib/format.js";
+import { qualified, selectedTeam } from "../../lib/teams.js";
 
 /** @typedef {{tone: "error" | "warning" | "info", text: string, more?: Child}} Item */
 
@@ -54,9 +55,9 @@ function ofAgents({ agents, missing_agents }) {
 /** @param {Overview} overview @returns {Item[]} */
 function ofWorkload({ jobs, frameworks, recent_task_failures }) {
   /** @type {Item[]} */
-  const items = (jobs?.troubled ?? []).map(({ id, name, state, reason }) => ({
+  const items = (jobs?.troubled ?? []).map(({ id, state, reason, ...job }) => ({
     tone: "warning",
-    text: `${state === "failed" ? `Job ${name} has failed` : `Service ${name} is missing instances`}${reason ? `: ${reason}` : "."}`,
+    text: `${state === "failed" ? `Job ${qualified(job)} has failed` : `Service ${qualified(job)} is missing instances`}${reason ? `: ${reason}` : "."}`,
     more: link("Show job", ["jobs", id]),
   }));
   const further = jobs ? jobs.troubled_count - jobs.troubled.length : 0;
@@ -100,6 +101,16 @@ function ofUpkeep({ overdue_certificates, backup: { last_ms, interval_ms } }) {
   return texts.map((text) => ({ tone: "warning", text }));
 }
 
+/** Names what the overview does not cover, if anything. @param {Overview} overview */
+function unknown({ is_filtered, overdue_certificates }) {
+  const team = selectedTeam();
+  const parts = [
+    is_filtered && (team ? `work outside the team ${team}` : "work that you may not see"),
+    overdue_certificates === null && "certificates",
+  ].filter(Boolean);
+  return parts.length > 0 && `The state of ${parts.join(" and of ")} is unknown.`;
+}
+
 /** @param {Overview} overview @param {Quorum} [quorum] */
 export function attention(overview, quorum) {
   const items = [
@@ -108,8 +119,12 @@ export function attention(overview, quorum) {
     ...ofWorkload(overview),
     ...ofUpkeep(overview),
   ];
-  if (items.length === 0)
-    return notice("ok", quorum ? "Nothing needs attention." : "Checking the members…");
+  const caveat = unknown(overview);
+  if (items.length === 0) {
+    if (!quorum) return notice("info", "Checking the members…");
+    if (caveat) return notice("info", `No problem was found in this view. ${caveat}`);
+    return notice("ok", "Nothing needs attention.");
+  }
   items.sort((a, b) => SEVERITIES.indexOf(a.tone) - SEVERITIES.indexOf(b.tone));
   return card(
     "Needs attention",
@@ -126,5 +141,6 @@ export function attention(overview, quorum) {
         ),
       ),
     ),
+    caveat && muted(caveat),
   );
 }

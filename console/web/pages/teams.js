@@ -1,0 +1,181 @@
+// The list of teams, and one team with its members.
+
+import {
+  button,
+  card,
+  code,
+  empty,
+  facts,
+  link,
+  loaded,
+  muted,
+  notice,
+  pageHeader,
+} from "../components/basics.js";
+import { confirm, field } from "../components/dialog.js";
+import { table } from "../components/table.js";
+import { send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { number } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { session } from "../lib/session.js";
+import { DEFAULT_TEAM, teams } from "../lib/teams.js";
+
+const PERMISSIONS = {
+  viewer: "sees the team's work",
+  submitter: "sees, runs and changes the team's work",
+  admin: "a submitter who also manages the members",
+};
+
+/** @returns {import("../lib/live.js").Live<TeamList>} */
+const liveTeams = () => liveJson("teams");
+
+/** @param {TeamList} list */
+const enforcement = ({ enforced }) =>
+  !enforced &&
+  notice(
+    "warning",
+    "The ACLs let everyone do everything, so teams only separate names and roles. Start the masters and agents with ",
+    code("--acls"),
+    " to enforce memberships.",
+  );
+
+/** @param {Team} team */
+function rolesOf({ name, roles }) {
+  if (name === DEFAULT_TEAM) return muted("all that no other team has");
+  return h(
+    "span.links",
+    null,
+    roles.map((role) => link(role, ["roles", role])),
+  );
+}
+
+/** @param {Team} team */
+const usersOf = ({ users }) => (users.length > 0 ? users.join(", ") : muted("set by the ACLs"));
+
+/** @type {import("../components/table.js").Column<Team>[]} */
+const COLUMNS = [
+  { title: "Team", kind: "label", cell: ({ name }) => link(name, ["teams", name]) },
+  { title: "Members", kind: "number", cell: ({ members }) => number(members.length) },
+  { title: "Your membership", cell: ({ permissions }) => permissions ?? muted("–") },
+  { title: "Roles", kind: "wrap", cell: rolesOf },
+  { title: "Runs as", kind: "wrap", cell: usersOf },
+];
+
+/** @returns {View} */
+export function teamsPage() {
+  const content = loaded(liveTeams(), (list) => [
+    enforcement(list),
+    h(
+      "section.card",
+      { "aria-label": "teams" },
+      list.teams.length > 0
+        ? table(COLUMNS, list.teams)
+        : empty("No teams", "Ask an administrator to add you to one."),
+      h(
+        "footer.pager",
+        null,
+        muted("Administrators create teams with ", code("caprock team create NAME"), "."),
+      ),
+    ),
+  ]);
+  return { title: "Teams", body: [pageHeader("Teams"), content] };
+}
+
+/** @param {"PUT" | "DELETE"} method @param {Team} team @param {string} principal @param {object} [body] */
+function changeMember(method, team, principal, body) {
+  // A browser would resolve these as segments of the path, and so address the team itself.
+  if (/^\.{0,2}$/.test(principal)) throw new Error("Enter the name of a principal.");
+  const path = `teams/${team.name}/members/${encodeURIComponent(principal)}`;
+  return send(method, path, body);
+}
+
+/** @param {Team} team @param {TeamMember} [member] is absent for a new one */
+function putMember(team, member) {
+  const choices = Object.entries(PERMISSIONS).map(([value, text]) =>
+    h("option", { value }, `${value}: ${text}`),
+  );
+  confirm({
+    title: member ? `Change ${member.principal} in ${team.name}` : `Add a member to ${team.name}`,
+    text: "The permissions apply immediately, also to open sessions.",
+    fields: [
+      !member &&
+        field(
+          "Principal",
+          h("input", { name: "principal", required: true, autocomplete: "off" }),
+          "The user name of a password, or the name in a certificate.",
+        ),
+      field(
+        "Permissions",
+        h("select", { name: "permissions", value: member?.permissions ?? "submitter" }, choices),
+      ),
+    ],
+    verb: member ? "Change" : "Add",
+    done: member ? `The permissions of ${member.principal} were changed.` : "The member was added.",
+    run: ({ principal, permissions }) =>
+      changeMember("PUT", team, member?.principal ?? principal.trim(), { permissions }),
+  });
+}
+
+/** @param {Team} team @param {TeamMember} member */
+function removeMember(team, { principal }) {
+  const who = principal === session.info?.principal ? "You lose" : `${principal} loses`;
+  confirm({
+    title: `Remove ${principal} from ${team.name}`,
+    text: `${who} the permissions of this membership immediately, also in open sessions. The team's jobs keep running.`,
+    verb: "Remove",
+    isDestructive: true,
+    done: `${principal} was removed from ${team.name}.`,
+    run: () => changeMember("DELETE", team, principal),
+  });
+}
+
+/** @param {Team} team */
+function membersCard(team) {
+  const mayManage = teams().some(
+    ({ name, manage_members }) => name === team.name && manage_members,
+  );
+  const actions = (/** @type {TeamMember} */ member) =>
+    h(
+      "span.links",
+      null,
+      button("Change", () => putMember(team, member), "small"),
+      button("Remove", () => removeMember(team, member), "small danger"),
+    );
+  /** @type {import("../components/table.js").Column<TeamMember>[]} */
+  const columns = [
+    { title: "Principal", kind: "label", cell: (it) => h("strong", null, it.principal) },
+    { title: "Permissions", cell: (it) => it.permissions },
+    { title: "Actions", kind: "number", cell: actions, isShown: () => mayManage },
+  ];
+  return card(
+    "Members",
+    team.members.length > 0
+      ? table(columns, team.members)
+      : empty("No members", "Only the ACL file grants access to this team."),
+    mayManage && button("Add member", () => putMember(team), "small"),
+  );
+}
+
+/** @param {Route} route @returns {View} */
+export function teamPage({ path: [, name] }) {
+  const body = loaded(liveTeams(), (list) => {
+    const team = list.teams.find((it) => it.name === name);
+    if (!team) return notice("error", `There is no team '${name}', or you may not see it`);
+    return [
+      pageHeader(name, { parent: link("Teams", ["teams"]) }),
+      enforcement(list),
+      h(
+        "section.card",
+        null,
+        facts([
+          ["Roles", rolesOf(team)],
+          ["Runs as", usersOf(team)],
+          ["Your membership", team.permissions],
+        ]),
+      ),
+      membersCard(team),
+    ];
+  });
+  return { title: name, body };
+}
