@@ -55,3 +55,4 @@ pub use jobs::{Displaced, Fate};
 pub use queue::{Order, Rules};
 pub use schema::json_schema;
 pub use spec::{Spec, read};
+pub use task::job_of_task;
