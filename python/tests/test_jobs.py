@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import getpass
 import json
 import sys
 from pathlib import Path
@@ -131,3 +132,18 @@ def test_update_with_asyncio(cluster: Cluster) -> None:
             await jobs.cancel("site")
 
     asyncio.run(update())
+
+
+def test_each_team_has_its_own_names(cluster: Cluster) -> None:
+    user = getpass.getuser()
+    team = {"name": "shop", "users": [user]}
+    url = f"http://{cluster.masters[0]}/teams"
+    httpx.post(url, json=team, timeout=60, trust_env=False).raise_for_status()
+    with Jobs(cluster.masters) as default, Jobs(cluster.masters, team="shop") as shop:
+        ids = [jobs.submit({"name": "shared", "command": "true"})[0] for jobs in (default, shop)]
+        assert [jobs.wait("shared", 60)["id"] for jobs in (default, shop)] == ids
+        assert [(job.get("team"), job["user"]) for job in shop.summaries(finished=True)] == [
+            ("shop", user)
+        ]
+    with Jobs(cluster.masters, team="nobody") as unknown, pytest.raises(Refused, match="no team"):
+        unknown.cancel("shared")

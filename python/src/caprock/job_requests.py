@@ -15,6 +15,7 @@ from .masters import Addresses, Masters
 from .steps import Message, Pause, Steps
 
 POLL_SECONDS = 0.25
+DEFAULT_TEAM = "default"
 
 # An ID, or a name, which means the newest job with that name.
 JobRef = Union[int, str]
@@ -27,18 +28,23 @@ class JobRequests:
         credentials: tuple[str, str] | None,
         patience_seconds: float,
         clock: Clock,
+        team: str | None = None,
     ) -> None:
         self._masters = Masters(masters)
         self._authorization = authorization(credentials)
         self._patience_seconds = patience_seconds
         self._clock = clock
+        self._team = team
+        self._team_exists = team in (None, DEFAULT_TEAM)
 
     def submit(self, jobs: Iterable[Job]) -> Steps[list[int]]:
-        response = yield from self._send("POST", "/jobs", _encode(jobs))
+        body = yield from self._encode(list(jobs))
+        response = yield from self._send("POST", "/jobs", body)
         return list(response["ids"])
 
     def plan(self, jobs: Iterable[Job]) -> Steps[list[Plan]]:
-        return list((yield from self._send("POST", "/job-plan", _encode(jobs))))
+        body = yield from self._encode(list(jobs))
+        return list((yield from self._send("POST", "/job-plan", body)))
 
     def summaries(self, finished: bool) -> Steps[list[JobSummary]]:
         return list((yield from self._send("GET", "/jobs?all" if finished else "/jobs")))
@@ -97,7 +103,41 @@ class JobRequests:
             found += [(instance["address"], number) for number in numbers[:1]]
         return found
 
+    def _encode(self, jobs: list[Job]) -> Steps[bytes]:
+        """As with `caprock job submit`, a job without a user runs as the local user, or in another
+        team than the default one as that team's user, which the leader fills in."""
+        team = self._team
+        if team is None and any(not job.get("user") and not job.get("team") for job in jobs):
+            team = yield from self._usual_team()
+        complete = [
+            job
+            if job.get("user") or job.get("team", team) != DEFAULT_TEAM
+            else {**job, "user": getpass.getuser()}
+            for job in jobs
+        ]
+        return json.dumps(complete).encode()
+
+    def _usual_team(self) -> Steps[str]:
+        try:
+            return str((yield from self._deliver("GET", "/teams"))["current"])
+        except Refused as error:
+            # An older master has no teams.
+            if error.status == 404:
+                return DEFAULT_TEAM
+            raise
+
     def _send(self, method: str, path: str, body: bytes = b"") -> Steps[Any]:
+        if self._team is None:
+            return (yield from self._deliver(method, path, body))
+        selection = f"team={quote(self._team, safe='')}"
+        if not self._team_exists and not path.startswith("/services"):
+            # An older master would ignore the selection, and change the default team's objects.
+            yield from self._deliver("GET", f"/teams?{selection}")
+            self._team_exists = True
+        separator = "&" if "?" in path else "?"
+        return (yield from self._deliver(method, path + separator + selection, body))
+
+    def _deliver(self, method: str, path: str, body: bytes = b"") -> Steps[Any]:
         headers = {"Caprock-Idempotency-Key": new_key(), **self._authorization}
         call = Call(path, {}, headers=headers, method=method, body=body)
         route = AnyMaster(self._masters)
@@ -112,12 +152,6 @@ def _path(collection: str, name: JobRef) -> str:
     if not str(name).strip("/."):
         raise CaprockError(f"invalid name {name!r}: expected the name of one of the {collection}")
     return f"/{collection}/{quote(str(name), safe='')}"
-
-
-def _encode(jobs: Iterable[Job]) -> bytes:
-    """As with `caprock job submit`, a job without a user runs as the local user."""
-    complete = [job if job.get("user") else {**job, "user": getpass.getuser()} for job in jobs]
-    return json.dumps(complete).encode()
 
 
 def _has_succeeded(status: JobStatus) -> bool:

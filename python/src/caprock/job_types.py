@@ -89,6 +89,7 @@ class Job(_Named, total=False):
     args: list[str]
     user: str
     role: str
+    team: str
     resource_pool: Literal["reserved", "unreserved"]
     cpus: Amount
     mem: Amount
@@ -160,6 +161,7 @@ class _Summary(TypedDict):
 class JobSummary(_Summary, total=False):
     """One job in a list. Times are milliseconds since 1970."""
 
+    team: str
     ended_at: int
     reason: str
     next_start: int
@@ -227,6 +229,7 @@ class _Plan(TypedDict):
 class Plan(_Plan, total=False):
     """What submitting one job would do."""
 
+    team: str
     evicts: list[JobTasks]
 
 
@@ -249,9 +252,13 @@ class Instance(TypedDict):
     labels: dict[str, str]
 
 
-class ServiceSummary(TypedDict):
+class _ServiceSummary(TypedDict):
     name: str
     framework: str
     dns_name: str
     healthy: int
     total: int
+
+
+class ServiceSummary(_ServiceSummary, total=False):
+    team: str

@@ -23,11 +23,16 @@ class _Client:
         cert_file: File | None = None,
         key_file: File | None = None,
         patience_seconds: float = 30,
+        team: str | None = None,
     ) -> None:
-        """`masters` defaults to $CAPROCK_MASTERS, and in a job's task to its cluster."""
+        """`masters` defaults to $CAPROCK_MASTERS, and in a job's task to its cluster.
+
+        `team` defaults to $CAPROCK_TEAM, which is set in the tasks of teams.
+        """
         tls = Tls(ca_file, cert_file, key_file)
         urls = tls.urls(_masters_of_environment() if masters is None else masters)
-        self._requests = JobRequests(urls, credentials, patience_seconds, time.monotonic)
+        team = team or os.getenv("CAPROCK_TEAM") or None
+        self._requests = JobRequests(urls, credentials, patience_seconds, time.monotonic, team)
         self._connect(tls)
 
     def _connect(self, tls: Tls) -> None:
@@ -36,7 +41,7 @@ class _Client:
 
 def _masters_of_environment() -> Addresses:
     urls = os.getenv("CAPROCK_DISCOVERY", "").split()
-    masters = os.getenv("CAPROCK_MASTERS") or [url.removesuffix("/services") for url in urls]
+    masters = os.getenv("CAPROCK_MASTERS") or [url.partition("/services")[0] for url in urls]
     if not masters:
         raise BadAddress("no masters given: pass their addresses, or set CAPROCK_MASTERS")
     return masters
