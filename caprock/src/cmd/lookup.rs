@@ -168,7 +168,7 @@ pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Resul
     only(kind, word, &matching(word, all.iter()))
 }
 
-/// Splits `NAME@TEAM`. The names of frameworks and their tasks may contain `@`, so the suffix counts
+/// Splits `NAME@TEAM`. Names of frameworks and their tasks may contain `@`, so the suffix counts
 /// only if it is the team of one of the objects.
 fn split<'w, T>(word: &'w str, all: &[(T, Option<&str>)]) -> (&'w str, Option<Option<&'w str>>) {
     let (name, named) = team::split(word);
