@@ -128,7 +128,7 @@ faults! {
     KeepHugeStatuses,
     /// New work is accepted although the state has reached its quota.
     IgnoreStateQuota,
-    /// Ordinary objects are refused as soon as large ones have filled half of the quota.
+    /// Every owner is refused as soon as all together have filled the quota of the state.
     WithholdReserve,
     /// The description of a framework or an agent may have any size.
     KeepHugeInfos,

@@ -11,9 +11,10 @@ use caprock_proto::mesos::v1::{CommandInfo, ExecutorInfo, TaskInfo, TaskStatus};
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::account::{Share, Work};
 use crate::faults::{self, Fault};
 
-/// Anything larger than this yields to ordinary work when the state or a queue fills up.
+/// Anything larger than this yields to ordinary messages when a queue of the leader fills up.
 pub const LARGE_BYTES: usize = 64 << 10;
 /// The size of texts that are kept or repeated for many tasks.
 pub const SHORT_TEXT_BYTES: usize = 4 << 10;
@@ -218,63 +219,38 @@ pub fn without_input(task: TaskInfo) -> TaskInfo {
     }
 }
 
-/// The size of the replicated state and its quota. New work is admitted while the state is below a
-/// threshold, so the state can exceed it by one request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StateSpace {
-    pub used: usize,
-    pub quota: usize,
+/// The error for a request that does not fit into its owner's share of the state. It names no other
+/// owner, because the caller may not be allowed to see them.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the owner '{owner}' holds {} bytes of the cluster's state, and {size} more would exceed its \
+     share while all owners hold {} and the quota is {} (--max-state-size): kill tasks, cancel \
+     jobs or raise the quota",
+    .share.own, .share.used, .share.limit
+)]
+pub struct StateFull {
+    owner: String,
+    share: Share,
+    size: usize,
 }
 
-impl Default for StateSpace {
-    fn default() -> Self {
-        let quota = SizeLimits::default().state;
-        Self { used: 0, quota }
+/// Checks whether an owner may add this many bytes to the state.
+pub fn admit(owner: &str, share: Share, size: usize, work: Work) -> Result<(), StateFull> {
+    let own = match faults::is(Fault::WithholdReserve) {
+        true => share.used,
+        false => share.own,
+    };
+    if (Share { own, ..share }).fits(size, work) || faults::is(Fault::IgnoreStateQuota) {
+        return Ok(());
     }
+    let owner = truncated(owner, ID_BYTES_MAX).escape_debug().to_string();
+    Err(StateFull { owner, share, size })
 }
 
-/// The error for new work that the state has no space for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StateFull {
-    #[error(
-        "the cluster's state has {} bytes and has reached its quota of {} (--max-state-size): \
-         kill tasks, cancel jobs or raise the quota",
-        .0.used, .0.quota
-    )]
-    Quota(StateSpace),
-    #[error(
-        "the cluster's state has {} bytes, and the rest of its quota of {} (--max-state-size) is \
-         reserved for objects of up to 64 KB: kill tasks, cancel jobs or raise the quota",
-        .0.used, .0.quota
-    )]
-    Reserved(StateSpace),
-}
-
-impl StateSpace {
-    /// Checks whether a new object of this size may be added. Large objects may fill only half of
-    /// the quota, so that a client that sends them cannot stop the work of all others.
-    pub fn admit(self, size: usize) -> Result<(), StateFull> {
-        self.admit_beyond(size, 0)
-    }
-
-    /// Checks whether a task of an accepted job may start. It gets a quarter of the quota more,
-    /// because a queue that has filled the state can only shrink by running.
-    pub fn admit_queued(self, size: usize) -> Result<(), StateFull> {
-        self.admit_beyond(size, self.quota / 4)
-    }
-
-    fn admit_beyond(self, size: usize, extra: usize) -> Result<(), StateFull> {
-        let is_large = size > LARGE_BYTES || faults::is(Fault::WithholdReserve);
-        if faults::is(Fault::IgnoreStateQuota) {
-            Ok(())
-        } else if self.used >= self.quota.saturating_add(extra) {
-            Err(StateFull::Quota(self))
-        } else if is_large && self.used >= self.quota / 2 + extra {
-            Err(StateFull::Reserved(self))
-        } else {
-            Ok(())
-        }
-    }
+/// Returns whether the state is so full that its largest owner is refused, or soon will be. The
+/// state may never reach its quota, because a request has to fit as a whole.
+pub fn is_nearly_full(used: usize, quota: usize) -> bool {
+    used >= quota - quota / 10
 }
 
 #[cfg(test)]
@@ -341,17 +317,6 @@ mod tests {
             heavy.message(),
             "failed [data of 2000 bytes removed: --max-message-size] [labels removed: too large]"
         );
-    }
-
-    #[test]
-    fn large_objects_stop_at_half_of_the_quota_and_queued_work_gets_a_quarter_more() {
-        let first_refusal = |admit: fn(StateSpace, usize) -> Result<(), StateFull>, size| {
-            (0..200).find(|&used| admit(StateSpace { used, quota: 100 }, size).is_err())
-        };
-        assert_eq!(first_refusal(StateSpace::admit, LARGE_BYTES), Some(100));
-        assert_eq!(first_refusal(StateSpace::admit, LARGE_BYTES + 1), Some(50));
-        assert_eq!(first_refusal(StateSpace::admit_queued, 1), Some(125));
-        assert_eq!(first_refusal(StateSpace::admit_queued, 1 << 20), Some(75));
     }
 
     proptest! {
