@@ -194,7 +194,7 @@ impl Registry {
             new.resources.share_memory_with(&previous.resources);
         }
         self.journal.note_task(&task.framework_id, &task.id);
-        self.ledger.exchange(0, task.size());
+        self.ledger.exchange_task(&task, 0, task.size());
         if !task.has_ended() {
             self.charge(&task.agent_id, &task.framework_id, &task.resources);
         }
@@ -204,6 +204,9 @@ impl Registry {
                 .insert_mut((task.framework_id.clone(), task.id.clone()));
         }
         if let Some(framework) = self.framework_mut(&task.framework_id) {
+            if !task.has_ended() {
+                framework.occupy(&task);
+            }
             framework.summary.add(&task);
             framework.tasks.insert_mut(task.id.clone(), task);
         }
@@ -221,8 +224,11 @@ impl Registry {
         let task = framework.tasks.get(task_id)?.clone();
         framework.tasks.remove_mut(task_id);
         framework.summary.remove(&task);
+        if !task.has_ended() {
+            framework.vacate(&task);
+        }
         self.journal.note_task(framework_id, task_id);
-        self.ledger.exchange(task.size(), 0);
+        self.ledger.exchange_task(&task, task.size(), 0);
         if !listed && let Some(agent) = self.agent_mut(&task.agent_id) {
             agent
                 .tasks
@@ -237,11 +243,14 @@ impl Registry {
     /// Adds a task whose agent has been unreachable since `since`. If the framework has too many
     /// unreachable tasks, the oldest are evicted.
     pub(crate) fn add_unreachable_task(&mut self, task: Arc<Task>, since: Millis) {
-        let (framework_id, size) = (task.framework_id.clone(), task.size());
+        let framework_id = task.framework_id.clone();
         if let Some(agent) = self.agent_mut(&task.agent_id) {
             agent
                 .tasks
                 .insert_mut((framework_id.clone(), task.id.clone()));
+        }
+        if self.framework(&framework_id).is_some() {
+            self.ledger.exchange_task(&task, 0, task.size());
         }
         let Some(framework) = self.framework_mut(&framework_id) else {
             return;
@@ -252,7 +261,6 @@ impl Registry {
         framework
             .unreachable_tasks
             .insert_mut(task.id.clone(), task);
-        self.ledger.exchange(0, size);
         self.evict_unreachable_tasks(&framework_id);
     }
 
@@ -280,7 +288,7 @@ impl Registry {
             .remove_mut(&(since, task_id.clone()));
         let task = framework.unreachable_tasks.get(task_id)?.clone();
         framework.unreachable_tasks.remove_mut(task_id);
-        self.ledger.exchange(task.size(), 0);
+        self.ledger.exchange_task(&task, task.size(), 0);
         if let Some(agent) = self.agent_mut(&task.agent_id) {
             agent
                 .tasks
@@ -313,7 +321,7 @@ impl Registry {
             ..
         } = &**executor;
         self.charge(agent_id, framework_id, resources);
-        self.ledger.exchange(0, executor.size());
+        self.ledger.exchange_executor(executor, 0, executor.size());
         if let Some(framework) = self.framework_mut(framework_id) {
             framework
                 .executors
@@ -340,7 +348,7 @@ impl Registry {
             return false;
         };
         agent.executors.remove_mut(&key);
-        self.ledger.exchange(executor.size(), 0);
+        self.ledger.exchange_executor(&executor, executor.size(), 0);
         if let Some(framework) = self.framework_mut(framework_id) {
             framework
                 .executors

@@ -1,12 +1,12 @@
 //! Records of the framework behind `caprock job`. It runs in the current leader, and stores here
-//! what the next leader needs. The contents are opaque; see `caprock-jobs`.
+//! what the next leader needs. `caprock-jobs` defines the contents.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_proto::caprock::registry::JobRecord;
 
-use crate::{Map, Registry, ledger};
+use crate::{Map, Registry};
 
 /// The records by key.
 pub(crate) type JobRecords = Map<Arc<str>, Bytes>;
@@ -41,9 +41,10 @@ impl Registry {
 
     /// Writes a record, or removes it if it is empty.
     pub(crate) fn put_job_record(&mut self, record: &JobRecord) {
-        let size = |value: &[u8]| ledger::job_record_size(&record.key, value);
-        let before = self.job_record(&record.key).map_or(0, size);
-        self.ledger.exchange(before, size(&record.value));
+        let old = self.jobs.get(record.key.as_str());
+        let old = old.map_or(&[][..], |value| value);
+        self.ledger
+            .exchange_job_record(&record.key, old, &record.value);
         match record.value.is_empty() {
             true => self.jobs.remove_mut(record.key.as_str()),
             false => {

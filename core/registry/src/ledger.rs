@@ -8,10 +8,12 @@
 
 use std::sync::Arc;
 
+use caprock_model::account::{self, CLUSTER};
 use caprock_model::{AgentId, FrameworkId};
 use caprock_proto::caprock::registry::entry::Command;
 use prost::Message;
 
+use crate::owners::{Holder, Owners, job_of_record};
 use crate::{Agent, Executor, Framework, JournalMark, Map, PackedStatus, Registry, Set, Task};
 
 /// The bytes that each record needs besides its content.
@@ -50,7 +52,7 @@ impl Measured for Agent {
 }
 
 /// Job records count twice, because the leader also keeps them in decoded form.
-pub(crate) fn job_record_size(key: &str, value: &[u8]) -> usize {
+fn job_record_size(key: &str, value: &[u8]) -> usize {
     match value.len() {
         0 => 0,
         bytes => RECORD_BYTES + key.len() + 2 * bytes,
@@ -60,20 +62,45 @@ pub(crate) fn job_record_size(key: &str, value: &[u8]) -> usize {
 /// The sizes of the state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Ledger {
-    total: usize,
-    /// The size of all completed tasks. It is not part of `total`.
+    pub owners: Owners,
+    /// The size of all completed tasks. No owner is charged for them.
     pub history: usize,
     /// The last measurements of records that change in place.
     agents: Map<AgentId, usize>,
     frameworks: Map<FrameworkId, usize>,
-    secrets: usize,
+    /// The size of the secrets of each owner.
+    secrets: Map<String, usize>,
     irregular_agents: Set<AgentId>,
 }
 
 impl Ledger {
-    /// Replaces a record of `before` bytes by one of `after` bytes.
+    /// Replaces a record of the cluster that has `before` bytes by one of `after` bytes.
     pub fn exchange(&mut self, before: usize, after: usize) {
-        self.total = (self.total + after).saturating_sub(before);
+        self.owners.accounts.exchange(CLUSTER, before, after);
+    }
+
+    /// Works like [`Self::exchange`] for a task.
+    pub fn exchange_task(&mut self, task: &Task, before: usize, after: usize) {
+        let holder = Holder::of_process(&task.framework_id, task.id.as_str());
+        self.owners.exchange(holder, before, after);
+    }
+
+    /// Works like [`Self::exchange`] for an executor.
+    pub fn exchange_executor(&mut self, executor: &Executor, before: usize, after: usize) {
+        let holder = Holder::of_process(&executor.framework_id, executor.id.as_str());
+        self.owners.exchange(holder, before, after);
+    }
+
+    /// Replaces the value of a job record. An empty value stands for no record.
+    pub fn exchange_job_record(&mut self, key: &str, old: &[u8], new: &[u8]) {
+        let (before, after) = (job_record_size(key, old), job_record_size(key, new));
+        let Some((id, is_main)) = job_of_record(key) else {
+            return self.exchange(before, after);
+        };
+        if is_main {
+            self.owners.describe_job(id, new);
+        }
+        self.owners.exchange(Holder::Job(id), before, after);
     }
 
     fn set_agent(&mut self, id: &AgentId, agent: Option<&Agent>) {
@@ -88,14 +115,38 @@ impl Ledger {
         self.exchange(before, size.unwrap_or(0));
     }
 
-    fn set_framework(&mut self, id: &FrameworkId, size: Option<usize>) {
+    fn set_framework(&mut self, id: &FrameworkId, framework: Option<&Framework>) {
+        let (holder, size) = (Holder::Framework(id.clone()), framework.map(Measured::size));
+        let owner = framework.map(|it| account::of_framework(&it.info).into());
+        self.owners.assign(holder.clone(), owner);
         let before = replace(&mut self.frameworks, id, size);
-        self.exchange(before, size.unwrap_or(0));
+        self.owners.exchange(holder, before, size.unwrap_or(0));
     }
 
-    fn set_secrets(&mut self, size: usize) {
-        let before = std::mem::replace(&mut self.secrets, size);
-        self.exchange(before, size);
+    fn set_secrets(&mut self, sizes: Map<String, usize>) {
+        for (owner, size) in &self.secrets {
+            self.owners.accounts.exchange(owner, *size, 0);
+        }
+        for (owner, size) in &sizes {
+            self.owners.accounts.exchange(owner, 0, *size);
+        }
+        self.secrets = sizes;
+    }
+}
+
+impl Framework {
+    /// Returns the size of the tasks that have ended or become unreachable, less that of the tasks
+    /// that were launched afterwards. A launch within it replaces running work.
+    pub fn vacated_bytes(&self) -> usize {
+        self.vacated
+    }
+
+    pub(crate) fn vacate(&mut self, task: &Task) {
+        self.vacated += task.info.size();
+    }
+
+    pub(crate) fn occupy(&mut self, task: &Task) {
+        self.vacated = self.vacated.saturating_sub(task.info.size());
     }
 }
 
@@ -118,7 +169,7 @@ pub(crate) fn rule_size(role: &str, content: usize) -> usize {
 impl Registry {
     /// Returns the size that counts against `--max-state-size`.
     pub fn state_bytes(&self) -> usize {
-        self.ledger.total
+        self.accounts().total()
     }
 
     /// Returns the size of all completed tasks, which `--max-history-size` limits.
@@ -159,14 +210,32 @@ impl Registry {
                 .set_agent(id, self.agents.get(id).map(AsRef::as_ref));
         }
         for id in &changes.frameworks {
-            let size = self.framework(id).map(|framework| framework.size());
-            self.ledger.set_framework(id, size);
+            self.ledger
+                .set_framework(id, self.frameworks.get(id).map(AsRef::as_ref));
         }
     }
 
-    fn size_of_secrets(&self) -> usize {
-        let sizes = self.secrets().map(|it| it.name.len() + it.sealed.len());
-        sizes.map(|size| RECORD_BYTES + size).sum()
+    fn size_of_secrets(&self) -> Map<String, usize> {
+        let mut sizes = Map::new_sync();
+        for secret in self.secrets() {
+            let owner = account::of_secret(&secret.name, &secret.principal).into_owned();
+            let size = RECORD_BYTES + secret.name.len() + secret.sealed.len();
+            let earlier = sizes.get(&owner).copied().unwrap_or(0);
+            sizes.insert_mut(owner, earlier + size);
+        }
+        sizes
+    }
+
+    /// Estimates the vacated bytes after a restore. A snapshot does not say which tasks have been
+    /// replaced, so all that it remembers as no longer running count.
+    pub(crate) fn estimate_vacated(&mut self) {
+        self.edit_histories(|framework| {
+            let ended = framework.tasks.values().filter(|task| task.has_ended());
+            let gone = ended.chain(framework.unreachable_tasks.values());
+            let gone = gone.chain(framework.completed_tasks.iter());
+            let vacated = gone.map(|task| task.info.size()).sum();
+            Arc::make_mut(framework).vacated = vacated;
+        });
     }
 
     /// Measures the whole state.
@@ -174,17 +243,20 @@ impl Registry {
         let mut ledger = Ledger::default();
         for agent in self.agents() {
             ledger.set_agent(&agent.id, Some(agent));
-            let executors = agent.executors.values().map(|executor| executor.size());
-            ledger.exchange(0, executors.sum());
+            for executor in agent.executors.values() {
+                ledger.exchange_executor(executor, 0, executor.size());
+            }
         }
         for framework in self.frameworks() {
-            ledger.set_framework(&framework.id, Some(framework.size()));
+            ledger.set_framework(&framework.id, Some(framework));
             let unreachable = framework.unreachable_tasks.values();
-            let tasks = framework.tasks.values().chain(unreachable);
-            ledger.exchange(0, tasks.map(|task| task.size()).sum());
+            for task in framework.tasks.values().chain(unreachable) {
+                ledger.exchange_task(task, 0, task.size());
+            }
         }
-        let jobs = self.job_records();
-        ledger.exchange(0, jobs.map(|(key, it)| job_record_size(key, it)).sum());
+        for (key, value) in self.job_records() {
+            ledger.exchange_job_record(key, &[], value);
+        }
         let roles = self.quotas.keys();
         ledger.exchange(0, roles.map(|role| self.size_of_quota(role)).sum());
         let roles = self.weights.keys();
@@ -209,8 +281,11 @@ impl Registry {
         }
         (*kept != measured).then(|| {
             format!(
-                "the sizes of state and history are {} and {}, and should be {} and {}",
-                kept.total, kept.history, measured.total, measured.history
+                "the sizes of state and history are {:?} and {}, and should be {:?} and {}",
+                kept.owners.accounts.ranked(),
+                kept.history,
+                measured.owners.accounts.ranked(),
+                measured.history
             )
         })
     }

@@ -148,7 +148,7 @@ impl Registry {
     }
 
     /// Visits all frameworks. The journal is not updated, because its readers ignore the history.
-    fn edit_histories(&mut self, mut edit: impl FnMut(&mut Arc<Framework>)) {
+    pub(crate) fn edit_histories(&mut self, mut edit: impl FnMut(&mut Arc<Framework>)) {
         let ids: Vec<FrameworkId> = self.frameworks.keys().cloned().collect();
         for id in &ids {
             if let Some(framework) = self.frameworks.get_mut(id) {

@@ -66,8 +66,13 @@ fn record_update(
     if after.end_was_reported() && !before.end_was_reported() {
         registry.record_failure(moment, &after, status);
     }
-    registry.ledger.exchange(before.size(), after.size());
+    registry
+        .ledger
+        .exchange_task(&after, before.size(), after.size());
     if let Some(framework) = registry.framework_mut(&framework_id) {
+        if frees {
+            framework.vacate(&after);
+        }
         framework.summary.update(&before, &after);
         framework
             .tasks
