@@ -2,9 +2,13 @@
 //! is translated to the leader's inputs, so these checks apply to all of them. Calls that free
 //! space, such as kills, acknowledgements and teardowns, are never refused for lack of it.
 
+mod in_flight;
+
 use caprock_model::Role;
-use caprock_model::sizes::{self, LARGE_BYTES, StateFull, StateSpace, TooLarge};
+use caprock_model::account::{self, CLUSTER, Share, Work};
+use caprock_model::sizes::{self, LARGE_BYTES, SHORT_TEXT_BYTES, StateFull, TooLarge};
 use caprock_proto::call::OperatorChange;
+use caprock_proto::caprock::registry::RecordedUpdate;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::{self, OfferConstraints, call::Type};
@@ -17,12 +21,14 @@ use crate::input::Caller;
 use crate::metrics;
 use crate::proposals::Proposals;
 
+pub(crate) use in_flight::InFlight;
+
 /// The maximum size of a call that consists only of IDs.
 const ID_CALL_BYTES_MAX: usize = 4 << 10;
 const ID_REMEDY: &str = "no valid ID is that long";
 
 /// The reason why a request is not admitted.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum NotAdmitted {
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
@@ -33,7 +39,7 @@ pub(crate) enum NotAdmitted {
 }
 
 impl NotAdmitted {
-    pub fn metric(self) -> &'static str {
+    pub fn metric(&self) -> &'static str {
         match self {
             Self::TooLarge(_) => metrics::TOO_LARGE,
             Self::StateFull(_) => metrics::STATE_FULL,
@@ -64,13 +70,43 @@ fn grows_quota(registry: &Registry, config: &QuotaConfig) -> bool {
     !is_removal && config.encoded_len() > size_of(stored.as_ref())
 }
 
+/// Checks an agent's description. `stored` is its size in the registry, if the agent is known. The
+/// quota of the state never keeps an agent out, because it brings capacity and running tasks.
+pub(crate) fn admit_agent(
+    cx: &StepContext<'_>,
+    size: usize,
+    stored: Option<usize>,
+) -> Result<(), NotAdmitted> {
+    let limits = &cx.config.sizes;
+    Ok(limits.check_info("AgentInfo", size, stored.unwrap_or(0))?)
+}
+
 impl Proposals {
-    /// Returns the space in the state, counting the entries in flight as used.
-    pub fn state_space(&self, cx: &StepContext<'_>) -> StateSpace {
-        StateSpace {
-            used: cx.registry.state_bytes() + self.queued_bytes(),
-            quota: cx.config.sizes.state,
-        }
+    /// Returns an owner's share of the state, counting the entries in flight as used.
+    pub fn share(&self, cx: &StepContext<'_>, owner: &str) -> Share {
+        let mut share = cx.registry.accounts().share(owner, cx.config.sizes.state);
+        share.own += self.in_flight.of_owner(owner);
+        share.used += self.queued_bytes();
+        share
+    }
+
+    /// Returns whether the state keeps the whole status of an update. `taken` is the size of the
+    /// long statuses before it in its batch.
+    pub fn admit_status(
+        &self,
+        cx: &StepContext<'_>,
+        update: &RecordedUpdate,
+        taken: &mut usize,
+    ) -> bool {
+        let size = size_of(update.status.as_ref());
+        let Some(status) = update.status.as_ref().filter(|_| size > SHORT_TEXT_BYTES) else {
+            return true;
+        };
+        let (framework, task) = (update.framework_id.as_str(), &status.task_id);
+        let owner = cx.registry.owner_of_task(&framework.into(), &task.into());
+        let fits = self.share(cx, owner).plus(*taken).fits(size, Work::New);
+        *taken += if fits { size } else { 0 };
+        fits
     }
 
     /// Checks that the log's queue has space. The log itself limits the number of small entries.
@@ -108,7 +144,7 @@ impl Proposals {
             }),
             Type::UpdateFramework => call.update_framework.as_ref().map_or(Ok(()), |update| {
                 let described = (&update.framework_info, update.offer_constraints.as_ref());
-                self.admit_framework(cx, caller, Some(framework), described)?;
+                self.admit_framework(cx, caller, Some(framework), described, Work::New)?;
                 self.admit_to_queue(cx, update.encoded_len())
             }),
             _ => Ok(()),
@@ -126,42 +162,28 @@ impl Proposals {
         let id = info.id.as_ref();
         let known = id.and_then(|id| cx.registry.framework(&id.into()));
         let described = (info, subscribe.offer_constraints.as_ref());
-        self.admit_framework(cx, caller, known.map(|it| &**it), described)?;
+        // A known framework must be able to return, because only it can kill its tasks.
+        let work = known.map_or(Work::New, |_| Work::Essential);
+        self.admit_framework(cx, caller, known.map(|it| &**it), described, work)?;
         self.admit_to_queue(cx, subscribe.encoded_len())
     }
 
-    /// Checks a framework's description. A known framework can resubscribe even at the quota,
-    /// because it must be able to kill its tasks.
+    /// Checks a framework's description. Only what it grows by needs space.
     fn admit_framework(
         &self,
         cx: &StepContext<'_>,
         caller: &Caller,
         known: Option<&Framework>,
         (info, constraints): (&FrameworkInfo, Option<&OfferConstraints>),
+        work: Work,
     ) -> Result<(), NotAdmitted> {
         let size = info.encoded_len() + size_of(constraints);
-        let stored = known.map(Framework::info_bytes);
-        let limits = &cx.config.sizes;
-        limits.check_info("FrameworkInfo", size, stored.unwrap_or(0))?;
-        let needs_space = stored.is_none_or(|stored| size > stored.max(LARGE_BYTES));
-        if needs_space && !caller.is_job_runner {
-            self.state_space(cx).admit(size)?;
-        }
-        Ok(())
-    }
-
-    /// Checks an agent's description. `stored` is its size in the registry, if the agent is known.
-    pub fn admit_agent(
-        &self,
-        cx: &StepContext<'_>,
-        size: usize,
-        stored: Option<usize>,
-    ) -> Result<(), NotAdmitted> {
-        let limits = &cx.config.sizes;
-        limits.check_info("AgentInfo", size, stored.unwrap_or(0))?;
-        // Ordinary agents are always admitted, because they bring capacity and running tasks.
-        if size > stored.unwrap_or(0).max(LARGE_BYTES) {
-            self.state_space(cx).admit(size)?;
+        let stored = known.map_or(0, Framework::info_bytes);
+        cx.config.sizes.check_info("FrameworkInfo", size, stored)?;
+        if !caller.is_job_runner {
+            let owner = account::of_framework(known.map_or(info, |it| &it.info));
+            let growth = size.saturating_sub(stored);
+            sizes::admit(&owner, self.share(cx, &owner), growth, work)?;
         }
         Ok(())
     }
@@ -173,20 +195,22 @@ impl Proposals {
         change: &OperatorChange,
     ) -> Result<(), NotAdmitted> {
         let size = change.payload_len();
-        let adds = match change {
+        let work = match change {
             OperatorChange::ReserveResources(_) | OperatorChange::CreateVolumes(_) => {
                 cx.config.sizes.check_info("Operation", size, 0)?;
-                true
+                Some(Work::New)
             }
             OperatorChange::UpdateQuota(call) => {
                 let mut configs = call.quota_configs.iter();
-                configs.any(|config| grows_quota(cx.registry, config))
+                let grows = configs.any(|config| grows_quota(cx.registry, config));
+                grows.then_some(Work::Essential)
             }
             OperatorChange::UpdateWeights(call) => {
                 let mut infos = call.weight_infos.iter();
-                infos.any(|info| !cx.registry.has_weight(info.role()))
+                let grows = infos.any(|info| !cx.registry.has_weight(info.role()));
+                grows.then_some(Work::Essential)
             }
-            OperatorChange::SetQuota(_) => true,
+            OperatorChange::SetQuota(_) => Some(Work::Essential),
             OperatorChange::RemoveQuota(_)
             | OperatorChange::UnreserveResources(_)
             | OperatorChange::DestroyVolumes(_)
@@ -199,10 +223,10 @@ impl Proposals {
             | OperatorChange::DeactivateAgent(_)
             | OperatorChange::ReactivateAgent(_)
             | OperatorChange::MarkAgentGone(_)
-            | OperatorChange::Teardown(_) => false,
+            | OperatorChange::Teardown(_) => None,
         };
-        if adds {
-            self.state_space(cx).admit(size)?;
+        if let Some(work) = work {
+            sizes::admit(CLUSTER, self.share(cx, CLUSTER), size, work)?;
         }
         self.admit_to_queue(cx, size)
     }

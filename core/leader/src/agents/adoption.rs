@@ -45,7 +45,7 @@ impl LeaderState {
             let texts = known.version.len() + known.address.len() + known.registration_id.len();
             texts + known.whole_info().encoded_len()
         });
-        self.proposals.admit_agent(cx, size, stored)
+        crate::admission::admit_agent(cx, size, stored)
     }
 
     pub(super) fn propose_attach(

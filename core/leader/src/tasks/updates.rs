@@ -81,14 +81,16 @@ impl Updates {
 
 /// Returns an update as it is logged, without its data. The data may be large, and the agent
 /// resends it if the scheduler has not received it (Mesos: Master::updateTask). Updates are never
-/// refused, so only a short form is stored while the state has no space for large objects.
-fn logged(update: &RecordedUpdate, is_state_crowded: bool) -> RecordedUpdate {
+/// refused, so only a short form is stored of one that does not fit into its owner's share.
+fn logged(update: &RecordedUpdate, fits: impl FnOnce(&RecordedUpdate) -> bool) -> RecordedUpdate {
     let mut logged = update.clone();
     if let Some(status) = &mut logged.status {
         status.data = None;
-        if is_state_crowded {
-            sizes::shorten_status(status, SHORT_TEXT_BYTES);
-        }
+    }
+    if !fits(&logged)
+        && let Some(status) = &mut logged.status
+    {
+        sizes::shorten_status(status, SHORT_TEXT_BYTES);
     }
     logged
 }
@@ -166,9 +168,11 @@ impl TaskHandler<'_> {
         }
         updates.in_flight = true;
         let batch = updates.take_batch();
-        let is_crowded = self.proposals.state_space(cx).admit(usize::MAX).is_err();
+        let mut taken = 0;
+        let mut fits =
+            |update: &RecordedUpdate| self.proposals.admit_status(cx, update, &mut taken);
         let command = Command::RecordUpdates(RecordUpdates {
-            updates: batch.iter().map(|it| logged(it, is_crowded)).collect(),
+            updates: batch.iter().map(|it| logged(it, &mut fits)).collect(),
         });
         self.proposals.propose(cx, command, Pending::Record(batch));
     }

@@ -470,25 +470,40 @@ fn weight(role: &str, weight: f64) -> master::Call {
 }
 
 #[test]
-fn at_the_quota_only_new_work_is_refused() {
+fn owner_that_has_filled_its_share_is_refused_only_new_work() {
     let mut setup = setup(|limits| limits.state = 200_000);
-    let refused = setup.launch(&[("a", 100_000), ("b", 100_000), ("c", 60_000)]);
-    assert_eq!(refused.len(), 1, "large tasks stop at half of the quota");
-    assert!(refused[0].message().contains("reserved for objects of up"));
-    let refused = setup.launch(&[("d", 60_000), ("e", 1_000)]);
-    assert_eq!((refused.len(), setup.tasks()), (1, 3));
+    let refused = setup.launch(&[("a", 100_000), ("b", 100_000), ("c", 95_000)]);
+    assert_eq!((refused.len(), setup.tasks()), (1, 2));
     assert_eq!(refused[0].state(), TaskState::TaskLost);
-    assert!(refused[0].message().contains("has reached its quota"));
+    assert!(refused[0].message().contains("would exceed its share"));
 
     let harness = &mut setup.harness;
-    let subscribe = call::Subscribe {
-        framework_info: framework_info(&[]),
-        ..call::Subscribe::default()
+    let mut subscribe = |principal: Option<&str>| {
+        let mut subscribe = call::Subscribe {
+            framework_info: framework_info(&[]),
+            ..call::Subscribe::default()
+        };
+        subscribe.framework_info.name = "n".repeat(10_000);
+        if let Some(principal) = principal {
+            subscribe.framework_info.principal = Some(principal.to_owned());
+        }
+        harness.send_subscribe(Caller::default(), None, subscribe);
+        harness.registry.frameworks().count()
     };
-    let (request, _) = harness.send_subscribe(Caller::default(), None, subscribe);
-    assert!(matches!(harness.reply_to(request), Reply::NoSpace(_)));
-    let weights = weight("eng", 2.0);
-    assert!(says(&harness.operate(None, weights), "--max-state-size"));
+    assert_eq!([subscribe(None), subscribe(Some("other"))], [1, 2]);
+    let other = harness
+        .registry
+        .frameworks()
+        .find(|it| it.info.name.len() > 1_000);
+    let teardown = master::Call {
+        r#type: Some(master::call::Type::Teardown.into()),
+        teardown: Some(master::call::Teardown {
+            framework_id: other.unwrap().id.to_proto(),
+        }),
+        ..master::Call::default()
+    };
+    assert_eq!(harness.operate(None, weight("eng", 2.0)), Reply::Ok);
+    assert_eq!(harness.operate(None, teardown), Reply::Accepted);
     setup.scheduler = harness.resubscribe(&setup.scheduler, framework_info(&[]));
     let kinds = harness.kinds(setup.scheduler.session);
     assert_eq!(kinds[0], event::Type::Subscribed);
@@ -503,6 +518,10 @@ fn at_the_quota_only_new_work_is_refused() {
     let status = setup.harness.statuses(setup.scheduler.session).remove(0);
     assert_eq!(status.message().len(), 100_000);
     assert!(setup.harness.registry.state_bytes() <= before + 4_096);
+    // The task takes its space until it is acknowledged, and can be replaced once before that.
+    let refused = setup.launch(&[("larger", 130_000), ("a2", 60_000), ("a3", 60_000)]);
+    let refused = Vec::from_iter(refused.iter().map(|it| it.task_id.value.as_str()));
+    assert_eq!(refused, ["larger", "a3"]);
     let call = Call {
         acknowledge: Some(call::Acknowledge {
             agent_id: status.agent_id.unwrap(),
@@ -518,7 +537,7 @@ fn at_the_quota_only_new_work_is_refused() {
 }
 
 #[test]
-fn existing_quotas_and_weights_can_be_changed_in_a_full_state() {
+fn quotas_and_weights_can_be_set_in_a_full_state_and_are_bounded() {
     let limit = |role: &str, names: &[&str]| {
         let amount = |name: &&str| ((*name).to_owned(), value::Scalar { value: 1.0 });
         let config = QuotaConfig {
@@ -536,15 +555,15 @@ fn existing_quotas_and_weights_can_be_changed_in_a_full_state() {
         }
     };
     let mut setup = setup(|limits| limits.state = 50_000);
+    assert_eq!(setup.launch(&[("a", 48_000)]), []);
     for call in [limit("eng", &["cpus", "mem"]), weight("eng", 2.0)] {
         assert_eq!(setup.harness.operate(None, call), Reply::Ok);
     }
-    assert_eq!(setup.launch(&[("a", 60_000)]), []);
+    let mut replies =
+        (0..1_000).map(|n| setup.harness.operate(None, weight(&format!("r{n}"), 2.0)));
+    assert!(replies.any(|reply| says(&reply, "--max-state-size")));
     for call in [limit("eng", &["cpus"]), weight("eng", 0.5)] {
         assert_eq!(setup.harness.operate(None, call), Reply::Ok);
-    }
-    for call in [limit("eng", &["cpus", "mem"]), limit("ops", &["cpus"])] {
-        assert!(says(&setup.harness.operate(None, call), "--max-state-size"));
     }
 }
 
