@@ -227,7 +227,7 @@ async fn delayed_calls_do_not_block_other_frameworks_behind_the_same_gateway() -
 
 #[tokio::test]
 async fn one_user_cannot_fill_the_job_queue_for_others() -> Result<()> {
-    let flags = ["--max-queued-jobs=2", "--max-queued-tasks=10"];
+    let flags = ["--max-queued-jobs=3", "--max-queued-tasks=10"];
     let cluster = Cluster::start_with(1, 0, &flags).await?;
     let submit = async |user: &str, count: u32| {
         let job = json!({"name": "a", "user": user, "command": "true", "count": count});
@@ -245,6 +245,7 @@ async fn one_user_cannot_fill_the_job_queue_for_others() -> Result<()> {
         |result: Result<()>| result.is_err_and(|it| it.to_string().contains("--max-queued-"));
     eventually("the job runner", async || submit("alice", 5).await).await;
     assert!(is_full(submit("alice", 6).await));
+    submit("alice", 1).await?;
     submit("alice", 1).await?;
     assert!(is_full(submit("alice", 1).await));
     submit("bob", 1).await?;

@@ -12,9 +12,11 @@ mod eviction;
 mod explain;
 mod fairness;
 mod gangs;
+mod history;
 mod invariants;
 mod lanes;
 mod launch;
+mod names;
 mod need;
 mod pauses;
 mod phases;
@@ -62,9 +64,6 @@ pub use room::QueueLimits;
 pub use sizes::split_write;
 pub use submit::{Refusal, Submission};
 
-/// Limits on the history of finished jobs.
-const FINISHED_JOBS_MAX: usize = 1_000;
-const FINISHED_RUNS_MAX: usize = 20_000;
 /// Maximum number of job names with a remembered duration.
 const LEARNT_MAX: usize = 1_000;
 
@@ -145,8 +144,7 @@ pub struct Jobs {
     dependents: BTreeSet<(JobId, JobId)>,
     /// Pairs of a schedule and an unfinished job that it started.
     children: BTreeSet<(JobId, JobId)>,
-    finished: BTreeSet<(Option<Millis>, JobId)>,
-    finished_runs: usize,
+    history: history::History,
     unfinished_runs: usize,
     /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
@@ -276,6 +274,7 @@ impl Jobs {
     pub fn take_effects(&mut self) -> Effects {
         self.publish_routes();
         self.end_step();
+        self.limit_history();
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
         Effects {
@@ -338,17 +337,14 @@ impl Jobs {
 
     /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
     fn insert(&mut self, job: Job) {
-        let (id, name) = (job.id, &job.spec.name);
+        let (id, name) = (job.id, job.spec.qualified_name());
         self.roles.note(&job);
         self.keys.insert((job.key.clone(), id));
         self.names.entry(name.clone()).or_default().insert(id);
         if job.is_updatable() {
-            self.updatable.insert(name.clone(), id);
+            self.updatable.insert(name, id);
         }
-        if job.phase.is_finished() {
-            self.finished.insert((job.ended_at, id));
-            self.finished_runs += job.runs.len();
-        } else {
+        if !job.phase.is_finished() {
             self.unfinished_runs += job.runs.len();
             self.evictions.note(&job);
             self.services

@@ -1,5 +1,6 @@
 //! Explains why a queued run does not start.
 
+use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ type Shape = (Quantities, Ranges, Vec<String>, Role, bool);
 /// Why no agent suits a run, as an error, or else what the suitable agents lack at present.
 type Finding = Result<String, String>;
 /// The usage of the users who wait in each role and at each priority.
-type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<&'a str, f64>>;
+type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<Cow<'a, str>, f64>>;
 
 /// Explains any number of jobs, and examines the agents once for each shape of job.
 pub(crate) struct Explainer<'a> {
@@ -73,7 +74,7 @@ impl<'a> Explainer<'a> {
             let each = each.collect::<Vec<_>>().join(", ");
             return Some(format!("waiting for evicted tasks to exit: {each}"));
         }
-        if let Some(full) = self.jobs.lack_of_space(job) {
+        if let Some(full) = self.jobs.lack_of_space(job).of_run(job, *index) {
             return Some(full.to_string());
         }
         if self.jobs.free_slots(job) == 0 {
@@ -143,14 +144,14 @@ impl<'a> Explainer<'a> {
             let waiting = jobs.queue.batch.values().flat_map(|it| it.lanes.all());
             for job in waiting.filter_map(|id| jobs.jobs.get(&id)) {
                 let users = rivals.entry((jobs.role_of(&job.spec), job.spec.priority));
-                let share = usage.get(job.owner()).copied().unwrap_or(0.0);
+                let share = usage.get(&*job.owner()).copied().unwrap_or(0.0);
                 users.or_default().insert(job.owner(), share);
             }
             rivals
         });
         let users = rivals.get(&(jobs.role_of(&job.spec), job.spec.priority));
         users.map_or(0, |users| {
-            let own = users.get(job.owner());
+            let own = users.get(&*job.owner());
             users.values().filter(|share| Some(*share) < own).count()
         })
     }

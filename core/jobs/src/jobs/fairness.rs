@@ -1,9 +1,11 @@
-//! The recent usage of each user, by which the fair policy orders the queue.
+//! The recent usage of each user, by which the fair policy orders the queue. A user here is the
+//! owner of a job, so a team counts as one.
 //!
 //! A user's usage is what the user's batch tasks hold now, plus a moving average of what they have
 //! held. A task's part of that average is stored in the same write as its end, and the part of a
 //! running task follows from its launch time, so a failover neither loses nor repeats any usage.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use caprock_model::faults::{self, Fault};
@@ -56,7 +58,7 @@ fn decay(earlier: Millis, now: Millis) -> f64 {
 #[derive(Debug, Default)]
 pub(super) struct Shares<'a> {
     cluster: Amounts,
-    owners: BTreeMap<&'a str, usize>,
+    owners: BTreeMap<Cow<'a, str>, usize>,
     used: Vec<Amounts>,
 }
 
@@ -71,7 +73,7 @@ impl<'a> Shares<'a> {
             ..Self::default()
         };
         for (owner, average) in &jobs.fairness.averages {
-            let owner = shares.owner(owner);
+            let owner = shares.owner(owner.into());
             add(
                 &mut shares.used[owner],
                 average.amounts,
@@ -93,7 +95,7 @@ impl<'a> Shares<'a> {
     }
 
     /// Returns the number that identifies a user here.
-    pub fn owner(&mut self, name: &'a str) -> usize {
+    pub fn owner(&mut self, name: Cow<'a, str>) -> usize {
         *self.owners.entry(name).or_insert_with(|| {
             self.used.push(Amounts::default());
             self.used.len() - 1
@@ -126,7 +128,7 @@ impl Jobs {
             return;
         };
         let averages = &mut self.fairness.averages;
-        let average = averages.entry(job.owner().to_owned()).or_default();
+        let average = averages.entry(job.owner().into_owned()).or_default();
         let before = std::mem::take(average);
         average.at = now;
         add(&mut average.amounts, before.amounts, decay(before.at, now));
@@ -137,7 +139,7 @@ impl Jobs {
             weight,
         );
         if !faults::is(Fault::ForgetUsage) {
-            self.changed.insert(Key::Usage(job.owner().to_owned()));
+            self.changed.insert(Key::Usage(job.owner().into_owned()));
         }
         if averages.len() > USERS_MAX {
             let oldest = averages.iter().min_by_key(|(_, average)| average.at);
@@ -153,7 +155,8 @@ impl Jobs {
     pub(crate) fn usage(&self) -> BTreeMap<String, f64> {
         let shares = Shares::of(self, self.fairness.now).unwrap_or_default();
         let owners = shares.owners.iter();
-        let share = |(name, owner): (&&str, &usize)| ((*name).to_owned(), shares.share(*owner));
-        owners.map(share).collect()
+        owners
+            .map(|(name, owner)| (name.to_string(), shares.share(*owner)))
+            .collect()
     }
 }

@@ -55,11 +55,8 @@ impl Jobs {
         let mut is_complete = !decisions.is_cut;
         let mut claims = Claims::default();
         for start in decisions.starts {
-            if self
-                .jobs
-                .get(&start.job)
-                .is_some_and(|job| self.may_launch_now(job))
-            {
+            let first = self.jobs.get(&start.job).zip(start.tasks.first());
+            if first.is_some_and(|(job, task)| self.may_launch_now(job, task.0)) {
                 self.launch(now, start, &mut claims);
             } else {
                 is_complete = false;
@@ -176,7 +173,7 @@ impl Jobs {
         task::add_variables(&mut info, variables);
         let (live, operation) = if spec.sidecars.is_empty() {
             info.resources.extend(volumes.resources);
-            self.sizes.count_launch(sizes::of(&info));
+            self.sizes.count_launch(job, sizes::of(&info));
             let live = task::live((&info, &Resources::new()), &place, at, now);
             let task_infos = vec![info];
             (live, launch(operation::Launch { task_infos }))
@@ -190,7 +187,7 @@ impl Jobs {
             let sidecars =
                 (sidecars.iter()).fold(Resources::new(), |sum, it| sum + &task::resources_of(it));
             let live = task::live((main, &sidecars), &place, at, now);
-            self.sizes.count_launch(sizes::of(&group));
+            self.sizes.count_launch(job, sizes::of(&group));
             (live, launch_group(group))
         };
         share.resources += claimed;

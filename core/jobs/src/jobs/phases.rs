@@ -1,8 +1,8 @@
-//! Phase transitions of jobs: dependencies, completion, and the retention of finished jobs.
+//! Phase transitions of jobs: dependencies, completion, and the deletion of finished jobs.
 
 use caprock_model::Millis;
 
-use super::{FINISHED_JOBS_MAX, FINISHED_RUNS_MAX, Jobs, linked};
+use super::{Jobs, linked};
 use crate::job::{Index, JobId, Outcome, Phase, Run};
 use crate::record::Key;
 
@@ -48,7 +48,6 @@ impl Jobs {
                 }
             }
         }
-        self.forget_old();
     }
 
     fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
@@ -60,8 +59,7 @@ impl Jobs {
         self.changed.insert(Key::Job(id));
         self.services.unfinished.remove(&id);
         self.evictions.forget(job);
-        self.finished.insert((job.ended_at, id));
-        self.finished_runs += job.runs.len();
+        self.history.add(now, job);
         self.unfinished_runs -= job.runs.len();
         if let Some(parent) = job.started_by {
             self.scheduled_run_finished(parent, id);
@@ -147,23 +145,13 @@ impl Jobs {
         false
     }
 
-    /// Deletes the oldest finished jobs that exceed the history limits.
-    fn forget_old(&mut self) {
-        while (self.finished.len() > FINISHED_JOBS_MAX || self.finished_runs > FINISHED_RUNS_MAX)
-            && let Some((_, id)) = self.finished.pop_first()
-        {
-            self.forget(id);
-        }
-    }
-
+    /// Deletes a finished job.
     pub(super) fn forget(&mut self, id: JobId) {
         let Some(job) = self.jobs.remove(&id) else {
             return;
         };
-        self.finished_runs -= job.runs.len();
-        self.sizes.forget(id);
         self.keys.remove(&(job.key.clone(), id));
-        let name = &job.spec.name;
+        let name = &job.spec.qualified_name();
         if let Some(ids) = self.names.get_mut(name) {
             ids.remove(&id);
             if ids.is_empty() {

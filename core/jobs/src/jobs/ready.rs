@@ -93,7 +93,7 @@ impl Jobs {
         };
         let batch = self.queue.batch.entry(job.spec.role.clone()).or_default();
         if is_first {
-            batch.insert(job, self.learnt.contains_key(&job.spec.name));
+            batch.insert(job, self.learnt.contains_key(&job.spec.qualified_name()));
         }
         if (job.runs.get(index.position())).is_some_and(|run| !run.failed_on.is_empty()) {
             batch.classes.insert(job, Class::Alone(id));
@@ -148,14 +148,18 @@ impl Jobs {
         let ready = ready.filter(move |index| self.role_of(job.target(*index).0) == role);
         let is_held = self.waits_for_exits(job);
         let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
-        let slots = self.free_slots(job);
+        let lack = self.lack_of_space(job);
+        let slots = match lack.stops_all() {
+            true => 0,
+            false => self.free_slots(job),
+        };
+        let ready = ready.filter(move |index| lack.of_run(job, *index).is_none());
         ready.take(if job.spec.gang { slots.min(1) } else { slots })
     }
 
-    /// Returns how many more tasks of a job may start now.
+    /// Returns how many more tasks of a job its `max_running` allows.
     pub(super) fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {
-            _ if self.lack_of_space(job).is_some() => 0,
             0 => usize::MAX,
             limit => limit.saturating_sub(self.live.range(runs_of(job.id)).count()),
         }

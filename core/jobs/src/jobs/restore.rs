@@ -39,6 +39,9 @@ impl Jobs {
                     reason: error.to_string(),
                 })?;
         }
+        for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
+            jobs.history.add(now, job);
+        }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
         for id in ids {

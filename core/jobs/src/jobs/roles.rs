@@ -1,8 +1,9 @@
 //! The roles of the runner's framework. All are suppressed, because jobs need no offers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::Role;
+use caprock_model::account::{self, Share, Work};
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::call;
 
@@ -14,7 +15,7 @@ use crate::spec::Spec;
 
 /// The role of jobs that specify no role.
 const DEFAULT_ROLE: &str = "jobs";
-/// Maximum number of roles that unfinished jobs name. A round compares all of them for each run.
+/// The shared limit of the roles that unfinished jobs name. A round compares all for each run.
 const ROLES_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default)]
@@ -96,20 +97,50 @@ impl Jobs {
         (!is_allowed).then(|| format!("the masters' --roles do not allow the role '{role}'"))
     }
 
-    pub(super) fn check_roles(&self, specs: &[Spec]) -> Result<(), Refusal> {
-        let mut roles = None;
+    /// Checks that the masters allow the roles of a submission, and that its owners may add them.
+    pub(super) fn check_roles(
+        &self,
+        specs: &[Spec],
+        principal: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let (mut all, mut by_owner) = (None, BTreeMap::new());
         for spec in specs {
             let Some(role) = &spec.role else { continue };
             if let Some(text) = self.role_problem(spec) {
                 return Err(invalid(spec, "role", text));
             }
-            let roles = roles.get_or_insert_with(|| self.named_roles());
-            if roles.insert(role.clone()) && roles.len() > ROLES_MAX {
-                let text = format!("unfinished jobs can use up to {ROLES_MAX} roles: reuse one");
+            let all = all.get_or_insert_with(|| self.named_roles());
+            let used = all.len();
+            if !all.insert(role.clone()) {
+                continue;
+            }
+            let owner = account::owner(spec.team(), principal, &spec.user);
+            let own = by_owner
+                .entry(owner)
+                .or_insert_with_key(|owner| self.number_of_roles(owner));
+            let share = Share {
+                own: *own,
+                used,
+                limit: ROLES_MAX,
+            };
+            if !share.fits(1, Work::New) {
+                let text = format!(
+                    "your unfinished jobs use {own} of {used} roles, which is your share of the \
+                     limit of {ROLES_MAX}: reuse one"
+                );
                 return Err(invalid(spec, "role", text));
             }
+            *own += 1;
         }
         Ok(())
+    }
+
+    fn number_of_roles(&self, owner: &str) -> usize {
+        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
+        let specs = unfinished
+            .filter(|job| job.owner() == owner)
+            .flat_map(Job::specs);
+        BTreeSet::from_iter(specs.filter_map(|spec| spec.role.as_ref())).len()
     }
 
     /// Returns the allowed roles of the ready runs.

@@ -1,14 +1,12 @@
-//! Limits the size of the queue so that one user cannot keep the others out.
-//!
-//! Anybody may fill the queue up to its limits. Beyond them there is a reserve of the same size,
-//! which is only for users who have little in the queue.
+//! Divides the limits of the queue among owners, so that one cannot keep the others out.
+
+use std::borrow::Cow;
+
+use caprock_model::account::{self, Share, Work};
 
 use super::Jobs;
 use crate::Refusal;
 use crate::job::Job;
-
-/// A user may use the reserve up to this fraction of a limit.
-const SMALL_SHARE: usize = 10;
 
 /// The number of unfinished jobs, and of their tasks, that the queue accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,10 +25,9 @@ impl Default for QueueLimits {
 }
 
 impl Job {
-    /// Returns whose share the job counts against. Without authentication, only the user that it
-    /// runs as is known.
-    pub(super) fn owner(&self) -> &str {
-        self.principal.as_deref().unwrap_or(&self.spec.user)
+    /// Returns whose share the job counts against.
+    pub(crate) fn owner(&self) -> Cow<'_, str> {
+        account::owner(self.spec.team(), self.principal.as_deref(), &self.spec.user)
     }
 }
 
@@ -46,22 +43,24 @@ impl Jobs {
         more_jobs: usize,
         more_runs: usize,
     ) -> Result<(), Refusal> {
-        let (jobs, runs) = (self.jobs.len() - self.finished.len(), self.unfinished_runs);
+        if more_jobs > 0 {
+            self.history.admit(owner)?;
+        }
+        let (jobs, runs) = (self.jobs.len() - self.history.jobs(), self.unfinished_runs);
         let limits = self.limits;
-        let fits = |present: usize, more: usize, limit| more == 0 || present + more <= limit;
-        if fits(jobs, more_jobs, limits.jobs) && fits(runs, more_runs, limits.tasks) {
+        let fits = |own, used, limit, more| Share { own, used, limit }.fits(more, Work::New);
+        let has_space = |own_jobs, own_runs| {
+            fits(own_jobs, jobs, limits.jobs, more_jobs)
+                && fits(own_runs, runs, limits.tasks, more_runs)
+        };
+        // Counting is unnecessary while the request would fit even if the owner had everything.
+        if has_space(jobs, runs) {
             return Ok(());
         }
         let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
         let own = unfinished.filter(|job| job.owner() == owner);
         let (own_jobs, own_runs) = own.fold((0, 0), |(n, runs), it| (n + 1, runs + it.runs.len()));
-        let has_room = |present, own, more, limit: usize| {
-            fits(present, more, limit)
-                || (fits(own, more, limit.div_ceil(SMALL_SHARE)) && fits(present, more, 2 * limit))
-        };
-        if has_room(jobs, own_jobs, more_jobs, limits.jobs)
-            && has_room(runs, own_runs, more_runs, limits.tasks)
-        {
+        if has_space(own_jobs, own_runs) {
             return Ok(());
         }
         Err(Refusal::Full {

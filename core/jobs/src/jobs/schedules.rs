@@ -72,7 +72,7 @@ impl Jobs {
             started_by: Some(id),
             ..Job::new(Arc::new(spec), now)
         };
-        if self.check_limits(child.owner(), 1, child.width()).is_err() {
+        if self.check_limits(&child.owner(), 1, child.width()).is_err() {
             return Err(NotStarted::QueueFull);
         }
         self.take_space(std::slice::from_ref(&child))?;

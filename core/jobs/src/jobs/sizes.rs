@@ -1,13 +1,15 @@
 //! The runner's limits in bytes. It keeps each write and each launch within what the log can take,
-//! and stops adding to the replicated state at its quota.
+//! and stops adding to the replicated state when an owner has filled its share.
 
 use std::collections::BTreeMap;
 
-use caprock_model::sizes::{self, StateFull, StateSpace};
+use caprock_model::account::{self, Work};
+use caprock_model::sizes::{self, SizeLimits, StateFull};
+use caprock_registry::Accounts;
 
 use super::{Jobs, Record, Refusal, runs_of};
-use crate::job::{Job, JobId};
-use crate::record::{Key, Stored};
+use crate::job::{Fallback, Index, Job, JobId};
+use crate::record::Key;
 use crate::spec::Spec;
 
 /// The maximum size of one submission. It is written as one entry, in which a service takes twice
@@ -20,9 +22,8 @@ const STEP_BYTES: usize = 2 << 20;
 const LAUNCH_BYTES: usize = 16 << 20;
 /// A larger write is divided. It is above what submissions can add to a step, so they stay atomic.
 const WRITE_BYTES_MAX: usize = 64 << 20;
-/// The records of finished jobs may take this fraction of the quota, because no user can delete
-/// them.
-const HISTORY_DIVISOR: usize = 16;
+/// No valid job launches more than this at once, and no change of one stores more.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// A new version of a service is stored in its job and in its history, and both count twice.
 const VERSION_COPIES: usize = 4;
@@ -48,37 +49,78 @@ impl Change {
 }
 
 /// The sizes that the runner tracks.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Sizes {
     /// The state, including what this step has added.
-    space: StateSpace,
+    accounts: Accounts,
+    pub quota: usize,
     /// What this step has accepted and launched.
     accepted: usize,
     launched: usize,
     /// The requests and scheduled runs that were refused since the caller last asked.
     refusals: u64,
-    /// The size of each finished job's records.
-    finished: BTreeMap<JobId, usize>,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self {
+            accounts: Accounts::default(),
+            quota: SizeLimits::default().state,
+            accepted: 0,
+            launched: 0,
+            refusals: 0,
+        }
+    }
 }
 
 impl Sizes {
-    pub fn forget(&mut self, id: JobId) {
-        self.finished.remove(&id);
-    }
-
-    pub fn count_launch(&mut self, size: usize) {
+    pub fn count_launch(&mut self, job: &Job, size: usize) {
         self.launched += size;
-        self.space.used += size;
+        self.accounts.exchange(&job.owner(), 0, size);
     }
 
-    /// Counts a request with specifications of this size, or its refusal.
-    fn take(&mut self, size: usize, admitted: Result<(), StateFull>) -> Result<(), Refusal> {
+    fn admit(&self, job: &Job, size: usize, work: Work) -> Result<(), StateFull> {
+        let owner = job.owner();
+        sizes::admit(&owner, self.accounts.share(&owner, self.quota), size, work)
+    }
+
+    /// Counts a request that stores `copies` of a specification of this size, or its refusal.
+    fn take(
+        &mut self,
+        job: &Job,
+        (size, copies): (usize, usize),
+        work: Option<Work>,
+    ) -> Result<(), Refusal> {
+        let admitted = work.map_or(Ok(()), |work| self.admit(job, copies * size, work));
         self.refusals += u64::from(admitted.is_err());
         admitted.map_err(|full| Refusal::Conflict(format!("no space for new work: {full}")))?;
-        // The registry counts job records twice.
-        self.space.used += 2 * size;
+        self.accounts.exchange(&job.owner(), 0, copies * size);
         self.accepted += size;
         Ok(())
+    }
+}
+
+/// Why the state has no space for the next tasks of a job.
+#[derive(Debug, Default)]
+pub(super) struct Lack {
+    first_task: Option<StateFull>,
+    replacement: Option<StateFull>,
+}
+
+impl Lack {
+    /// Returns whether no run of the job can start.
+    pub fn stops_all(&self) -> bool {
+        self.replacement.is_some()
+    }
+
+    /// Returns why this run of the job cannot start.
+    pub fn of_run(&self, job: &Job, index: Index) -> Option<&StateFull> {
+        let first_task = self.first_task.as_ref()?;
+        let run = job.runs.get(index.0 as usize);
+        match run.is_some_and(|run| run.last.is_some() || run.tasks().next().is_some()) {
+            true => self.replacement.as_ref(),
+            false => Some(first_task),
+        }
     }
 }
 
@@ -86,10 +128,18 @@ fn size_of(spec: &Spec) -> usize {
     serde_json::to_vec(spec).map_or(0, |json| json.len())
 }
 
+/// Returns how often a specification counts. The registry counts job records twice.
+fn copies_of(spec: &Spec) -> usize {
+    match spec.service {
+        Some(_) => VERSION_COPIES,
+        None => 2,
+    }
+}
+
 impl Jobs {
-    /// Reports the size and the quota of the replicated state. Call this before each step.
-    pub fn set_state_space(&mut self, space: StateSpace) {
-        self.sizes.space = space;
+    /// Reports the accounts and the quota of the replicated state. Call this before each step.
+    pub fn set_state_space(&mut self, accounts: Accounts, quota: usize) {
+        (self.sizes.accounts, self.sizes.quota) = (accounts, quota);
     }
 
     /// Returns how many requests and scheduled runs were refused for lack of space since the last
@@ -110,12 +160,18 @@ impl Jobs {
         let remedy = "submit fewer jobs at a time";
         sizes::check("the submission", total, SUBMISSION_BYTES_MAX, remedy)
             .map_err(|error| Refusal::Conflict(error.to_string()))?;
-        let admit = |(job, size): (&Job, usize)| match self.jobs.get(&job.id) {
-            Some(old) => self.admit_change(old, &job.spec, Change::of(old, &job.spec)),
-            None => self.sizes.space.admit(size),
-        };
-        let admitted = jobs.iter().zip(each).try_for_each(admit);
-        self.sizes.take(total, admitted)
+        let before = (self.sizes.accounts.clone(), self.sizes.accepted);
+        let taken = jobs.iter().zip(each).try_for_each(|(job, size)| {
+            let work = match self.jobs.get(&job.id) {
+                Some(old) => self.work_of_change(old, &job.spec, Change::of(old, &job.spec)),
+                None => Some(Work::New),
+            };
+            self.sizes.take(job, (size, copies_of(&job.spec)), work)
+        });
+        if taken.is_err() {
+            (self.sizes.accounts, self.sizes.accepted) = before;
+        }
+        taken
     }
 
     /// Takes space in the state for an action that gives a service this specification.
@@ -125,17 +181,16 @@ impl Jobs {
         spec: &Spec,
         change: Change,
     ) -> Result<(), Refusal> {
-        let old = self.jobs.get(&id);
-        let admitted = old.map_or(Ok(()), |old| self.admit_change(old, spec, change));
-        self.sizes.take(size_of(spec), admitted)
+        let Some(old) = self.jobs.get(&id) else {
+            return Ok(());
+        };
+        let work = self.work_of_change(old, spec, change);
+        self.sizes.take(old, (size_of(spec), copies_of(spec)), work)
     }
 
-    /// Checks a change of a service or a schedule. Only one that grows it counts as new work.
-    fn admit_change(&self, old: &Job, new: &Spec, change: Change) -> Result<(), StateFull> {
-        let space = self.sizes.space;
-        if space.admit(usize::MAX).is_ok() {
-            return Ok(());
-        }
+    /// Classifies a change of a service or a schedule. Only one that grows it is new work, and
+    /// `None` means that it needs no space.
+    fn work_of_change(&self, old: &Job, new: &Spec, change: Change) -> Option<Work> {
         let (old_size, size) = (size_of(&old.spec), size_of(&new.with_count(old.spec.count)));
         let running = self.live.range(runs_of(old.id)).count().min(old.width());
         let instances = match new.every_agent {
@@ -145,65 +200,42 @@ impl Jobs {
         let frees_space = running * old_size >= (instances + VERSION_COPIES) * size;
         let grows = size > old_size || new.count > old.spec.count;
         match change {
-            _ if frees_space => Ok(()),
-            Change::InPlace | Change::NewVersion if grows => space.admit(size),
-            Change::InPlace => Ok(()),
-            // Beyond this threshold, the instances of the version could not start either.
-            Change::NewVersion | Change::EarlierVersion => space.admit_queued(size),
+            _ if frees_space => None,
+            Change::InPlace | Change::NewVersion if grows => Some(Work::New),
+            Change::InPlace => None,
+            Change::NewVersion | Change::EarlierVersion => Some(Work::Accepted),
         }
     }
 
-    /// Returns why the state has no space for another task of this job.
-    pub(super) fn lack_of_space(&self, job: &Job) -> Option<StateFull> {
-        let space = self.sizes.space;
+    /// Returns why the state has no space for the next tasks of this job.
+    pub(super) fn lack_of_space(&self, job: &Job) -> Lack {
         // Measuring a job is expensive, and unnecessary while a task of any size would fit.
-        space.admit_queued(usize::MAX).err()?;
-        space.admit_queued(size_of(&job.spec)).err()
+        let share = self.sizes.accounts.share(&job.owner(), self.sizes.quota);
+        if share.fits(REQUEST_BYTES_MAX, Work::Accepted) {
+            return Lack::default();
+        }
+        let size = size_of(&job.spec) * if job.spec.gang { job.width() } else { 1 };
+        let first_task = self.sizes.admit(job, size, Work::Accepted).err();
+        // An update to much larger instances is growth, although each of them replaces one.
+        let keeps_size = |old: &Fallback| account::replaces(size, size_of(&old.spec));
+        let replacement = match job.is_service() && job.fallback.as_ref().is_none_or(keeps_size) {
+            true => self.sizes.admit(job, size, Work::Essential).err(),
+            false => first_task.clone(),
+        };
+        Lack {
+            first_task,
+            replacement,
+        }
     }
 
-    pub(super) fn may_launch_now(&self, job: &Job) -> bool {
-        self.sizes.launched < LAUNCH_BYTES && self.lack_of_space(job).is_none()
+    /// Returns whether this step may still launch a run.
+    pub(super) fn may_launch_now(&self, job: &Job, index: Index) -> bool {
+        self.sizes.launched < LAUNCH_BYTES && self.lack_of_space(job).of_run(job, index).is_none()
     }
 
-    /// Resets the budgets of the step, and limits the history if a job may have finished.
+    /// Resets the budgets of the step.
     pub(super) fn end_step(&mut self) {
         (self.sizes.accepted, self.sizes.launched) = (0, 0);
-        let mut jobs = self
-            .changed
-            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
-        if jobs.next().is_some() && self.disabled.is_none() {
-            self.limit_history();
-        }
-    }
-
-    /// Deletes the oldest finished jobs that exceed their share of the quota. The newest one stays,
-    /// because its user may be waiting for the result.
-    fn limit_history(&mut self) {
-        let known = &mut self.sizes.finished;
-        // The jobs that are not measured yet are usually the newest.
-        for job in self
-            .finished
-            .iter()
-            .rev()
-            .filter_map(|(_, id)| self.jobs.get(id))
-        {
-            if known.len() == self.finished.len() {
-                break;
-            }
-            known.entry(job.id).or_insert_with(|| {
-                let runs = job.runs.iter().map(|run| run.encode().len());
-                let versions = job.history.values().map(|version| version.encode().len());
-                job.encode().len() + runs.chain(versions).sum::<usize>()
-            });
-        }
-        let mut total: usize = known.values().sum();
-        while total > self.sizes.space.quota / HISTORY_DIVISOR
-            && self.finished.len() > 1
-            && let Some((_, id)) = self.finished.pop_first()
-        {
-            total -= self.sizes.finished.remove(&id).unwrap_or(0);
-            self.forget(id);
-        }
     }
 }
 

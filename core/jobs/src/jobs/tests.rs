@@ -20,6 +20,7 @@ mod routes;
 mod rules;
 mod sequences;
 mod sizes;
+mod teams;
 mod volumes;
 mod world;
 
@@ -374,15 +375,15 @@ fn removed_framework_continues_with_a_new_id() {
 #[test]
 fn old_jobs_are_deleted_with_their_records() {
     let mut world = World::new(&[1000]);
-    let count = FINISHED_JOBS_MAX + 10;
+    let count = super::history::JOBS_MAX + 10;
     for _ in 0..count {
         world.submit("a", "ok 1", |_| {});
     }
     world.run(20);
     assert_eq!(world.started.len(), count);
-    assert_eq!(world.jobs.list(true).len(), FINISHED_JOBS_MAX);
+    assert_eq!(world.jobs.list(true).len(), super::history::JOBS_MAX);
     world.elect();
-    assert_eq!(world.jobs.list(true).len(), FINISHED_JOBS_MAX);
+    assert_eq!(world.jobs.list(true).len(), super::history::JOBS_MAX);
     assert_eq!(world.jobs.list(true)[0].id, JobId(11));
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::service;
 use super::world::{World, spec};
 use crate::view::State;
-use crate::{Action, QueueLimits, Refusal, Spec, check};
+use crate::{Action, JobId, QueueLimits, Refusal, Spec, check};
 
 fn chain(length: usize, dependency: impl Fn(usize) -> Option<usize>) -> Vec<Spec> {
     let step = |n: usize| Spec {
@@ -70,6 +70,7 @@ fn history_keeps_twenty_thousand_tasks() {
     for (count, kept) in [(10_000, 1), (10_000, 2), (1, 2)] {
         let id = world.submit("array", "ok 1", |spec| spec.count = count);
         world.jobs.cancel(world.now, "array").unwrap();
+        world.step();
         assert_eq!(
             (world.state(id), world.jobs.list(true).len()),
             (State::Cancelled, kept)
@@ -132,7 +133,7 @@ fn small_job_starts_after_offers_were_too_small_for_the_whole_queue() {
 }
 
 #[test]
-fn full_queue_keeps_a_bounded_reserve_for_users_who_have_little_in_it() {
+fn full_queue_keeps_a_bounded_reserve_for_other_owners() {
     let mut world = World::new(&[]);
     let (jobs, tasks) = (20, 100);
     world.jobs.set_queue_limits(QueueLimits { jobs, tasks });
@@ -147,11 +148,83 @@ fn full_queue_keeps_a_bounded_reserve_for_users_who_have_little_in_it() {
         refusal.contains("You have 1 jobs with 100 tasks"),
         "{refusal}"
     );
-    submit("modest", 11).unwrap_err();
-    submit("modest", 10).unwrap();
+    submit("modest", 34).unwrap_err();
+    submit("modest", 33).unwrap();
     submit("modest", 1).unwrap_err();
-    let newcomers = (0..20).filter(|n| submit(&format!("user{n}"), 10).is_ok());
-    assert_eq!(newcomers.count(), 9);
+    let newcomers = (0..20).filter(|n| submit(&format!("user{n}"), 2).is_ok());
+    assert_eq!(newcomers.count(), 8);
+}
+
+fn in_team(team: &str, user: &str) -> Spec {
+    Spec {
+        team: Some(team.to_owned()),
+        user: user.to_owned(),
+        ..spec("a", "ok 1")
+    }
+}
+
+#[test]
+fn users_of_a_team_have_one_share_of_the_queue() {
+    let mut world = World::new(&[]);
+    let (jobs, tasks) = (6, 100);
+    world.jobs.set_queue_limits(QueueLimits { jobs, tasks });
+    world.submit_all(vec![in_team("shop", "ann"); 6]).unwrap();
+    assert!(world.submit_all(vec![in_team("shop", "ben")]).is_err());
+    world.submit_all(vec![in_team("blog", "ann")]).unwrap();
+}
+
+#[test]
+fn owner_with_a_hundred_roles_leaves_some_for_others() {
+    let mut world = World::new(&[]);
+    let mut submit = |team: &str, role: usize| {
+        let mut spec = in_team(team, "www");
+        spec.role = Some(format!("{team}/{role}"));
+        world.submit_all(vec![spec]).is_ok()
+    };
+    assert_eq!((0..200).filter(|role| submit("shop", *role)).count(), 100);
+    assert_eq!((0..200).filter(|role| submit("blog", *role)).count(), 33);
+    assert!(submit("shop", 0));
+}
+
+/// Submits an array of a team and cancels it.
+fn cancel_array(world: &mut World, team: &str, count: u32) -> Result<JobId, Refusal> {
+    let mut spec = in_team(team, "www");
+    spec.count = count;
+    let id = world.submit_all(vec![spec])?[0];
+    world.jobs.cancel(world.now, &id.to_string())?;
+    world.step();
+    Ok(id)
+}
+
+#[test]
+fn other_owners_displace_neither_a_recent_result_nor_an_equal_part_of_the_history() {
+    let mut world = World::new(&[]);
+    let small = cancel_array(&mut world, "blog", 1).unwrap();
+    let large = cancel_array(&mut world, "data", 10_000).unwrap();
+    let mistakes = [0; 3].map(|_| cancel_array(&mut world, "shop", 10_000).unwrap());
+    let kept = |world: &World| Vec::from_iter(world.jobs.jobs.keys().copied());
+    assert_eq!(kept(&world), [small, large, mistakes[1], mistakes[2]]);
+    world.elect();
+    world.run(590);
+    assert_eq!(kept(&world).len(), 4);
+    world.run(20);
+    assert_eq!(kept(&world), [small, mistakes[2]]);
+}
+
+#[test]
+fn recent_results_of_many_owners_are_bounded_by_refusing_jobs_for_a_while() {
+    let mut world = World::new(&[]);
+    let mut submit = |team: &str| {
+        let ids = world.submit_all(vec![in_team(team, "www"); 1_000]).ok()?;
+        for id in ids {
+            world.jobs.cancel(world.now, &id.to_string()).unwrap();
+        }
+        Some(())
+    };
+    assert_eq!((0..20).filter_map(|n| submit(&format!("t{n}"))).count(), 15);
+    world.run(610);
+    assert_eq!(world.jobs.jobs.len(), 1_000);
+    world.submit_all(vec![in_team("late", "www")]).unwrap();
 }
 
 #[test]

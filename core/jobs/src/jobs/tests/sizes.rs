@@ -1,11 +1,13 @@
 //! Tests of the runner's limits in bytes.
 
-use caprock_model::sizes::StateSpace;
+use caprock_model::Millis;
+use caprock_proto::caprock::registry::{JobRecord, WriteJobs, entry::Command};
+use caprock_registry::{Accounts, Limits, Registry};
 
 use super::rollouts::{deploy, web};
 use super::world::{World, spec};
 use crate::view::State;
-use crate::{Action, Refusal, Spec};
+use crate::{Action, Refusal, Spec, Submission};
 
 const MB: usize = 1 << 20;
 
@@ -20,9 +22,16 @@ fn large(name: &str, count: u32) -> Spec {
     serde_json::from_value(job).unwrap()
 }
 
+/// Charges the usual owner of the tests' jobs with this much of a quota of 16 MB.
 fn set_used(world: &mut World, used: usize) {
-    let quota = 16 * MB;
-    world.jobs.set_state_space(StateSpace { used, quota });
+    let mut accounts = Accounts::default();
+    accounts.exchange(&spec("any", "ok 1").user, 0, used);
+    world.jobs.set_state_space(accounts, 16 * MB);
+}
+
+fn of_user(user: &str, spec: Spec) -> Spec {
+    let user = user.to_owned();
+    Spec { user, ..spec }
 }
 
 #[test]
@@ -44,22 +53,83 @@ fn submission_is_limited_as_a_whole() {
 }
 
 #[test]
-fn full_state_refuses_new_jobs_and_still_runs_accepted_ones() {
+fn full_share_refuses_new_jobs_and_still_runs_accepted_ones() {
     let mut world = World::new(&[4]);
-    set_used(&mut world, 8 * MB - 1);
-    let wide = world.submit_all(vec![large("wide", 1)]).unwrap()[0];
-    let error = world.submit_all(vec![large("more", 1)]).unwrap_err();
-    assert!(error.to_string().contains("--max-state-size"), "{error}");
+    set_used(&mut world, 15 * MB);
+    assert!(lacks_space(world.submit_all(vec![large("wide", 1); 3])));
+    let wide = world.submit_all(vec![large("wide", 1); 2]).unwrap()[0];
+    assert!(lacks_space(world.submit_all(vec![large("more", 1)])));
     let small = world.submit("small", "ok 1", |_| {});
-    set_used(&mut world, 16 * MB);
-    assert!(world.submit_all(vec![spec("late", "ok 1")]).is_err());
+    set_used(&mut world, 19 * MB);
+    assert!(lacks_space(world.submit_all(vec![spec("late", "ok 1")])));
 
     world.run_until_over(small);
     assert_eq!(world.state(small), State::Succeeded);
     assert!(world.reason(wide).contains("--max-state-size"));
-    set_used(&mut world, 12 * MB - 1);
+    set_used(&mut world, 16 * MB);
     world.run(2);
-    assert_eq!(world.starts("wide"), 1);
+    assert_eq!(world.starts("wide"), 2);
+}
+
+#[test]
+fn job_of_another_owner_is_accepted_and_passes_the_jobs_that_lack_space() {
+    let mut world = World::new(&[4]);
+    world.submit_all(vec![large("wide", 10)]).unwrap();
+    set_used(&mut world, 20 * MB);
+    let other = of_user("other", large("other", 1));
+    world.submit_all(vec![other.clone()]).unwrap();
+    world.run(2);
+    assert_eq!((world.starts("wide"), world.starts("other")), (0, 1));
+    let refusal = world.submit_all(vec![other; 20]).unwrap_err().to_string();
+    assert!(refusal.contains("the owner 'other' holds"), "{refusal}");
+}
+
+#[test]
+fn crashed_instance_is_replaced_while_no_further_instance_starts() {
+    let mut world = World::new(&[4]);
+    let id = world.submit_all(vec![web("fail 5", 1)]).unwrap()[0];
+    world.run(2);
+    world.act(id, Action::Scale(2)).unwrap();
+    set_used(&mut world, 20 * MB);
+    world.run(8);
+    assert_eq!((world.starts("web"), world.lives().len()), (2, 1));
+    assert!(world.reason(id).contains("--max-state-size"));
+}
+
+#[test]
+fn registry_charges_all_records_of_a_job_to_its_owner() {
+    let mut world = World::new(&[4]);
+    let mut in_team = web("ok 9000", 2);
+    (in_team.team, in_team.role) = (Some("shop".to_owned()), Some("shop".to_owned()));
+    world.submit_all(vec![in_team]).unwrap();
+    let submission = Submission {
+        specs: vec![spec("done", "ok 1")],
+        principal: Some("ann".to_owned()),
+        ..Submission::default()
+    };
+    let done = world.jobs.submit(world.now, submission).unwrap()[0];
+    world.run_until_over(done);
+    let records = world.records.iter().map(|(key, value)| JobRecord {
+        key: key.clone(),
+        value: value.clone().into(),
+    });
+    let records = records.collect();
+    let entry = caprock_registry::entry(Millis(0), Command::WriteJobs(WriteJobs { records }));
+    let mut registry = Registry::new(Limits::default());
+    registry.apply(1, &entry).unwrap();
+    let usage = registry.usage_by_owner();
+    let counts = usage
+        .iter()
+        .map(|it| (it.owner, it.tasks, it.roles.len(), it.finished_jobs));
+    let expected = [
+        ("team:shop", 2, 1, 0),
+        ("ann", 0, 0, 1),
+        ("(cluster)", 0, 0, 0),
+    ];
+    assert_eq!(Vec::from_iter(counts), expected);
+    for job in world.jobs.jobs.values() {
+        assert!(usage.iter().any(|it| it.owner == job.owner()));
+    }
 }
 
 #[test]
@@ -73,7 +143,7 @@ fn schedule_skips_its_runs_while_the_state_is_full() {
     assert_eq!(world.jobs.list(true).len(), 1);
     assert_eq!(world.jobs.take_space_refusals(), 2);
     assert_eq!(world.jobs.take_space_refusals(), 0);
-    set_used(&mut world, 16 * MB - 1);
+    set_used(&mut world, 15 * MB);
     world.run(60);
     assert_eq!(world.jobs.list(true).len(), 2);
 }

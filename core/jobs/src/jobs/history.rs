@@ -1,0 +1,120 @@
+//! Which finished jobs are kept.
+//!
+//! An owner loses a recent result only if its own jobs exceed the limits. When all owners together
+//! exceed them, those with more than an equal part lose results that are no longer recent. Recent
+//! results are bounded by refusing new jobs, which takes more than ten very busy owners.
+
+use std::collections::BTreeMap;
+
+use caprock_model::account::{Share, Work};
+use caprock_model::{DurationMs, Millis};
+
+use super::{Jobs, Refusal};
+use crate::job::{Job, JobId};
+use crate::record::Stored;
+
+pub(super) const JOBS_MAX: usize = 1_000;
+const RUNS_MAX: usize = 20_000;
+/// The records of finished jobs may take this fraction of the quota, because no user can delete
+/// them.
+const QUOTA_DIVISOR: usize = 16;
+/// The time for which no other owner can displace a result.
+const RECENT: DurationMs = DurationMs::from_secs(10 * 60);
+/// The shared limit of recent results, as a multiple of the limits above. Their bytes need none,
+/// because they count as part of the state.
+const RECENT_FACTOR: usize = 10;
+
+/// Numbers of jobs, of runs and of bytes.
+type Size = [usize; 3];
+
+/// The finished jobs of one owner, oldest first.
+#[derive(Clone, Debug, Default)]
+struct Results {
+    jobs: BTreeMap<(Millis, JobId), Size>,
+    size: Size,
+}
+
+/// The finished jobs by owner.
+#[derive(Clone, Debug, Default)]
+pub(super) struct History {
+    owners: BTreeMap<String, Results>,
+    total: Size,
+}
+
+impl History {
+    /// Returns the number of finished jobs.
+    pub fn jobs(&self) -> usize {
+        self.total[0]
+    }
+
+    pub fn add(&mut self, now: Millis, job: &Job) {
+        let runs = job.runs.iter().map(|run| run.encode().len());
+        let versions = job.history.values().map(|version| version.encode().len());
+        let bytes = job.encode().len() + runs.chain(versions).sum::<usize>();
+        let size = [1, job.runs.len(), bytes];
+        // The clock of the previous leader may have been ahead by any amount.
+        let ended_at = job.ended_at.unwrap_or(now).min(now);
+        let results = self.owners.entry(job.owner().into_owned()).or_default();
+        results.jobs.insert((ended_at, job.id), size);
+        for (at, amount) in size.into_iter().enumerate() {
+            results.size[at] += amount;
+            self.total[at] += amount;
+        }
+    }
+
+    /// Checks that the recent results leave space for another job of this owner.
+    pub fn admit(&self, owner: &str) -> Result<(), Refusal> {
+        let own = self.owners.get(owner).map_or([0; 3], |it| it.size);
+        let fits = |at: usize, limit| {
+            let (own, used) = (own[at], self.total[at]);
+            Share { own, used, limit }.fits(1, Work::New)
+        };
+        if fits(0, RECENT_FACTOR * JOBS_MAX) && fits(1, RECENT_FACTOR * RUNS_MAX) {
+            return Ok(());
+        }
+        Err(Refusal::Conflict(format!(
+            "the history is full of recent results: it holds {} jobs with {} tasks, of which you \
+             have {} with {}; try again in a few minutes",
+            self.total[0], self.total[1], own[0], own[1]
+        )))
+    }
+
+    /// Removes the oldest job that has to go, if there is one.
+    fn evict(&mut self, now: Millis, limits: Size) -> Option<JobId> {
+        let exceeded = || (0..limits.len()).filter(|at| self.total[*at] > limits[*at]);
+        exceeded().next()?;
+        let candidates = self.owners.iter().filter_map(|(owner, results)| {
+            let (oldest, _) = results.jobs.first_key_value()?;
+            let exceeds = |parts: usize| exceeded().any(|at| results.size[at] > limits[at] / parts);
+            let has_to_go = match now.since(oldest.0) < RECENT {
+                // The newest job stays, because its user may be waiting for the result.
+                true => exceeds(1) && results.jobs.len() > 1,
+                false => exceeds(self.owners.len()),
+            };
+            has_to_go.then_some((oldest, owner))
+        });
+        let owner = candidates.min()?.1.clone();
+        let results = self.owners.get_mut(&owner)?;
+        let ((_, id), size) = results.jobs.pop_first()?;
+        for (at, amount) in size.into_iter().enumerate() {
+            results.size[at] -= amount;
+            self.total[at] -= amount;
+        }
+        if results.jobs.is_empty() {
+            self.owners.remove(&owner);
+        }
+        Some(id)
+    }
+}
+
+impl Jobs {
+    /// Deletes the finished jobs that exceed the limits.
+    pub(super) fn limit_history(&mut self) {
+        let limits = [JOBS_MAX, RUNS_MAX, self.sizes.quota / QUOTA_DIVISOR];
+        while self.is_enabled()
+            && let Some(id) = self.history.evict(self.fairness.now, limits)
+        {
+            self.forget(id);
+        }
+    }
+}
