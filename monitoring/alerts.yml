@@ -96,20 +96,22 @@ groups:
         annotations:
           summary: The replicated state has used {{ $value | humanizePercentage }} of its quota
           description: >-
-            New tasks and jobs over 64 KB are refused. Kill tasks, cancel jobs, or raise
+            Run 'caprock clients' to see the largest owners. Kill tasks, cancel jobs, or raise
             --max-state-size if the masters have enough memory.
           runbook: docs/reference/limits.md#the-quota-of-the-state
 
       - alert: CaprockStateFull
         expr: >-
-          caprock_state_size_bytes >= caprock_state_quota_bytes and caprock_master_elected == 1
+          caprock_state_size_bytes / caprock_state_quota_bytes >= 0.9
+          and caprock_master_elected == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: The replicated state has reached its quota
+          summary: The replicated state has nearly reached its quota
           description: >-
-            Running tasks continue, but new tasks, jobs and frameworks are refused. Kill tasks,
+            Running tasks continue, but new work of the largest owners may be refused. Run
+            'caprock clients', or query caprock_state_owner_bytes, to see them. Kill tasks,
             cancel jobs, or raise --max-state-size if the masters have enough memory.
           runbook: docs/reference/limits.md#the-quota-of-the-state
 

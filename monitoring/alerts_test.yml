@@ -46,8 +46,8 @@ tests:
     input_series:
       - {series: 'caprock_master_elected{instance="a"}', values: '1x30'}
       - {series: 'caprock_master_elected{instance="b"}', values: '0x30'}
-      - {series: 'caprock_state_size_bytes{instance="a"}', values: '49x9 50x9 100x9'}
-      - {series: 'caprock_state_size_bytes{instance="b"}', values: '49x9 50x9 100x9'}
+      - {series: 'caprock_state_size_bytes{instance="a"}', values: '49x9 50x9 90x9'}
+      - {series: 'caprock_state_size_bytes{instance="b"}', values: '49x9 50x9 90x9'}
       - {series: 'caprock_state_quota_bytes{instance="a"}', values: '100x30'}
       - {series: 'caprock_state_quota_bytes{instance="b"}', values: '100x30'}
     promql_expr_test:

@@ -87,8 +87,11 @@ async fn lead(checks: &AlarmChecks, term: u64) {
         }
         let mut problems = of_members(checks);
         problems.extend(of_leader(checks));
-        let space = state_size::space(&checks.config, &checks.published);
-        problems.extend(state_size::problems(space));
+        let used = checks.published.registry().state_bytes();
+        problems.extend(state_size::problems(
+            used,
+            checks.config.sizes.max_state_size,
+        ));
         problems.extend(of_digests(checks, term, &alarms));
         problems.extend(certificates.clone());
         let (registry, view) = (checks.published.registry_to_keep(), checks.published.view());

@@ -70,10 +70,11 @@ pub mod secrets;
 mod snapshot_file;
 mod state_size;
 mod subscribers;
+mod teams;
 mod timer;
 pub mod watchdog;
 
-pub use admission::ClientLoad;
+pub use admission::{ClientLoad, OwnerLoad};
 pub use caprock_master_api::api_reference;
 pub use caprock_process::version::{CAPROCK_VERSION, MESOS_VERSION};
 pub use config::{FollowerMode, MasterConfig, MemberId};

@@ -15,23 +15,23 @@ async fn metric(address: &str, name: &str) -> Result<f64> {
     Ok(values[name].as_f64().unwrap_or(f64::NAN))
 }
 
-/// Returns the health in the `state` line of `caprock status`.
-fn health(cluster: &Cluster) -> Result<Value> {
+/// Returns the `state` line of `caprock status`.
+fn state_line(cluster: &Cluster) -> Result<Value> {
     let masters = format!("--masters={}", cluster.addresses());
     let output = caprock(&["status", &masters, "--timeout=60secs", "-o=json"]);
     let shown: Value = serde_json::from_slice(&output.stdout)?;
     let mut checks = shown["checks"].as_array().into_iter().flatten();
     let state = checks.find(|check| check["name"] == "state");
-    Ok(state.map_or(Value::Null, |check| check["status"].clone()))
+    Ok(state.cloned().unwrap_or_default())
 }
 
 #[tokio::test]
-async fn full_state_refuses_jobs_and_secrets_until_jobs_are_cancelled() -> Result<()> {
+async fn owner_that_fills_the_state_is_refused_and_named_while_others_continue() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &["--max-state-size=1MB"]).await?;
     let address = cluster.addresses();
-    let submit = async |size: usize| {
+    let submit = async |user: &str, size: usize| {
         let env = json!({"A": "x".repeat(size / 2), "B": "x".repeat(size / 2)});
-        let spec = json!({"name": "filler", "user": "nobody", "command": "true", "env": env});
+        let spec = json!({"name": "filler", "user": user, "command": "true", "env": env});
         let body = spec.to_string();
         let headers = [("Content-Type", "application/json")];
         eventually("an answer of the job runner", async || {
@@ -42,39 +42,47 @@ async fn full_state_refuses_jobs_and_secrets_until_jobs_are_cancelled() -> Resul
         .await
     };
     let put_secret = async |name: &str| {
-        wire::send(&address, &format!("PUT /secrets/{name}"), &[], b"value").await
+        wire::send(&address, &format!("PUT /secrets/{name}"), &[], &[1; 60_000]).await
     };
-    assert_eq!(health(&cluster)?, "ok");
-    assert_eq!(put_secret("early").await?.status, 200);
-    for (size, accepted, expected) in [(100_000, 3, "warning"), (60_000, 4, "critical")] {
+    assert_eq!(state_line(&cluster)?["status"], "ok");
+    for (accepted, expected) in [(3, "warning"), (2, "critical")] {
         for _ in 0..accepted {
-            let answer = submit(size).await;
+            let answer = submit("nobody", 100_000).await;
             assert_eq!(answer.status, 200, "{}", answer.text());
         }
-        let refused = submit(size).await;
-        assert_eq!(refused.status, 409);
-        assert!(refused.text().contains("--max-state-size"));
-        assert_eq!(health(&cluster)?, expected);
+        assert_eq!(state_line(&cluster)?["status"], expected);
     }
-    let refused = put_secret("late").await?;
+    let refused = submit("nobody", 100_000).await;
     assert_eq!(refused.status, 409);
-    assert!(refused.text().contains("--max-state-size"));
-    assert_eq!(
-        put_secret("early").await?.status,
-        200,
-        "a secret can be rotated"
-    );
+    assert!(refused.text().contains("the owner 'nobody' holds"));
+
+    assert_eq!(submit("daemon", 100_000).await.status, 200);
+    // The fifth secret exceeds the share of its owner, and the first can still be rotated.
+    for name in ["a", "b", "c", "d", "e", "a"] {
+        let status = if name == "e" { 409 } else { 200 };
+        let answer = put_secret(name).await?;
+        assert_eq!(answer.status, status, "{name}: {}", answer.text());
+        assert!(!answer.text().contains("nobody"));
+    }
     let refusals = metric(&address, "caprock/state/refusals").await?;
-    assert_eq!(refusals as u64, 3, "two jobs and a secret");
+    assert_eq!(refusals as u64, 2, "a job and a secret");
+
+    let line = state_line(&cluster)?.to_string();
+    assert!(line.contains("largest owners: nobody 9"), "{line}");
+    let metrics = wire::get(&address, "/metrics").await?.text();
+    assert!(metrics.contains("caprock_state_owner_bytes{owner=\"nobody\"}"));
+    let table = String::from_utf8(caprock(&["clients", "--masters", &address]).stdout)?;
+    let row = table.lines().find(|line| line.contains("nobody"));
+    let cells = Vec::from_iter(row.unwrap_or_default().split_whitespace().skip(2));
+    assert_eq!(cells, ["5", "5", "0", "0", "0"], "{table}");
 
     let file = cluster.dir.path().join("backup").display().to_string();
     let saved = caprock(&["snapshot", "save", "--no-key", "--masters", &address, &file]);
     assert!(saved.status.success(), "{saved:?}");
-    for id in 1..=7 {
+    for id in 1..=6 {
         job(&cluster, &["cancel", &id.to_string()]);
     }
-    assert_eq!(health(&cluster)?, "ok");
-    assert_eq!(submit(100_000).await.status, 200);
+    assert_eq!(submit("nobody", 100_000).await.status, 200);
     Ok(())
 }
 

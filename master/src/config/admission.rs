@@ -20,7 +20,7 @@ pub struct AdmissionFlags {
     #[arg(long, default_value_t = 16_384, value_parser = positive())]
     #[arg(value_name = "N", help_heading = "Limits")]
     pub max_queued_calls: usize,
-    /// Maximum number of unfinished jobs. Users who have less than a tenth of it may exceed it
+    /// Maximum number of unfinished jobs of one owner. All together may have half as many again
     #[arg(long, default_value_t = caprock_jobs::QueueLimits::default().jobs)]
     #[arg(value_parser = positive(), value_name = "N", help_heading = "Limits")]
     pub max_queued_jobs: usize,

@@ -9,8 +9,8 @@ use clap::Args;
 /// The limits in bytes. The doc comment of each flag is its help text.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct SizeFlags {
-    /// Quota of the replicated state. At the quota new work is refused, and objects over 64KB are
-    /// refused from half of it. `auto` is a quarter of the available memory, up to 512MB
+    /// Quota of the replicated state. One owner can fill it with new work, and all owners together
+    /// half as much again. `auto` is a quarter of the available memory, up to 512MB
     #[arg(long, default_value = "auto", value_parser = size_or_share::<4, 512>)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_state_size: usize,

@@ -187,7 +187,8 @@ impl<'a> Session<'a> {
         let (master, now) = (self.master, self.read_clock());
         let jobs = &mut self.core.jobs;
         jobs.set_wall_clock(now, clock::wall());
-        jobs.set_state_space(crate::state_size::space(&master.config, &master.published));
+        let accounts = master.published.registry().accounts().clone();
+        jobs.set_state_space(accounts, master.config.sizes.max_state_size);
         let framework = FrameworkId::from(jobs.framework_id());
         let more = std::iter::from_fn(|| self.stream.as_mut()?.events.try_recv().ok());
         let events = event
