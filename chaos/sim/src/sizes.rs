@@ -1,16 +1,20 @@
 //! Oversized input. In a fifth of the seeds the masters have low size limits. The first scheduler's
 //! tasks and description, the statuses of custom executors and some jobs are just within them or
 //! beyond. Agents keep their default limits, so they pass on what the leader must shorten, like
-//! older agents.
+//! older agents. The first scheduler has an owner of its own, which competes with the owner of the
+//! other schedulers and with the users of jobs.
 
 use caprock_leader::{Config, ProposalFailure};
-use caprock_model::sizes::{self, LARGE_BYTES, SizeLimits, StateSpace};
+use caprock_model::sizes::{self, LARGE_BYTES, SizeLimits};
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 use caprock_proto::mesos::v1::{FrameworkInfo, Label, Labels, TaskInfo, TaskStatus};
+use caprock_registry::Accounts;
 
 use crate::case::Case;
 use crate::world::World;
 
+/// The principal of the first scheduler.
+pub const LARGE_OWNER: &str = "large";
 const TASK_BYTES: usize = LARGE_BYTES + 4_096;
 const INFO_BYTES: usize = 4_096;
 /// The size above which a job is rejected, whatever the flags.
@@ -23,7 +27,7 @@ const LAUNCH_BYTES_MAX: usize = 5 * TASK_BYTES / 2;
 pub enum Sizing {
     /// The limits are the defaults, and nothing is near them.
     Default,
-    /// Large tasks fill their half of the quota, and ordinary work must not notice.
+    /// Large tasks fill their owner's share of the state.
     LargeTasks,
     /// The quota is so low that all new work is refused at times.
     TightQuota,
@@ -41,10 +45,8 @@ impl Sizing {
     fn apply_to(self, mut config: Config, has_jobs: bool) -> Config {
         let state = match self {
             Self::Default => return config,
-            // The large tasks of jobs may fill three quarters. Either way, the rest of the quota
-            // must hold the tasks that cross the threshold, and all ordinary work.
-            Self::LargeTasks if has_jobs => 16 * TASK_BYTES,
-            Self::LargeTasks => 8 * TASK_BYTES,
+            Self::LargeTasks if has_jobs => 12 * TASK_BYTES,
+            Self::LargeTasks => 4 * TASK_BYTES,
             Self::TightQuota => 2 * TASK_BYTES,
         };
         config.sizes = SizeLimits {
@@ -111,12 +113,10 @@ impl World {
         Sizing::of(self.case.seed)
     }
 
-    /// Returns the size and the quota of a member's state.
-    pub fn state_space(&self, member: usize) -> StateSpace {
-        StateSpace {
-            used: self.members[member].registry.state_bytes(),
-            quota: self.case.leader(member).sizes.state,
-        }
+    /// Returns the accounts and the quota of a member's state.
+    pub fn state_space(&self, member: usize) -> (Accounts, usize) {
+        let accounts = self.members[member].registry.accounts().clone();
+        (accounts, self.case.leader(member).sizes.state)
     }
 
     /// Makes most tasks of the first scheduler large.

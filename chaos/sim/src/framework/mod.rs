@@ -83,6 +83,7 @@ impl Framework {
         let timeouts = [0.0, 20.0 * seconds, 600.0 * seconds, 600.0 * seconds];
         let info = FrameworkInfo {
             user: "user".to_owned(),
+            principal: (number == 0).then(|| crate::sizes::LARGE_OWNER.to_owned()),
             name: format!("framework{number}"),
             failover_timeout: rng.pick(&timeouts).copied(),
             checkpoint: Some(rng.chance(70)),

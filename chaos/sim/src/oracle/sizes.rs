@@ -1,15 +1,31 @@
 //! Property: the state, the history, and every status and framework stay within their limits,
-//! whatever clients send, and ordinary tasks and jobs are not refused because of large ones.
+//! whatever clients send, and no owner is refused within its share of the state.
+
+use std::sync::Arc;
 
 use caprock_jobs::{JobId, Refusal, Spec};
 use caprock_leader::Config;
-use caprock_model::sizes::{self, LARGE_BYTES, StateSpace};
+use caprock_model::sizes;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::TaskStatus;
+use caprock_registry::{Accounts, Framework};
 
 use super::property::SIZES;
-use crate::sizes::Sizing;
+use crate::sizes::{LARGE_OWNER, Sizing};
 use crate::world::World;
+
+/// Returns whether new work of this size is within an owner's share: afterwards, the owner holds at
+/// most twice of what remains of one and a half quotas.
+fn is_within_share([own, size, used, quota]: [usize; 4]) -> bool {
+    own + size + 2 * (used + size) <= 3 * quota
+}
+
+/// Returns the numbers in a refusal for lack of space, in the order of [`is_within_share`].
+fn numbers_in(refusal: &str) -> Option<[usize; 4]> {
+    let (_, rest) = refusal.split_once("' holds ")?;
+    let numbers = rest.split(' ').filter_map(|word| word.parse().ok());
+    Vec::from_iter(numbers).try_into().ok()
+}
 
 impl World {
     fn size_config(&self) -> Option<Config> {
@@ -30,16 +46,22 @@ impl World {
         let status = statuses.map(sizes::of).max().unwrap_or(0);
         let infos = registry.frameworks().map(|it| sizes::of(&*it.info));
         let info = infos.max().unwrap_or(0);
-        // One task may cross the quota, and another may be in a proposal with an unknown outcome.
-        let mut state_max = config.sizes.state + 2 * config.sizes.task;
+        // A task may be in a proposal with an unknown outcome, and short statuses are always kept.
+        let quota = config.sizes.state;
+        let mut state_max = quota * 3 / 2 + quota / 64 + config.sizes.task;
         if !self.case.job_requests.is_empty() {
-            // The runner has another quarter, and does not see those proposals. It may cross its
-            // thresholds with a job, which counts twice, and with a task of that job.
-            state_max += config.sizes.state / 4 + 3 * self.sizing().padding_of_job(0);
+            // The runner sees no proposal of a framework, and adds a job, which counts twice, or a
+            // task of that job meanwhile.
+            state_max += 3 * self.sizing().padding_of_job(0);
         }
+        let is_large = |it: &&Arc<Framework>| it.info.principal.as_deref() == Some(LARGE_OWNER);
+        let large = registry.frameworks().filter(is_large);
+        let large = large.flat_map(|it| it.tasks.values().map(|task| task.info.size()));
+        let charged = registry.accounts().share(LARGE_OWNER, quota).own;
         let history_max = usize::try_from(config.history.bytes).unwrap_or(usize::MAX);
         let measured = [
             ("the state", registry.state_bytes(), state_max),
+            ("the work of the large owner", large.sum(), charged),
             ("the history", registry.history_bytes(), history_max),
             ("a logged status", status, config.sizes.status),
             ("a framework", info, config.sizes.info),
@@ -49,24 +71,20 @@ impl World {
         }
     }
 
-    /// Checks the answer to a submission of new jobs. `space` is the state before it.
+    /// Checks the answer to a submission of new jobs. The accounts are those before it.
     pub fn judge_job_admission(
         &mut self,
         specs: &[Spec],
-        space: StateSpace,
+        (accounts, quota): &(Accounts, usize),
         answer: &Result<Vec<JobId>, Refusal>,
     ) {
-        let is_ordinary = specs.iter().all(|spec| spec.command.len() < LARGE_BYTES);
-        let threshold = space.quota / if is_ordinary { 1 } else { 2 };
-        let name = &specs[0].name;
+        let Spec { name, user, .. } = &specs[0];
+        let share = accounts.share(user, *quota);
+        let least = [share.own, 2 * specs[0].command.len(), share.used, *quota];
         let text = match answer {
-            Ok(_) if space.used >= threshold => format!("the job {name} was admitted at {space:?}"),
-            Err(Refusal::Conflict(text))
-                if text.contains("--max-state-size")
-                    && (space.used < threshold
-                        || is_ordinary && self.sizing() == Sizing::LargeTasks) =>
-            {
-                format!("the job {name} was refused: {text}")
+            Ok(_) if !is_within_share(least) => format!("the job {name} was admitted at {share:?}"),
+            Err(Refusal::Conflict(text)) if numbers_in(text).is_some_and(is_within_share) => {
+                format!("the job {name} was refused within its share: {text}")
             }
             _ => return,
         };
@@ -84,9 +102,14 @@ impl World {
             let text = format!("the update of {task} has {} bytes", sizes::of(status));
             return self.fail(SIZES, text);
         }
-        let is_refused = status.uuid.is_none() && status.message().contains("--max-state-size");
-        if is_refused && scheduler != 0 && self.sizing() == Sizing::LargeTasks {
-            let text = format!("the ordinary task {task} was refused: {}", status.message());
+        let refusal = status.message();
+        if status.uuid.is_some() || !refusal.contains("--max-state-size") {
+            return;
+        }
+        if refusal.contains(&format!("'{LARGE_OWNER}'")) != (scheduler == 0) {
+            self.fail(SIZES, format!("{task} has the wrong owner: {refusal}"));
+        } else if numbers_in(refusal).is_none_or(is_within_share) {
+            let text = format!("the task {task} was refused within its share: {refusal}");
             self.fail(SIZES, text);
         }
     }
