@@ -14,7 +14,7 @@ use caprock_http::{Reply, query, reply};
 use caprock_leader::task_facts;
 use caprock_master_api::NO_LEADER;
 use caprock_master_api::route::Endpoint;
-use caprock_model::{FrameworkId, Role, TaskId};
+use caprock_model::{FrameworkId, Resources, Role, TaskId};
 use caprock_registry::{Framework, Registry};
 use http::StatusCode;
 use http::request::Parts;
@@ -91,6 +91,20 @@ impl Visible<'_> {
         self.acls.common().may_view_role(self.principal, role)
     }
 
+    /// Describes resources, without the reservations and volumes that the caller may not see.
+    fn resources(&self, resources: &Resources) -> Built {
+        let Some(viewer) = &self.viewer else {
+            return Ok(resources.to_string());
+        };
+        let mut shown = resources.to_protos();
+        viewer.conceal(&mut shown);
+        let shown = Resources::from_protos(&shown).map_err(|error| {
+            let text = format!("Cannot describe the agent's resources: {error}");
+            reply::text(StatusCode::INTERNAL_SERVER_ERROR, text)
+        })?;
+        Ok(shown.to_string())
+    }
+
     fn known_framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
         let active = self.registry.framework(id);
         active.or_else(|| self.registry.completed_framework(id))
@@ -141,7 +155,14 @@ fn question(
         let id = cluster
             .agent_named(name)
             .ok_or_else(|| none("agent", name))?;
-        explain(cluster, &Question::Agent(id)).ok_or_else(|| none("agent", name))?
+        let agent = cluster.agents.get(&id);
+        let answer = explain(cluster, &Question::Agent(id));
+        let mut answer = answer.ok_or_else(|| none("agent", name))?;
+        if let (Answer::Agent(answer), Some(agent)) = (&mut answer, agent) {
+            answer.total = visible.resources(&agent.total)?;
+            answer.free = visible.resources(&agent.supply.available)?;
+        }
+        answer
     } else if let Some(name) = asked("role") {
         explain(cluster, &Question::Role(Role::from(name))).ok_or_else(|| none("role", name))?
     } else {

@@ -201,8 +201,9 @@ impl OfferHandler<'_> {
             }
         }
         if !free.contains(required) {
+            // The free resources are not listed, because they include the volumes of other teams.
             return Err(Invalid(format!(
-                "{free} of agent {} does not contain {required}",
+                "The free resources of agent {} do not contain {required}",
                 agent.id
             )));
         }
