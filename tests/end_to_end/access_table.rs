@@ -1,9 +1,9 @@
 //! Sends every row of the API reference to real processes, as every kind of caller and in every
 //! security mode, and compares the outcome with the row.
 
-mod page;
-mod samples;
-mod world;
+pub mod page;
+pub mod samples;
+pub mod world;
 
 use anyhow::{Context, Result, ensure};
 use caprock_tls::Role;
@@ -63,12 +63,17 @@ fn expected(
         let has_role = match caller.certificate {
             _ if row.last == "not needed" => true,
             Some(role) => row.last.contains(role.as_str()),
-            None => !security.requires_tls,
+            None => !security.requires_tls || row.last.contains("operator"),
         };
         // Mesos agents have no certificates, so masters may not relay them where TLS is required.
         let is_refused = security.requires_tls && row.name.contains("MesosAgentSession");
         if to == Role::Gateway || !has_role || is_refused {
             return Outcome::Denied;
+        }
+        // A password replaces the certificate of an operator.
+        let is_anonymous = caller.certificate.is_none() && !caller.has_principal;
+        if security.requires_tls && is_anonymous && row.last != "not needed" {
+            return Outcome::Unauthenticated;
         }
         // If the ACLs have no `register_agents` list, every agent is admitted.
         if caller.certificate == Some(Role::Master) || row.acl.ends_with("register_agents") {

@@ -63,6 +63,11 @@ impl Reference {
         }
     }
 
+    /// Returns the names of all ACL actions.
+    pub fn actions(&self) -> impl Iterator<Item = &str> {
+        self.actions.iter().map(|cells| cells[0].as_str())
+    }
+
     /// Returns whether one of these flags turns authentication on for the row.
     pub fn needs_principal(&self, row: &Row, flags: &[&str]) -> bool {
         let realm = self.realms.iter().find(|cells| cells[0] == row.realm);

@@ -78,7 +78,9 @@ fn route(row: &Row, sandbox: &str) -> Sample {
         Some("ANY") | None => Method::GET,
         Some(method) => method.parse().expect("a method"),
     };
-    let mut path = pattern.replace("{job}", "1").replace("{agent_id}", "a");
+    let path = pattern.replace("{job}", "1").replace("{agent_id}", "a");
+    // The team does not exist, so an authorized request changes nothing.
+    let mut path = path.replace("{team}", "t").replace("{principal}", "p");
     let resources = json!([resource()]);
     let body = match pattern {
         "/api/v1/scheduler" => json!({

@@ -78,7 +78,8 @@ pub struct Link {
     grpc: Client<Connector, Full<VecDeque<u8>>>,
 }
 
-async fn run(cluster: &Cluster, identity: &str, arguments: &[&str]) -> String {
+/// Runs a command with the certificate in the directory `identity`, and returns its output.
+pub async fn run(cluster: &Cluster, identity: &str, arguments: &[&str]) -> String {
     let mut command = tokio::process::Command::new(binary());
     command
         .args(arguments)
@@ -94,7 +95,7 @@ async fn run(cluster: &Cluster, identity: &str, arguments: &[&str]) -> String {
 }
 
 /// Returns the flags with which a process joins a cluster that requires TLS.
-async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result<Vec<String>> {
+pub async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result<Vec<String>> {
     if !security.requires_tls {
         return Ok(Vec::new());
     }
@@ -110,13 +111,14 @@ async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result
     Ok(vec!["--tls=require".to_owned(), file])
 }
 
-async fn material(cluster: &Cluster, name: &str) -> Material {
+/// Waits for the certificate in a directory of the cluster.
+pub async fn material(cluster: &Cluster, name: &str) -> Material {
     let directory = CertificateDir::new(cluster.dir.path().join(name));
     let own = eventually(name, async || directory.load()?.context("no certificate"));
     own.await.material()
 }
 
-fn borrowed(flags: &[String]) -> Vec<&str> {
+pub fn borrowed(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 
