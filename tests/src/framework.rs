@@ -36,8 +36,13 @@ impl Framework {
 
     /// Subscribes a framework with a custom `FrameworkInfo`.
     pub async fn subscribe_as(masters: Masters, info: FrameworkInfo) -> Result<Self> {
+        Self::subscribe_with(Scheduler::new(masters, info)).await
+    }
+
+    /// Subscribes with a scheduler that the test has configured, for example with a password.
+    pub async fn subscribe_with(scheduler: Scheduler) -> Result<Self> {
         let mut framework = Framework {
-            scheduler: Scheduler::new(masters, info),
+            scheduler,
             stream: None,
             offers: Vec::new(),
             statuses: BTreeMap::new(),
