@@ -48,6 +48,9 @@ pub struct Summary {
     pub kind: String,
     pub state: State,
     pub user: String,
+    /// Absent for the default team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     pub priority: i32,
     pub submitted_at: Millis,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -323,6 +326,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         kind: kind.to_owned(),
         state,
         user: job.spec.user.clone(),
+        team: job.spec.team().map(str::to_owned),
         priority: job.spec.priority,
         submitted_at: job.submitted_at,
         ended_at: job.ended_at,

@@ -10,6 +10,6 @@ impl Acls {
     /// not lock agents out.
     pub fn may_register_agent(&self, principal: Option<&str>) -> bool {
         let action = Action::RegisterAgents;
-        !self.common.has_list(action) || self.allows(action, principal, None)
+        !self.common().has_list(action) || self.allows(action, principal, None)
     }
 }

@@ -43,7 +43,7 @@ impl From<&AuditRecord> for Shown {
 
 /// Answers one request.
 pub fn handle(acls: &Acls, published: &Published, principal: Option<&str>, parts: &Parts) -> Reply {
-    if !acls.common.may_view_everything(principal) {
+    if !acls.common().may_view_everything(principal) {
         let text = "The audit trail requires that --acls allow viewing every role, framework and \
                     task";
         return reply::text(StatusCode::FORBIDDEN, text);

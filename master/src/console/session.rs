@@ -66,7 +66,7 @@ pub fn resolve(authenticator: &Authenticator, published: &Published, headers: &m
         let token = credentials::token(headers, "bearer")?;
         let principal = claimed_principal(token)?;
         let password = authenticator.password_of(&principal)?;
-        let key = key(published, &principal, password);
+        let key = key(published, &principal, &password);
         let is_valid = is_valid(&key, token, clock::wall().0);
         let pair = is_valid.then(|| STANDARD.encode(format!("{principal}:{password}")))?;
         HeaderValue::from_str(&format!("Basic {pair}")).ok()

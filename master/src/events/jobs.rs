@@ -20,8 +20,12 @@ pub(crate) fn annotate(registry: &Registry, records: &[Record], audit: &mut Vec<
         }
     }
     for (id, label, change) in write.changes() {
-        audit.push(about(id, &label, describe(id, &label.name, &change)).record(None));
+        audit.push(about(id, &label, describe(id, &name_of(&label), &change)).record(None));
     }
+}
+
+fn name_of(label: &Label) -> String {
+    caprock_model::team::qualify(&label.name, label.team.as_deref())
 }
 
 fn about(id: JobId, label: &Label, notice: Notice) -> Notice {
@@ -37,7 +41,7 @@ fn request(write: &Write<'_>, text: &str) -> Option<Notice> {
     let (id, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
     let id = id.parse().ok()?;
     let label = write.label(id)?;
-    let message = format!("{verb}job {id} ({}){rest}", label.name);
+    let message = format!("{verb}job {id} ({}){rest}", name_of(&label));
     let action = verb.trim().replace(' ', "_");
     Some(about(id, &label, Notice::new("job", &action, message)))
 }

@@ -190,7 +190,7 @@ impl Jobs {
         let Some(job) = job.filter(|_| task.seen_whole && task.running_since.is_some()) else {
             return;
         };
-        let name = job.spec.name.clone();
+        let name = job.spec.qualified_name();
         if !self.learnt.contains_key(&name) {
             self.regroup(&name, true);
         }
@@ -219,7 +219,10 @@ impl Jobs {
     /// measured duration, otherwise the time limit.
     pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
         let spec = &self.jobs.get(&id)?.spec;
-        let learnt = self.learnt.get(&spec.name).map(|learnt| learnt.mean);
+        let learnt = self
+            .learnt
+            .get(&spec.qualified_name())
+            .map(|learnt| learnt.mean);
         let declared = spec.duration.map(|duration| duration.0);
         let limit = spec.time_limit.map(|limit| limit.0);
         declared.or(learnt).or(limit)

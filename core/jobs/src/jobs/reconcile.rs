@@ -170,7 +170,7 @@ impl Jobs {
         }
         let live = task.live(place, sidecars, running);
         self.evictions.note_task(id, &live);
-        let claim = self.services.claims.get(&(spec.name.clone(), index));
+        let claim = self.services.claims.get(&(spec.qualified_name(), index));
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =

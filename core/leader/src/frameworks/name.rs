@@ -11,7 +11,7 @@ use caprock_registry::{Framework, NAMED_AT_LABEL};
 
 use crate::context::StepContext;
 
-/// Sets the label in the info that a scheduler has sent, and removes one that the scheduler has set.
+/// Sets the label in the info that a scheduler has sent, and removes the scheduler's own.
 pub(super) fn record_order(
     cx: &StepContext<'_>,
     known: Option<&Framework>,

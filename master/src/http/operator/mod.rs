@@ -26,7 +26,7 @@ use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode};
 
 use crate::access::{self, Access};
-use crate::acl::{Acls, Viewer};
+use crate::acl::Acls;
 use crate::admission::Admission;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
@@ -73,10 +73,6 @@ impl Context<'_> {
             principal: self.principal.as_deref(),
             key: self.key,
         }
-    }
-
-    fn viewer(&self) -> Option<Viewer> {
-        self.api.acls.viewer(self.principal.as_deref())
     }
 }
 
