@@ -20,7 +20,7 @@ impl Acls {
 
     /// Replaces the rules, unless the file is invalid.
     pub fn reload(&self, flag: Option<&str>) -> Result<(), BadAcls> {
-        let file = acl::read(flag)?;
+        let file = acl::reload(flag)?;
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = file;
         Ok(())
     }

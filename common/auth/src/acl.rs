@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 pub use action::Action;
 use file::File;
-pub use file::{BadAcls, Invalid, read};
+pub use file::{BadAcls, Invalid, read, reload};
 pub use roles::reference;
 pub use teams::{permissions_name, permissions_named};
 

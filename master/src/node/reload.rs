@@ -26,7 +26,7 @@ fn reload(master: &Master) {
     let (config, server) = (&master.config, &master.server);
     let (acls, credentials) = (config.acls.as_deref(), config.credentials.as_deref());
     hangup::reload("--acls", acls, || {
-        let file = acl::read(acls)?;
+        let file = acl::reload(acls)?;
         // A name must be reserved before it has any rights.
         master.pki.keystore.reload_reserved_names(config)?;
         server.acls.set_file(file);

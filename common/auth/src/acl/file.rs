@@ -64,10 +64,28 @@ pub enum BadAcls {
     Json(#[from] serde_json::Error),
     #[error("invalid --acls: the file is empty; write {{}} for no rules")]
     Empty,
+    #[error("invalid --acls: unknown key '{0}'; correct or remove it")]
+    Unknown(String),
 }
 
 /// Reads the ACLs that the flag names. Without the flag there are none.
 pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
+    read_with(flag, |name| {
+        tracing::warn!(name, "ignoring an unknown action in --acls");
+        Ok(())
+    })
+}
+
+/// Reads the ACLs again. A misspelled key is an error here, because it could lift all restrictions
+/// while the previous rules are still at hand.
+pub fn reload<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
+    read_with(flag, |name| Err(BadAcls::Unknown(name)))
+}
+
+fn read_with<T: DeserializeOwned + Default>(
+    flag: Option<&str>,
+    on_unknown: fn(String) -> Result<(), BadAcls>,
+) -> Result<T, BadAcls> {
     let Some(value) = flag else {
         return Ok(T::default());
     };
@@ -75,9 +93,7 @@ pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadA
     if text.trim().is_empty() {
         return Err(BadAcls::Empty);
     }
-    for name in unknown(&text)? {
-        tracing::warn!(name, "ignoring an unknown action in --acls");
-    }
+    unknown(&text)?.into_iter().try_for_each(on_unknown)?;
     Ok(serde_json::from_str(&text)?)
 }
 

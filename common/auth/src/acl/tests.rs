@@ -184,3 +184,11 @@ fn restricted_principals_get_only_the_secrets_that_are_granted() {
         }
     }
 }
+
+#[test]
+fn misspelled_key_is_refused_by_a_reload() {
+    let misspelled = Some(r#"{"role_binding": []}"#);
+    assert!(read::<Common>(misspelled).is_ok());
+    let error = reload::<Common>(misspelled).unwrap_err().to_string();
+    assert!(error.contains("'role_binding'"), "{error}");
+}
