@@ -10,10 +10,11 @@ pub mod mounted;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
+use caprock_model::task::is_job_volume;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
 use crate::container::account::Account;
@@ -151,9 +152,7 @@ pub fn link(
         if !target.is_dir() {
             return Err(failed(io::Error::other("it does not exist on this agent")));
         }
-        if !mount.shared {
-            own(&target, account).map_err(failed)?;
-        }
+        give_to_task(&target, mount, account).map_err(failed)?;
         link_one(sandbox, &mount.container_path, &target, account).map_err(failed)?;
     }
     Ok(())
@@ -198,6 +197,21 @@ fn link_one(
     own(&link, account)
 }
 
+/// Gives the directory of a volume to the task's user, unless tasks share it. The volume of a
+/// service is closed to other users, like its sandbox. That of root stays open, because its
+/// processes may change to another user.
+fn give_to_task(path: &Path, mount: &VolumeMount, account: Option<&Account>) -> io::Result<()> {
+    if mount.shared {
+        return Ok(());
+    }
+    own(path, account)?;
+    if account.is_some_and(|it| it.uid != 0) && is_job_volume(&mount.volume.id) {
+        let mode = fs::metadata(path)?.permissions().mode();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 fn make(work_dir: &Path, volume: &Volume) {
     fs::create_dir_all(path_of(work_dir, volume).unwrap()).unwrap();
@@ -221,6 +235,23 @@ mod tests {
             container_path: container_path.into(),
             read_only: false,
             shared: false,
+        }
+    }
+
+    #[test]
+    fn volume_of_a_service_is_closed_to_other_users() {
+        let work = tempfile::tempdir().unwrap();
+        let own = work.path().metadata().unwrap();
+        // Only root can give a directory to another user.
+        let uid = if own.uid() == 0 { 1 } else { own.uid() };
+        let (gid, groups) = (own.gid(), Vec::new());
+        let account = Account { uid, gid, groups };
+        for (id, expected) in [("jobs.web@shop.0.data", 0o750), ("of-a-framework", 0o755)] {
+            let path = work.path().join(id);
+            fs::create_dir(&path).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+            give_to_task(&path, &mount(id, "data"), Some(&account)).unwrap();
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, expected, "{id}");
         }
     }
 

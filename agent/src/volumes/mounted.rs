@@ -145,9 +145,7 @@ impl Place<'_> {
         if !source.is_dir() {
             return Err(io::Error::other("it does not exist on this agent"));
         }
-        if !request.shared {
-            own(&source, self.account)?;
-        }
+        super::give_to_task(&source, request, self.account)?;
         Ok(Mount {
             source: source.canonicalize()?,
             target: target(&request.container_path)?,
