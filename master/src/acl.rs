@@ -22,6 +22,7 @@ use serde::Deserialize;
 use crate::published::Published;
 pub use audience::Audience;
 pub use selection::Selection;
+pub use users::may_reach_host;
 pub use viewer::Viewer;
 
 /// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,

@@ -10,6 +10,7 @@
 use caprock_auth::acl::{Action, Common, permissions_name, permissions_named};
 use caprock_auth::policy::Denied;
 use caprock_http::{Reply, path, reply};
+use caprock_model::Role;
 use caprock_model::team::{self, Team, Teams};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::change_team::Change;
@@ -161,7 +162,9 @@ fn json_body<T: DeserializeOwned + Default>(body: &[u8], example: &str) -> Answe
 
 fn authorize(acls: &Common, principal: Option<&str>, call: &ChangeTeam) -> Answered<()> {
     let denied = Denied::new(principal, Action::ManageTeams);
-    match call.change {
+    match &call.change {
+        // Nobody is asked before being added, so everyone may leave.
+        Some(Change::RemoveMember(member)) if principal == Some(member) => Ok(()),
         Some(Change::PutMember(_) | Change::RemoveMember(_)) => {
             let is_allowed = acls.may_manage_members(principal, team::stored(&call.name));
             is_allowed.then_some(()).ok_or_else(|| {
@@ -238,7 +241,27 @@ async fn check(master: &JobContext, teams: &Teams, call: &ChangeTeam) -> Answere
         let text = format!("the masters' --roles do not allow the role '{role}'");
         return Err(refuse(StatusCode::BAD_REQUEST, text));
     }
-    Ok(warning_about_users(team, &after))
+    let warnings = [
+        warning_about_quota(master, team),
+        warning_about_users(team, &after),
+    ];
+    let warnings: Vec<String> = warnings.into_iter().flatten().collect();
+    Ok((!warnings.is_empty()).then(|| warnings.join("; ")))
+}
+
+/// A quota limits one top-level role, so a team could leave it through another.
+fn warning_about_quota(master: &JobContext, team: &Team) -> Option<String> {
+    let registry = master.published.registry();
+    let has_quota = |role: &&String| {
+        let top = Role::from(Role::from(role.as_str()).top_level());
+        registry.quota(&top).is_some()
+    };
+    team.roles.iter().find(has_quota)?;
+    let free = team.roles.iter().find(|role| !has_quota(role))?;
+    Some(format!(
+        "the role '{free}' has no quota, so the team's use of it is not limited: set one with \
+         'caprock quota set'"
+    ))
 }
 
 /// The operating system does not separate tasks that run as one user, or as root.

@@ -131,7 +131,7 @@ pub const ROUTES: &[Route] = &[
     leader(PUT, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
         "Add a member, or set its permissions. The team's administrators may too"),
     leader(DELETE, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
-        "Remove a member. The team's administrators may too"),
+        "Remove a member. The team's administrators, and that member, may too"),
 
     leader(ANY, "/state", E::State, ReadOnly,
         Filter(&[ViewFrameworks, ViewTasks, ViewExecutors, ViewFlags]), "State of the cluster"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_auth::acl::{Action, Common, Owner};
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::offer::Operation;
-use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
+use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, TaskInfo, Volume, container_info};
 
 use super::Acls;
 
@@ -32,11 +32,22 @@ impl Acls {
             let inherited = executor.and_then(executor_user).unwrap_or(framework.user);
             // A custom executor runs its own command, whichever user its tasks name.
             let is_custom = executor.is_some_and(|executor| executor.command.is_some());
+            let id = &task.task_id;
+            let mut containers = task.container.iter().chain(executor.and_then(|it| it.container.as_ref()));
+            let owner = Owner { team, user: user_of(task).unwrap_or(inherited) };
+            if let Some(what) = containers.find_map(host_access)
+                && !may_reach_host(&acls, principal, owner)
+            {
+                let text = format!(
+                    "Task '{}' is not authorized to use {what}: that needs the right to run as root",
+                    id.value
+                );
+                return Some((TaskId::from(id), text));
+            }
             let user = [user_of(task).unwrap_or(inherited)]
                 .into_iter()
                 .chain(is_custom.then_some(inherited))
                 .find(|user| !may_run_as(&acls, principal, Owner { team, user }))?;
-            let id = &task.task_id;
             let text = format!(
                 "Task '{}' is not authorized to launch as user '{user}'",
                 id.value
@@ -57,6 +68,35 @@ impl Acls {
     pub fn may_change_job(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
         is_submitter(&self.common(), principal, owner) || self.may_run_job(principal, owner)
     }
+}
+
+/// Returns whether a principal may give a task access to its host, with which it could read the
+/// files of other teams. A membership alone allows that only in a team that has the user root.
+pub fn may_reach_host(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
+    let root = Owner {
+        user: "root",
+        ..owner
+    };
+    !is_submitter(acls, principal, owner)
+        || acls.file_allows(Action::RunTasks, principal, owner.team, Some(owner.user))
+        || may_run_as(acls, principal, root)
+}
+
+/// Names what a container reaches on its host beyond the files that its user can open.
+fn host_access(container: &ContainerInfo) -> Option<&'static str> {
+    let is_of_host = |volume: &Volume| {
+        let source = volume.source.as_ref();
+        let of_source = source.and_then(|it| it.host_path.as_ref());
+        let mut paths = volume.host_path.iter().chain(of_source.map(|it| &it.path));
+        paths.any(|it| it.starts_with('/')) || source.is_some_and(|it| it.docker_volume.is_some())
+    };
+    if container.r#type() == container_info::Type::Docker || container.docker.is_some() {
+        return Some("a container of the type DOCKER");
+    }
+    let mut volumes = container.volumes.iter();
+    volumes
+        .any(is_of_host)
+        .then_some("a host path or a named volume")
 }
 
 fn is_submitter(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
@@ -166,6 +206,41 @@ mod tests {
             let operations = [Operation::from_json(json.as_bytes()).unwrap()];
             let denied = acls.denied_tasks(Some("ann"), of_user(framework), &operations);
             assert_eq!(denied.is_empty(), is_allowed, "{framework}: {json}");
+        }
+    }
+
+    #[test]
+    fn member_reaches_the_host_only_if_its_team_has_root() {
+        use caprock_model::team::{Permissions, Team, Teams};
+
+        let volume = |path| {
+            format!(r#""volumes":[{{"mode":"RO","container_path":"a","host_path":"{path}"}}]"#)
+        };
+        for (container, needs_root) in [
+            (format!(r#""type":"MESOS",{}"#, volume("/var")), true),
+            (format!(r#""type":"MESOS",{}"#, volume("in-sandbox")), false),
+            (r#""type":"DOCKER","docker":{"image":"i"}"#.to_owned(), true),
+        ] {
+            for users in [vec!["www"], vec!["www", "root"]] {
+                let (mut teams, has_root) = (Teams::default(), users.contains(&"root"));
+                let team = Team {
+                    name: "shop".to_owned(),
+                    users: users.into_iter().map(str::to_owned).collect(),
+                    members: [("ann".to_owned(), Permissions::Submitter)].into(),
+                    ..Team::default()
+                };
+                teams.insert(&team.to_record());
+                let file = acls(r#"{"permissive":false}"#).common();
+                let acls = Acls::from(file.with_teams(teams.into()));
+                let json = format!(
+                    r#"{{"launch":{{"task_infos":[{{"name":"t","task_id":{{"value":"t"}},
+                    "agent_id":{{"value":"a"}},"container":{{{container}}}}}]}}}}"#
+                );
+                let operations = [Operation::from_json(json.as_bytes()).unwrap()];
+                let (team, user) = (Some("shop"), "www");
+                let denied = acls.denied_tasks(Some("ann"), Owner { team, user }, &operations);
+                assert_eq!(denied.is_empty(), has_root || !needs_root, "{json}");
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use http::StatusCode;
 
 use super::JobContext;
 use crate::acl::frameworks::denied_role;
-use crate::acl::{Acls, owners};
+use crate::acl::{Acls, may_reach_host, owners};
 
 /// Why a caller may not change a job.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +23,8 @@ pub enum Forbidden {
     Root,
     #[error("Not authorized to run jobs as user '{0}': {1}")]
     User(String, String),
+    #[error("Not authorized to use the default team: select one of your teams with --team: {0}")]
+    DefaultTeam(String),
     #[error("Not authorized to change the job: {0}")]
     Change(Denied),
     #[error(
@@ -45,6 +47,11 @@ pub enum Forbidden {
          and set 'user'"
     )]
     ImageUser,
+    #[error(
+        "Not authorized to use 'host_path', because it could mount the files of other teams: remove \
+         it, or ask an administrator to submit the job"
+    )]
+    HostPath,
     #[error("Not authorized to use the secret '{0}': ask for the ACL action 'use_secrets'")]
     Secret(String),
     #[error("Not authorized to use priority {0}: ask for the ACL action 'use_priorities'")]
@@ -114,6 +121,22 @@ impl JobAccess {
     pub fn find_to_change(&self, jobs: &Jobs, name: &str) -> Result<JobId, Refusal> {
         let own = jobs.find_to_change_where(name, |spec| self.may_change(spec));
         own.map_or_else(|| jobs.find_to_cancel(name), Ok)
+    }
+
+    /// Checks that a member of teams does not look for a name in a default team that it cannot use.
+    pub fn check_default_team(&self) -> Result<(), Forbidden> {
+        let (acls, principal) = (self.acls.common(), self.principal.as_deref());
+        let teams = principal
+            .into_iter()
+            .flat_map(|it| acls.teams().of_member(it));
+        let teams: Vec<&str> = teams.map(|team| team.name.as_str()).collect();
+        let may_use = teams.is_empty()
+            || teams.contains(&team::DEFAULT)
+            || acls.file_lets_run(principal)
+            || acls.allows_some(Action::ViewTasks, principal);
+        may_use
+            .then_some(())
+            .ok_or_else(|| Forbidden::DefaultTeam(teams.join(", ")))
     }
 
     /// Checks that the caller may change the jobs of an owner.
@@ -186,6 +209,13 @@ impl JobAccess {
                 {
                     continue;
                 }
+                // Checking the team first keeps the response from revealing which names it has.
+                let team = team::split(&qualified)
+                    .1
+                    .filter(|it| Some(*it) != spec.team());
+                if team.is_some() && !self.may_see(Owner { team, user: "" }) {
+                    return Err(Forbidden::Awaited(name.to_owned()));
+                }
                 let awaited = jobs.find_awaited(spec, name).and_then(|id| jobs.spec(id));
                 let is_hidden =
                     |it: &Spec| !self.may_see(owners::of_spec(it)) && !self.may_change(it);
@@ -246,6 +276,7 @@ impl JobAccess {
             name,
             image_user,
             priority,
+            volumes,
             // `check_user` covers these fields.
             user: _,
             team: _,
@@ -253,7 +284,6 @@ impl JobAccess {
             after: _,
             // These are checked below, through `role_of`, `is_stateful` and `secret_names`.
             role: _,
-            volumes: _,
             secrets: _,
             image_secret: _,
             files: _,
@@ -304,6 +334,11 @@ impl JobAccess {
         }
         if *image_user && self.check_user(Owner { team, user: "root" }).is_err() {
             return Err(Forbidden::ImageUser);
+        }
+        if volumes.iter().any(|it| it.host_path.is_some())
+            && !may_reach_host(&acls, principal, owners::of_spec(spec))
+        {
+            return Err(Forbidden::HostPath);
         }
         let mut secrets = spec.secret_names().map(|(_, it)| spec.qualified_secret(it));
         if let Some(name) = secrets.find(|name| denies(Action::UseSecrets, name)) {

@@ -126,6 +126,9 @@ impl Request<'_> {
         }
         let (name, principal) = (self.selection.resolve(&text), self.principal.as_deref());
         let (acls, team) = (self.master.acls.common(), team::split(&name).1);
+        if team.is_none() {
+            self.access().check_default_team()?;
+        }
         match team.is_none() || acls.allows_in(action, principal, team, None) {
             true => Ok(name),
             false => Err(Denied::in_team(principal, action, team).into()),
@@ -311,7 +314,17 @@ impl Request<'_> {
                 .map_err(|it| refused(&it))?;
             let team = jobs.spec(id).and_then(Spec::team);
             let mut users = jobs.users_of(id, action).into_iter();
-            users.try_for_each(|user| access.check_change(Owner { team, user: &user }))?;
+            // Other actions start tasks, which a team may do only as its current users.
+            let only_stops = matches!(action, None | Some(Action::Pause | Action::Scale(0)));
+            users.try_for_each(|user| {
+                let owner = Owner { team, user: &user };
+                access.check_change(owner)?;
+                if only_stops {
+                    Ok(())
+                } else {
+                    access.check_user(owner)
+                }
+            })?;
             Ok(id)
         });
         found.await?

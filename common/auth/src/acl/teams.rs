@@ -113,13 +113,19 @@ impl Common {
             || self.allows(Action::ManageTeams, principal, None)
     }
 
+    /// Returns whether the file lets a principal run tasks in the default team as some user.
+    pub fn file_lets_run(&self, principal: Option<&str>) -> bool {
+        let mut users = self.file.named_users().map(Some).chain([principal, None]);
+        users.any(|user| self.file.allows(Action::RunTasks, principal, user))
+    }
+
     /// Returns the team in which a principal acts if it selects none: its only team, or else the
-    /// default team. Administrators stay in the default team, whichever teams they join.
+    /// default team. A principal that the file lets work there stays there. Otherwise the
+    /// administrator of any team could add it, and would receive its next job or secret.
     pub fn usual_team<'a>(&'a self, principal: Option<&'a str>) -> Option<&'a str> {
         let mut teams = self.teams.of_member(principal?);
         let only = teams.next().filter(|_| teams.next().is_none())?;
-        let is_admin = self.file.allows_all(Action::RunTasks, principal);
-        caprock_model::team::stored(&only.name).filter(|_| !is_admin)
+        caprock_model::team::stored(&only.name).filter(|_| !self.file_lets_run(principal))
     }
 }
 
@@ -193,6 +199,21 @@ mod tests {
         assert!(!start(Permissions::Viewer, Some("shop"), "www"));
         assert!(!start(Permissions::Admin, Some("shop"), "root"));
         assert!(!start(Permissions::Admin, None, "www"));
+    }
+
+    #[test]
+    fn membership_does_not_move_a_user_of_the_file_into_a_team() {
+        let mut teams = Teams::default();
+        let members = ["ann", "bob", "ops"].map(|it| (it.to_owned(), Permissions::Submitter));
+        let team = Team {
+            name: "shop".to_owned(),
+            members: members.into(),
+            ..Team::default()
+        };
+        teams.insert(&team.to_record());
+        let acls = acls(None).with_teams(Arc::new(teams));
+        let usual = ["ann", "bob", "ops"].map(|it| acls.usual_team(Some(it)));
+        assert_eq!(usual, [Some("shop"), None, None]);
     }
 
     #[test]
