@@ -1,7 +1,8 @@
 //! Replays a recorded workload through the real job runner, leader and agents, for two tenants who
-//! each have a guarantee of half the cluster: `cargo bench -p caprock-jobs --bench sharing`. An
-//! argument limits the number of jobs.
+//! each have a guarantee of half the cluster: `cargo bench -p caprock-jobs --bench sharing`. A
+//! number as an argument limits the jobs, and the names of variants select them.
 
+mod bound;
 mod report;
 
 use std::error::Error;
@@ -92,7 +93,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         .map(Work::parse)
         .collect::<Result<Vec<_>, _>>()?;
     let mut reports = Vec::new();
-    for (name, shares, order, agent_cpus) in VARIANTS {
+    let is_named = |name: &str| std::env::args().any(|it| it == name);
+    let runs_all = !VARIANTS.iter().any(|it| is_named(it.0));
+    let variants = VARIANTS.into_iter().filter(|it| runs_all || is_named(it.0));
+    for (name, shares, order, agent_cpus) in variants {
         eprintln!("replaying {} jobs: {name}", workload.len());
         reports.push((name, replay(&workload, shares, order, agent_cpus)?));
     }
@@ -134,7 +138,7 @@ fn replay(
             return Err("jobs are waiting on an empty cluster".into());
         }
     }
-    Report::new(workload, start, &rig.processes)
+    Report::new(workload, start, &rig.processes, agent_cpus)
 }
 
 fn advance(rig: &mut ClusterRig, end: Millis) {

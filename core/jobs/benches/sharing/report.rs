@@ -6,7 +6,8 @@ use std::error::Error;
 use caprock_core_testing::cluster::Process;
 use caprock_model::Millis;
 
-use crate::{GRACE, GUARANTEE, TASK_CPUS_MAX, TENANTS, Work};
+use crate::bound::{Arrivals, usable_cpus};
+use crate::{CPUS, GRACE, GUARANTEE, TASK_CPUS_MAX, TENANTS, Work};
 
 /// The figures of one replay, each with its title.
 pub struct Report(Vec<(String, String)>);
@@ -25,6 +26,7 @@ impl Report {
         workload: &[Work],
         start: Millis,
         processes: &[Process],
+        agent_cpus: usize,
     ) -> Result<Self, Box<dyn Error>> {
         let mut changes = Changes::new();
         let mut change = |at: Millis, work: &Work, used: f64, waiting: f64| {
@@ -32,6 +34,7 @@ impl Report {
             load.used += used * work.cpus;
             load.waiting += waiting * work.cpus;
         };
+        let mut arrivals = Arrivals::new();
         let (mut lost, mut useful, mut evictions) = (0.0, 0.0, 0);
         // A job's wait lasts until the start of the attempt that completes.
         let mut waits: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
@@ -51,6 +54,10 @@ impl Report {
             } else {
                 useful += seconds * work.cpus;
                 change(start + work.submitted, work, 0.0, 1.0);
+                for (at, more) in [(start + work.submitted, 1), (process.ends_at, -1)] {
+                    let sizes = arrivals.entry(at).or_default();
+                    *sizes.entry(work.cpus as usize).or_default() += more;
+                }
                 let wait = process.started_at - (start + work.submitted);
                 waits
                     .entry((work.tenant(), work.user))
@@ -63,6 +70,10 @@ impl Report {
             (
                 "Utilization while work is waiting",
                 format!("{:.1} %", 100.0 * utilization(&changes)),
+            ),
+            (
+                "The most that fragmentation allows with the same jobs",
+                format!("{:.1} %", 100.0 * bound(&changes, &arrivals, agent_cpus)),
             ),
             (
                 "Makespan",
@@ -142,6 +153,22 @@ fn utilization(changes: &Changes) -> f64 {
         }
     }
     used / capacity
+}
+
+/// Returns the upper bound of [`utilization`] over the same periods.
+fn bound(changes: &Changes, arrivals: &Arrivals, agent_cpus: usize) -> f64 {
+    let (mut usable, mut capacity) = (0.0, 0.0);
+    let mut unfinished = BTreeMap::new();
+    for (at, (seconds, [one, other])) in changes.keys().zip(periods(changes)) {
+        for (cpus, more) in arrivals.get(at).into_iter().flatten() {
+            *unfinished.entry(*cpus).or_default() += more;
+        }
+        if one.waiting + other.waiting > 0.0 {
+            usable += seconds * usable_cpus(&unfinished, CPUS / agent_cpus, agent_cpus) as f64;
+            capacity += seconds * CPUS as f64;
+        }
+    }
+    usable / capacity
 }
 
 /// Returns for how many seconds a tenant lacked CPUs that were due to it, each time that this was
