@@ -33,13 +33,19 @@ impl Acls {
             // A custom executor runs its own command, whichever user its tasks name.
             let is_custom = executor.is_some_and(|executor| executor.command.is_some());
             let id = &task.task_id;
-            let mut containers = task.container.iter().chain(executor.and_then(|it| it.container.as_ref()));
-            let owner = Owner { team, user: user_of(task).unwrap_or(inherited) };
+            let mut containers = task
+                .container
+                .iter()
+                .chain(executor.and_then(|it| it.container.as_ref()));
+            let owner = Owner {
+                team,
+                user: user_of(task).unwrap_or(inherited),
+            };
             if let Some(what) = containers.find_map(host_access)
                 && !may_reach_host(&acls, principal, owner)
             {
                 let text = format!(
-                    "Task '{}' is not authorized to use {what}: that needs the right to run as root",
+                    "Task '{}' is not authorized to use {what}: that needs the user root",
                     id.value
                 );
                 return Some((TaskId::from(id), text));

@@ -48,8 +48,8 @@ pub enum Forbidden {
     )]
     ImageUser,
     #[error(
-        "Not authorized to use 'host_path', because it could mount the files of other teams: remove \
-         it, or ask an administrator to submit the job"
+        "Not authorized to use 'host_path', because it could mount the files of other teams: \
+         remove it, or ask an administrator to submit the job"
     )]
     HostPath,
     #[error("Not authorized to use the secret '{0}': ask for the ACL action 'use_secrets'")]
