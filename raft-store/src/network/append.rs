@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Streaming;
 
 use super::client::{Failure, Outcome, Peer, Request, Responses, Stamp};
-use super::flow::{Flow, INITIAL_WINDOW};
+use super::flow::{Flow, SMALL_BYTES_MAX};
 use super::{Lane, batching};
 
 /// Opens a stream, and returns one response per request. Requests are read only while the responses
@@ -41,7 +41,7 @@ pub(super) async fn open(
     };
     // A large request waits for the response to an empty one, which shows whether the member takes
     // pieces, and whether it can append the entries at all.
-    let has_preamble = batching::bytes_of(&first) > INITIAL_WINDOW;
+    let has_preamble = batching::bytes_of(&first) > SMALL_BYTES_MAX;
     if has_preamble {
         sender.send(&Request {
             vote: first.vote,

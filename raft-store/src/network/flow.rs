@@ -18,8 +18,10 @@ const QUEUE_DELAY: Duration = Duration::from_millis(50);
 /// How long a piece may remain unconfirmed. It allows for several retransmissions by TCP, because
 /// an entry that is interrupted must be sent again from its start.
 pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The window while the speed of the path is unknown. Larger messages count as bulk data.
-pub(super) const INITIAL_WINDOW: usize = 32 << 10;
+/// Larger messages count as bulk data.
+pub(super) const SMALL_BYTES_MAX: usize = 32 << 10;
+/// The window while the speed of the path is unknown. The streams to all followers start together
+/// and may share one link, whose queue must stay shorter than the lease.
 const WINDOW_MIN: usize = 16 << 10;
 const WINDOW_MAX: usize = 4 << 20;
 const PIECE_BYTES_MAX: usize = 256 << 10;
@@ -75,7 +77,7 @@ impl Flow {
             unconfirmed: VecDeque::new(),
             confirmed_messages: 0,
             in_flight: 0,
-            window: INITIAL_WINDOW,
+            window: WINDOW_MIN,
             shortest_round_trip: Duration::MAX,
             measured_at: now,
             delay: None,
@@ -101,7 +103,7 @@ impl Flow {
     pub(super) fn piece_bytes(&mut self, now: Instant) -> usize {
         let is_outdated = now > self.measured_at + MEASUREMENT_LIFETIME;
         if is_outdated && !self.unconfirmed.iter().any(|sent| sent.is_piece) {
-            (self.window, self.shortest_round_trip) = (INITIAL_WINDOW, Duration::MAX);
+            (self.window, self.shortest_round_trip) = (WINDOW_MIN, Duration::MAX);
             self.delay = None;
         }
         (self.window / 4).min(PIECE_BYTES_MAX)
@@ -143,7 +145,7 @@ impl Flow {
             self.in_flight -= sent.bytes;
             self.progress_at = now;
             confirmed.bytes += sent.bytes;
-            confirmed.is_bulk |= sent.is_piece || sent.bytes > INITIAL_WINDOW;
+            confirmed.is_bulk |= sent.is_piece || sent.bytes > SMALL_BYTES_MAX;
             newest = Some(sent);
         }
         // Only pieces are confirmed immediately. Other confirmations wait for the member's disk.
@@ -240,6 +242,20 @@ mod tests {
             assert!(took < Duration::from_secs(22), "{case}");
             assert!(wait < Duration::from_millis(120), "{case}");
         }
+    }
+
+    #[test]
+    fn four_streams_that_start_together_keep_a_shared_queue_short() {
+        let (now, bytes_per_second) = (Instant::now(), 500_000);
+        let first_burst = |_| {
+            let (mut flow, mut rest) = (Flow::new(now), Bytes::from(vec![0; 1 << 20]));
+            while flow.has_room() {
+                flow.next_piece(&mut rest, now);
+            }
+            flow.in_flight as u64
+        };
+        let wait = Duration::from_secs((0..4).map(first_burst).sum()) / bytes_per_second;
+        assert!(wait < Duration::from_millis(150), "{wait:?}");
     }
 
     #[test]
