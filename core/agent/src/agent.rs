@@ -249,8 +249,8 @@ impl Agent {
         if !dirty.is_empty() {
             let writes = dirty.into_iter().map(|key| {
                 let record = self.record_of(&key);
-                let outlasts_power =
-                    outlasts_power(&key, record.as_ref()) && !self.is_sync_deferred(&key);
+                let outlasts_power = self.starts_task_of_pod(&key)
+                    || (outlasts_power(&key, record.as_ref()) && !self.is_sync_deferred(&key));
                 let value = record.map(encode);
                 Write {
                     key,

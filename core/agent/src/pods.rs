@@ -8,6 +8,7 @@ use caprock_proto::mesos::v1::{ContainerInfo, TaskState};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::task::{KillCause, Process};
+use crate::view::ExecutorKind;
 
 impl Agent {
     /// Starts the processes of the queued tasks.
@@ -34,6 +35,19 @@ impl Agent {
             }
             self.launch_process(framework, executor, &id);
         }
+    }
+
+    /// Returns whether this is the record of a pod's task that is starting. It must be synced: the
+    /// task can leave `TASK_STAGING` in the step that creates it, so this may be its first record.
+    pub(crate) fn starts_task_of_pod(&self, key: &Key) -> bool {
+        let Key::Task(framework, id) = key else {
+            return false;
+        };
+        let owner = self.frameworks.get(framework);
+        let executor = owner.and_then(|owner| owner.executors.get(owner.placed.get(id)?));
+        let pod = executor.filter(|it| it.kind == ExecutorKind::Pods);
+        let task = pod.and_then(|it| it.tasks.get(id));
+        task.is_some_and(|task| task.state == TaskState::TaskStarting)
     }
 
     /// Handles a terminated task of a pod. Unless it finished successfully, the rest of its group

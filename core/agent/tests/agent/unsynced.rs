@@ -6,8 +6,8 @@ use caprock_core_testing::agent::*;
 use caprock_proto::caprock::session::{
     Attached, Launch, Reconcile, TaskReference, from_master, order::Order,
 };
-use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::framework_info::capability::Type::PartitionAware;
+use caprock_proto::mesos::v1::{TaskState, executor_info};
 
 fn is_synced(effects: &Effects) -> bool {
     matches!(&effects[0], Effect::Checkpoint(writes) if writes.iter().any(|it| it.outlasts_power))
@@ -141,4 +141,14 @@ fn only_leading_updates_of_live_tasks_are_sent_before_the_sync() {
     let mut next = rig.acknowledge(&updates(&early)[0]);
     assert_eq!(states(&statuses(&next)), [TaskState::TaskRunning]);
     assert!(take_early(&mut next).is_empty());
+}
+
+#[test]
+fn every_group_is_synced_before_it_starts() {
+    let mut rig = AgentRig::attached();
+    for (executor, id) in [("pod", "a"), ("pod", "b"), ("other", "c")] {
+        let info = executor_info(executor, executor_info::Type::Default);
+        let effects = rig.launch_group(info, vec![task(id)]);
+        assert!(is_synced(&effects) && launches(&effects).len() == 1, "{id}");
+    }
 }
