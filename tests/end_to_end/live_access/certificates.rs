@@ -49,9 +49,11 @@ async fn certificate_users_enter_their_teams_tasks_until_they_are_removed() -> R
         cluster.output("caprock team remove shop cara").await
     };
     tokio::try_join!(cluster.output(&script), removal)?;
-    cluster
-        .prints("cat session", "caprock team add shop cara")
-        .await?;
+    // The session's input and its exit status are refused with different texts, in either order.
+    let refusal = "permission denied for 'cara'";
+    cluster.prints("cat session", refusal).await?;
+    let script = by("cara", "caprock job logs web@shop");
+    cluster.fails(&script, "caprock team add shop cara").await?;
     let script = "caprock audit --what session --who cara | grep -c 'task web'";
     cluster.until(script, "2").await;
 
