@@ -7,15 +7,16 @@
 //!            └───── retry ◄┘
 //! ```
 
+mod live;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::{DurationMs, Millis, Resource, Resources};
-use caprock_proto::mesos::v1::TaskState;
-use serde::{Deserialize, Serialize};
+use caprock_model::Millis;
 
 pub use crate::ids::{Index, JobId};
 use crate::spec::Spec;
+pub use live::{Agent, Killed, Live};
 
 /// The lifecycle phase of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -455,97 +456,4 @@ pub struct Ended {
     pub state: String,
     pub message: String,
     pub has_sidecars: bool,
-}
-
-/// The agent of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Agent {
-    pub id: String,
-    /// The agent's address as `host:port`.
-    pub address: String,
-}
-
-/// Why a task is being killed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Killed {
-    Cancelled,
-    Replaced,
-}
-
-/// A task that is not known to be terminal.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Live {
-    pub number: u32,
-    pub task: String,
-    pub agent: Agent,
-    /// All resources of the task and its sidecars, in allocated form.
-    pub resources: Resources,
-    /// The task's ports, in the order of `$PORT0`, `$PORT1`.
-    pub ports: Vec<u64>,
-    pub named_ports: BTreeMap<String, u64>,
-    pub has_volumes: bool,
-    pub has_sidecars: bool,
-    pub state: TaskState,
-    pub launched_at: Millis,
-    pub running_since: Option<Millis>,
-    /// Whether the task has a health check.
-    pub checked: bool,
-    /// The last result of that check.
-    pub healthy: Option<bool>,
-    pub healthy_since: Option<Millis>,
-    /// Whether the task has been healthy for the service's `min_healthy_time`.
-    pub stable: bool,
-    /// The running time at which the task became unreachable.
-    pub unreachable_since: Option<Millis>,
-    /// The running time at which its agent fell silent, which precedes `unreachable_since`.
-    pub silent_since: Option<Millis>,
-    /// Contact with its agent has been lost for `lost_after`.
-    pub overdue: bool,
-    /// Its agent is being drained.
-    pub draining: bool,
-    /// A drain stops it after the agent's other tasks.
-    pub drains_last: bool,
-    /// It is being moved to restore the spread.
-    pub misplaced: bool,
-    /// Its `$CAPROCK_JOB_INDEX`. It differs from the index of its run only for a stand-in.
-    pub index: Index,
-    pub killed: Option<Killed>,
-    /// The version of the service that it runs.
-    pub version: u32,
-    /// Whether this leader launched the task, in which case its whole duration was measured with
-    /// one clock.
-    pub seen_whole: bool,
-}
-
-impl Live {
-    /// Returns how long the task has been running.
-    pub fn ran_for(&self, now: Millis) -> DurationMs {
-        let since = self.running_since;
-        since.map_or(DurationMs::ZERO, |since| now.since(since))
-    }
-
-    /// Returns whether the task uses revocable resources.
-    pub fn borrows(&self) -> bool {
-        self.resources.iter().any(Resource::is_revocable)
-    }
-
-    /// Returns when contact with the task was lost.
-    pub fn lost_since(&self) -> Option<Millis> {
-        let times = self.silent_since.into_iter().chain(self.unreachable_since);
-        times.min()
-    }
-
-    /// Returns whether the task has been killed, and its exit is still worth waiting for.
-    pub fn is_exiting(&self) -> bool {
-        self.killed.is_some() && !self.overdue
-    }
-
-    /// Returns whether the task is running on a reachable agent and passes its health check, if it
-    /// has one.
-    pub fn is_healthy(&self) -> bool {
-        self.state == TaskState::TaskRunning
-            && self.killed.is_none()
-            && self.lost_since().is_none()
-            && (!self.checked || self.healthy == Some(true))
-    }
 }

@@ -1,25 +1,26 @@
 //! The Mesos task of a run: its ID, its description, and its share of an agent.
 
+mod checks;
+mod command;
 mod container;
 pub(crate) mod group;
+mod resources;
 pub(crate) mod volumes;
-
-use std::collections::BTreeMap;
 
 use caprock_leader::STOP_DELAY_LABEL;
 use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
-use caprock_model::{
-    AgentId, Amount, Millis, Name, Quantities, Ranges, Resource, Resources, Scalar, team,
-};
-use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
+use caprock_model::{AgentId, Millis, Ranges, Resource, Resources, team};
 use caprock_proto::mesos::v1::{
-    CommandInfo, DiscoveryInfo, Environment, HealthCheck, KillPolicy, Label, Labels, Port, Ports,
-    TaskInfo, TaskState, command_info, discovery_info, environment,
+    DiscoveryInfo, KillPolicy, Label, Labels, Port, Ports, TaskInfo, TaskState, discovery_info,
+    environment,
 };
 
 use crate::job::{Agent, Index, Job, JobId, Live};
-use crate::spec::{Fetch, Health, Spec};
+use crate::spec::Spec;
+use checks::health_check;
+use command::command;
 pub(crate) use container::signal_name;
+pub(crate) use resources::{demand, divisible, fixed_ports, take};
 
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.
@@ -69,104 +70,6 @@ pub fn job_of_task(id: &str) -> Option<(&str, JobId)> {
 
 fn number_in(info: &TaskInfo, label: &str) -> Option<u32> {
     label_of(info, label)?.parse().ok()
-}
-
-/// Returns the resources that a task needs, including the number of its ports.
-pub(crate) fn demand(spec: &Spec) -> Quantities {
-    let mut demand = scalars(spec);
-    demand.put("ports".into(), Scalar::from_f64(spec.port_count() as f64));
-    demand
-}
-
-pub(crate) fn fixed_ports(spec: &Spec) -> Ranges {
-    let numbers = spec.named_ports.values().filter_map(|port| port.fixed());
-    Ranges::new(numbers.map(|number| (number.into(), number.into())))
-}
-
-fn scalars(spec: &Spec) -> Quantities {
-    let amounts = [
-        ("cpus", spec.cpus),
-        ("mem", spec.mem.0),
-        ("disk", spec.disk.0),
-        ("gpus", f64::from(spec.gpus)),
-    ];
-    let amounts = amounts.map(|(name, amount)| (Name::from(name), Scalar::from_f64(amount)));
-    amounts.into_iter().collect::<Quantities>() + &group::overhead(spec)
-}
-
-/// Returns the resources that can be divided among tasks: no volumes and no whole disks.
-pub(crate) fn divisible(offered: &Resources) -> Resources {
-    offered.filter(|entry| !entry.is_indivisible() && !entry.is_shared())
-}
-
-/// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
-/// used first, because other roles cannot use them. Each of the run's `failures` selects other
-/// ports, because a program that the agent does not know may be using one.
-pub(crate) fn take(free: &mut Resources, spec: &Spec, failures: u32) -> Option<Resources> {
-    let selected = spec.resource_pool.map(|pool| pool.select(free));
-    let usable = selected.as_ref().unwrap_or(free);
-    let mut taken = select_scalars(usable, &scalars(spec))?;
-    let (offered, fixed) = (usable.ports(), fixed_ports(spec));
-    let automatic = spec.port_count().saturating_sub(fixed.count());
-    let ports = choose_ports(&offered.minus(&fixed), automatic, failures).union(&fixed);
-    if !offered.contains(&ports) || ports.count() < spec.port_count() {
-        return None;
-    }
-    for entry in usable
-        .iter()
-        .filter(|entry| entry.name().as_str() == "ports")
-    {
-        if let Amount::Ranges(ranges) = entry.amount() {
-            let part = ranges.minus(&ranges.minus(&ports));
-            taken.insert(&entry.with_amount(Amount::Ranges(part)));
-        }
-    }
-    *free -= &taken;
-    Some(taken)
-}
-
-fn select_scalars(free: &Resources, amounts: &Quantities) -> Option<Resources> {
-    let mut taken = Resources::new();
-    for (name, amount) in amounts.iter() {
-        let mut missing = amount;
-        let (reserved, others): (Vec<_>, Vec<_>) = free
-            .iter()
-            .filter(|entry| entry.name() == name)
-            .partition(|entry| !entry.is_unreserved());
-        for entry in reserved.into_iter().chain(others) {
-            let part = entry.scalar().unwrap_or_default().min(missing);
-            taken.insert(&entry.with_amount(Amount::Scalar(part)));
-            missing = missing.minus_clamped(part);
-        }
-        if missing > Scalar::ZERO {
-            return None;
-        }
-    }
-    Some(taken)
-}
-
-/// Returns `count` numbers, starting at an offset that differs for each number of failures.
-fn choose_ports(free: &Ranges, count: u64, failures: u32) -> Ranges {
-    // A prime that exceeds the number of ports visits every offset before it repeats one.
-    const STRIDE: u64 = 104_729;
-    let offset = (u64::from(failures) * STRIDE).checked_rem(free.count());
-    let skipped = first(free, offset.unwrap_or(0));
-    let upper = first(&free.minus(&skipped), count);
-    upper.union(&first(&skipped, count - upper.count()))
-}
-
-/// Returns the lowest `count` numbers.
-fn first(ranges: &Ranges, mut count: u64) -> Ranges {
-    let mut parts = Vec::new();
-    for (begin, end) in ranges.iter() {
-        if count == 0 {
-            break;
-        }
-        let length = count.min(end - begin + 1);
-        parts.push((begin, begin + length - 1));
-        count -= length;
-    }
-    Ranges::new(parts)
 }
 
 fn port_numbers(ports: &Ranges) -> Vec<u64> {
@@ -351,113 +254,6 @@ pub(crate) fn port_position(spec: &Spec, port: &str) -> Option<usize> {
     position.filter(|at| (*at as u64) < spec.port_count())
 }
 
-/// Builds a task's command and environment. The job's own `env` overrides the variables that are
-/// set here.
-fn command(spec: &Spec, (job, index): (JobId, Index), ports: &AssignedPorts) -> CommandInfo {
-    let mut variables: BTreeMap<String, String> = BTreeMap::new();
-    let own = [
-        ("CAPROCK_JOB_ID", job.to_string()),
-        ("CAPROCK_JOB_NAME", spec.name.clone()),
-        ("CAPROCK_JOB_INDEX", index.to_string()),
-        ("CAPROCK_JOB_COUNT", spec.count.to_string()),
-    ];
-    variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
-    variables.extend(
-        spec.team()
-            .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),
-    );
-    if !spec.image_user {
-        // The agent adds HOME, because only it knows the user's home directory.
-        variables.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), spec.user.clone())));
-    }
-    for (number, port) in ports.iter().enumerate() {
-        let named = port.0.as_deref().map(port_variable);
-        for variable in named.into_iter().chain([format!("PORT{number}")]) {
-            if spec.own_network().is_some() {
-                variables.insert(format!("HOST_{variable}"), port.1.to_string());
-            }
-            variables.insert(variable, container::inner_port(spec, port).to_string());
-        }
-    }
-    for (variable, port) in &spec.port_variables {
-        if let Some(port) = port_position(spec, port).and_then(|at| ports.get(at)) {
-            variables.insert(
-                variable.clone(),
-                container::inner_port(spec, port).to_string(),
-            );
-        }
-    }
-    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
-        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
-    }
-    variables.extend(spec.env.clone());
-    variables.retain(|name, _| !spec.secrets.contains_key(name));
-    let variable = |(name, value)| environment::Variable {
-        name,
-        value: Some(value),
-        ..environment::Variable::default()
-    };
-    let uri = |fetch: &Fetch| command_info::Uri {
-        // An agent that cannot verify checksums rejects this form instead of skipping the check.
-        value: match &fetch.sha256 {
-            Some(sha256) => format!("sha256:{sha256}:{}", fetch.uri),
-            None => fetch.uri.clone(),
-        },
-        executable: fetch.executable.then_some(true),
-        ..command_info::Uri::default()
-    };
-    let uses_entrypoint = spec.command.is_empty();
-    let variables = variables.into_iter().map(variable);
-    CommandInfo {
-        value: (!uses_entrypoint).then(|| spec.command.clone()),
-        shell: uses_entrypoint.then_some(false),
-        arguments: spec.args.clone(),
-        user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
-        environment: Some(Environment {
-            variables: variables.chain(container::secret_variables(spec)).collect(),
-        }),
-        uris: spec.fetch.iter().map(uri).collect(),
-    }
-}
-
-fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) -> HealthCheck {
-    let mut ports = ports.iter();
-    let port = ports.find(|(name, _)| health.port.is_none() || *name == health.port);
-    // Agents run checks in the container's network.
-    let port = port.map_or(0, |port| container::inner_port(spec, port));
-    let port = spec.fixed_health_port(health).map_or(port, u32::from);
-    let http = health.http.as_ref().map(|path| HttpCheckInfo {
-        port,
-        path: Some(path.clone()),
-        ..HttpCheckInfo::default()
-    });
-    let tcp = health.tcp.then(|| TcpCheckInfo {
-        port,
-        ..TcpCheckInfo::default()
-    });
-    let command = health.command.as_ref().map(|command| CommandInfo {
-        value: Some(command.clone()),
-        user: Some(spec.user.clone()).filter(|user| !user.is_empty() && !spec.image_user),
-        ..CommandInfo::default()
-    });
-    let kind = match (&http, &tcp) {
-        (Some(_), _) => health_check::Type::Http,
-        (_, Some(_)) => health_check::Type::Tcp,
-        _ => health_check::Type::Command,
-    };
-    HealthCheck {
-        r#type: Some(kind as i32),
-        delay_seconds: Some(0.0),
-        interval_seconds: Some(health.interval.0.seconds_f64()),
-        timeout_seconds: Some(health.timeout.0.seconds_f64()),
-        grace_period_seconds: Some(health.grace.0.seconds_f64()),
-        consecutive_failures: Some(health.failures),
-        http,
-        tcp,
-        command,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -474,33 +270,5 @@ mod tests {
         for foreign in ["17.3.2", "web.1", "a.b.c.d", ""] {
             assert_eq!(place(foreign), None, "{foreign}");
         }
-    }
-
-    #[test]
-    fn each_retry_gets_another_port() {
-        let free = Ranges::new([(10, 13), (20, 25)]);
-        let chosen = (0..10).map(|failures| choose_ports(&free, 1, failures));
-        assert_eq!(
-            chosen.fold(Ranges::default(), |all, one| all.union(&one)),
-            free
-        );
-        assert_eq!(choose_ports(&free, 10, 3), free);
-    }
-
-    #[test]
-    fn reserved_resources_are_taken_first_and_atomically() {
-        let text = "cpus(jobs):1;cpus:4;mem:100;ports:[10-11,20-29]";
-        let mut free = Resources::parse(text, "*").unwrap();
-        let mut spec = Spec::new("a", "true");
-        (spec.cpus, spec.mem.0, spec.ports) = (2.0, 50.0, 3);
-        let taken = take(&mut free, &spec, 0).unwrap();
-        let expected = Resources::parse("cpus(jobs):1;cpus:1;mem:50;ports:[10-11,20-20]", "*");
-        assert_eq!(taken, expected.unwrap());
-        let left = free.clone();
-        spec.mem.0 = 51.0;
-        assert!(take(&mut free, &spec, 0).is_none());
-        (spec.mem.0, spec.ports) = (50.0, 10);
-        assert!(take(&mut free, &spec, 0).is_none());
-        assert_eq!(free, left);
     }
 }

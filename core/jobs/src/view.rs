@@ -1,15 +1,18 @@
 //! The responses of `GET /jobs`. They are a public API: fields may be added but not changed.
 
+mod task;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
-use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
-use crate::job::{Agent, Ended, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
+use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
 use crate::jobs::{Explainer, FAILURES_MAX, Jobs, Refusal};
 use crate::queue::Rules;
 use crate::spec::Spec;
+pub use task::Task;
+use task::task;
 
 /// How many upcoming start times of a schedule are shown.
 const NEXT_STARTS: usize = 3;
@@ -191,47 +194,6 @@ pub struct Attempt {
     pub message: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_sidecars: bool,
-}
-
-/// A run, shown as its live task or else its last one.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Task {
-    pub index: Index,
-    /// `waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome.
-    pub state: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub agent: Option<Agent>,
-    /// The ports of a live task, in the order of `$PORT0`, `$PORT1`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ports: Vec<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub started_at: Option<Millis>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended_at: Option<Millis>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub healthy: Option<bool>,
-    pub failures: u32,
-    /// The time of the next retry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_try: Option<Millis>,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub named_ports: BTreeMap<String, u64>,
-    /// The version of the service that a live task runs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<u32>,
-    /// Whether the task has sidecars, and so runs in a task group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub has_sidecars: Option<bool>,
-    /// The instance that keeps serving until this one is healthy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaces: Option<Box<Task>>,
-    /// The most recent attempts before this one, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attempts: Vec<Attempt>,
 }
 
 /// The queue as a whole.
@@ -554,102 +516,4 @@ fn tasks(job: &Job) -> Vec<Task> {
     let runs = job.wanted_runs().chain(kept_surplus(job));
     runs.map(|(index, run)| task(job.instance_index(index), run))
         .collect()
-}
-
-fn task(index: Index, run: &Run) -> Task {
-    let empty = Task {
-        index,
-        state: "waiting".to_owned(),
-        id: None,
-        agent: None,
-        ports: Vec::new(),
-        started_at: None,
-        ended_at: None,
-        healthy: None,
-        failures: run.failures,
-        next_try: run.not_before.filter(|_| run.live.is_none()),
-        message: String::new(),
-        named_ports: BTreeMap::new(),
-        version: None,
-        has_sidecars: None,
-        replaces: None,
-        attempts: Vec::new(),
-    };
-    let attempt = |ended: &Ended| Attempt {
-        id: ended.task.clone(),
-        agent: ended.agent.clone(),
-        ended_at: ended.ended_at,
-        state: ended.state.clone(),
-        message: ended.message.clone(),
-        has_sidecars: ended.has_sidecars,
-    };
-    let show = |live: &Live| Task {
-        state: state_name(live).to_owned(),
-        id: Some(live.task.clone()),
-        agent: Some(live.agent.clone()),
-        ports: live.ports.clone(),
-        named_ports: live.named_ports.clone(),
-        version: Some(live.version).filter(|version| *version > 0),
-        has_sidecars: Some(live.has_sidecars),
-        started_at: live.running_since,
-        healthy: live.healthy.filter(|_| live.lost_since().is_none()),
-        ..empty.clone()
-    };
-    if let Some(live) = run.tasks().next() {
-        let replaced = run.previous.as_ref().filter(|_| run.live.is_some());
-        return Task {
-            message: last_message(run, live),
-            replaces: replaced.map(|previous| Box::new(show(previous))),
-            attempts: run.earlier.iter().chain(&run.last).map(attempt).collect(),
-            ..show(live)
-        };
-    }
-    let outcome = run.outcome.map(|outcome| match outcome {
-        Outcome::Succeeded => "succeeded",
-        Outcome::Failed => "failed",
-        Outcome::Cancelled => "cancelled",
-    });
-    let state = outcome.unwrap_or("waiting").to_owned();
-    match &run.last {
-        None => Task { state, ..empty },
-        Some(last) => Task {
-            state,
-            id: Some(last.task.clone()),
-            agent: Some(last.agent.clone()),
-            started_at: last.started_at,
-            ended_at: Some(last.ended_at),
-            message: last.message.clone(),
-            has_sidecars: Some(last.has_sidecars),
-            attempts: run.earlier.iter().map(attempt).collect(),
-            ..empty
-        },
-    }
-}
-
-/// Returns why the live task is evicted, why the attempt before it did not succeed, or that it
-/// borrows.
-fn last_message(run: &Run, live: &Live) -> String {
-    if let Some(eviction) = run.eviction_of(live) {
-        return eviction.reason.clone();
-    }
-    let before = run
-        .last
-        .as_ref()
-        .filter(|_| run.failures > 0 || run.eviction.is_some());
-    let before = before.filter(|_| live.number > 1);
-    let before = before.map(|last| format!("previous attempt: {}", last.message));
-    let borrows = (live.borrows()).then(|| "uses revocable resources".to_owned());
-    Vec::from_iter(borrows.into_iter().chain(before)).join("; ")
-}
-
-fn state_name(live: &Live) -> &'static str {
-    match live.state {
-        _ if live.lost_since().is_some() => "unreachable",
-        _ if live.killed.is_some() => "stopping",
-        TaskState::TaskStaging | TaskState::TaskStarting => "starting",
-        TaskState::TaskRunning => "running",
-        TaskState::TaskKilling => "stopping",
-        TaskState::TaskUnreachable => "unreachable",
-        other => other.as_str_name(),
-    }
 }

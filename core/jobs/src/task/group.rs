@@ -13,7 +13,8 @@ use caprock_proto::mesos::v1::{
     executor_info,
 };
 
-use super::{AssignedPorts, Place, container, select_scalars, volumes};
+use super::resources::select_scalars;
+use super::{AssignedPorts, Place, container, volumes};
 use crate::job::Job;
 use crate::spec::{Sidecar, Spec, Volume};
 

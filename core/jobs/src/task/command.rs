@@ -1,0 +1,82 @@
+//! The command of a task, with its environment and its downloads.
+
+use std::collections::BTreeMap;
+
+use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
+
+use super::{AssignedPorts, container, port_position, port_variable, signal_name};
+use crate::job::{Index, JobId};
+use crate::spec::{Fetch, Spec};
+
+/// Builds a task's command and environment. The job's own `env` overrides the variables that are
+/// set here.
+pub(super) fn command(
+    spec: &Spec,
+    (job, index): (JobId, Index),
+    ports: &AssignedPorts,
+) -> CommandInfo {
+    let mut variables: BTreeMap<String, String> = BTreeMap::new();
+    let own = [
+        ("CAPROCK_JOB_ID", job.to_string()),
+        ("CAPROCK_JOB_NAME", spec.name.clone()),
+        ("CAPROCK_JOB_INDEX", index.to_string()),
+        ("CAPROCK_JOB_COUNT", spec.count.to_string()),
+    ];
+    variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    variables.extend(
+        spec.team()
+            .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),
+    );
+    if !spec.image_user {
+        // The agent adds HOME, because only it knows the user's home directory.
+        variables.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), spec.user.clone())));
+    }
+    for (number, port) in ports.iter().enumerate() {
+        let named = port.0.as_deref().map(port_variable);
+        for variable in named.into_iter().chain([format!("PORT{number}")]) {
+            if spec.own_network().is_some() {
+                variables.insert(format!("HOST_{variable}"), port.1.to_string());
+            }
+            variables.insert(variable, container::inner_port(spec, port).to_string());
+        }
+    }
+    for (variable, port) in &spec.port_variables {
+        if let Some(port) = port_position(spec, port).and_then(|at| ports.get(at)) {
+            variables.insert(
+                variable.clone(),
+                container::inner_port(spec, port).to_string(),
+            );
+        }
+    }
+    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
+        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
+    }
+    variables.extend(spec.env.clone());
+    variables.retain(|name, _| !spec.secrets.contains_key(name));
+    let variable = |(name, value)| environment::Variable {
+        name,
+        value: Some(value),
+        ..environment::Variable::default()
+    };
+    let uri = |fetch: &Fetch| command_info::Uri {
+        // An agent that cannot verify checksums rejects this form instead of skipping the check.
+        value: match &fetch.sha256 {
+            Some(sha256) => format!("sha256:{sha256}:{}", fetch.uri),
+            None => fetch.uri.clone(),
+        },
+        executable: fetch.executable.then_some(true),
+        ..command_info::Uri::default()
+    };
+    let uses_entrypoint = spec.command.is_empty();
+    let variables = variables.into_iter().map(variable);
+    CommandInfo {
+        value: (!uses_entrypoint).then(|| spec.command.clone()),
+        shell: uses_entrypoint.then_some(false),
+        arguments: spec.args.clone(),
+        user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
+        environment: Some(Environment {
+            variables: variables.chain(container::secret_variables(spec)).collect(),
+        }),
+        uris: spec.fetch.iter().map(uri).collect(),
+    }
+}
