@@ -11,13 +11,15 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::fields::Megabytes;
 
 /// A file or archive to download into the sandbox: a URI, or a map with `uri` and optionally
-/// `executable` and `sha256`.
+/// `executable`, `sha256` and `destination`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetch {
     pub uri: String,
     pub executable: bool,
     /// The task fails unless the file has this checksum.
     pub sha256: Option<String>,
+    /// The path of the file in the sandbox, or of its directory if it ends with a slash.
+    pub destination: Option<String>,
 }
 
 impl From<String> for Fetch {
@@ -31,14 +33,17 @@ impl From<String> for Fetch {
 
 impl Serialize for Fetch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if !self.executable && self.sha256.is_none() {
+        if !self.executable && self.sha256.is_none() && self.destination.is_none() {
             return serializer.serialize_str(&self.uri);
         }
-        let mut fields = serializer.serialize_struct("Fetch", 3)?;
+        let mut fields = serializer.serialize_struct("Fetch", 4)?;
         fields.serialize_field("uri", &self.uri)?;
         fields.serialize_field("executable", &self.executable)?;
         if let Some(sha256) = &self.sha256 {
             fields.serialize_field("sha256", sha256)?;
+        }
+        if let Some(destination) = &self.destination {
+            fields.serialize_field("destination", destination)?;
         }
         fields.end()
     }
@@ -53,13 +58,16 @@ impl<'de> Deserialize<'de> for Fetch {
             #[serde(default)]
             executable: bool,
             sha256: Option<String>,
+            destination: Option<String>,
         }
         struct Either;
         impl<'de> Visitor<'de> for Either {
             type Value = Fetch;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a URI, or {uri: URI, executable: true, sha256: CHECKSUM}")
+                f.write_str(
+                    "a URI, or {uri: URI, destination: PATH, executable: true, sha256: SUM}",
+                )
             }
 
             fn visit_str<E: Error>(self, uri: &str) -> Result<Fetch, E> {
@@ -71,11 +79,13 @@ impl<'de> Deserialize<'de> for Fetch {
                     uri,
                     executable,
                     sha256,
+                    destination,
                 } = Long::deserialize(MapAccessDeserializer::new(map))?;
                 Ok(Fetch {
                     uri,
                     executable,
                     sha256,
+                    destination,
                 })
             }
         }

@@ -131,6 +131,8 @@ pub(crate) const SERVICE: &[Field] = &[
     ("progress_deadline", R5, Duration, "An update without progress for this long is rolled back."),
     ("stop_delay", R5, Duration, "The time between leaving service discovery and being stopped."),
     ("canaries", R5, Count, "An update starts this many instances, then waits to be promoted."),
+    ("auto_promote", R7, Flag, "Promotes the canaries as soon as all of them are ready."),
+    ("keep_count", R7, Flag, "An update keeps the current number of instances and ignores count."),
     ("routes", R6, List(&Either(&Text, &Fields("Route"))), "What proxies send to the service."),
 ];
 
@@ -145,6 +147,7 @@ pub(crate) const HEALTH: &[Field] = &[
     ("failures", R2, Count,
         "The number of consecutive failures after which an instance is replaced."),
     ("port", R5, Text, "The name or number of the port to check instead of the first port."),
+    ("restart", R7, Flag, "With false, an instance that fails the check only gets no traffic."),
 ];
 
 #[rustfmt::skip]
@@ -152,6 +155,7 @@ const FETCH: &[Field] = &[
     ("uri", R2, Text, "The URI of a file or an archive."),
     ("executable", R5, Flag, "Makes the file executable."),
     ("sha256", R5, Text, "The task fails unless the file has this checksum."),
+    ("destination", R7, Text, "The file in the sandbox, or a directory if it ends with '/'."),
 ];
 
 #[rustfmt::skip]

@@ -258,6 +258,12 @@ pub struct Service {
         deserialize_with = "number"
     )]
     pub canaries: u32,
+    /// The canaries are promoted as soon as all of them are ready.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub auto_promote: bool,
+    /// An update keeps the number of instances, so `count` applies only to the first version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keep_count: bool,
     /// The requests that a proxy sends to the service.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(deserialize_with = "fields::one_or_many")]
@@ -290,6 +296,9 @@ pub struct Health {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(deserialize_with = "fields::name_or_number")]
     pub port: Option<String>,
+    /// Whether an instance that fails the check is replaced. Otherwise it only gets no traffic.
+    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    pub restart: bool,
 }
 
 impl Service {
@@ -311,6 +320,8 @@ impl Default for Service {
             progress_deadline: None,
             stop_delay: None,
             canaries: 0,
+            auto_promote: false,
+            keep_count: false,
             routes: Vec::new(),
         }
     }
@@ -327,6 +338,7 @@ impl Default for Health {
             grace: default_grace(),
             failures: default_failures(),
             port: None,
+            restart: true,
         }
     }
 }
@@ -602,6 +614,10 @@ fn default_cpus() -> f64 {
 
 fn default_mem() -> Megabytes {
     Megabytes(128.0)
+}
+
+fn yes() -> bool {
+    true
 }
 
 fn one() -> u32 {

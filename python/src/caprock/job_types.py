@@ -22,6 +22,7 @@ class Health(TypedDict, total=False):
     timeout: Duration
     grace: Duration
     failures: int
+    restart: bool
 
 
 class Route(TypedDict, total=False):
@@ -36,6 +37,8 @@ class ServiceSettings(TypedDict, total=False):
     health: Health
     parallel: int
     canaries: int
+    auto_promote: bool
+    keep_count: bool
     stop_first: bool
     min_healthy_time: Duration
     progress_deadline: Duration
@@ -47,6 +50,7 @@ class Fetch(TypedDict, total=False):
     uri: str
     executable: bool
     sha256: str
+    destination: str
 
 
 class Volume(TypedDict, total=False):

@@ -148,6 +148,10 @@ pub(crate) struct SpecRecord {
     gang: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     preemptible: bool,
+    // The following fields were added in log revision 7.
+    /// The destinations, by index in `fetch`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    fetch_destination: BTreeMap<usize, String>,
 }
 
 type Texts = BTreeMap<String, String>;
@@ -200,6 +204,11 @@ struct ServiceRecord {
     // This field was added in log revision 6.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     routes: Vec<RouteRecord>,
+    // The following fields were added in log revision 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    auto_promote: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    keep_count: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -217,6 +226,9 @@ struct HealthRecord {
     // This field was added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     port: Option<String>,
+    // This field was added in log revision 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    never_restarts: bool,
 }
 
 impl Stored for Arc<Spec> {
@@ -229,6 +241,9 @@ impl Stored for Arc<Spec> {
         let checksums = spec.fetch.iter().enumerate();
         let checksums = checksums.filter_map(|(at, fetch)| Some((at, fetch.sha256.clone()?)));
         let fetch_sha256 = checksums.collect();
+        let places = spec.fetch.iter().enumerate();
+        let places = places.filter_map(|(at, fetch)| Some((at, fetch.destination.clone()?)));
+        let fetch_destination = places.collect();
         let (text_files, secret_files) = store_files(spec.files);
         let ports = spec.named_ports.into_iter();
         let ports = ports.map(|(name, port)| (name, port.fixed().unwrap_or(0)));
@@ -267,6 +282,7 @@ impl Stored for Arc<Spec> {
             one_per_agent: spec.one_per_agent,
             every_agent: spec.every_agent,
             fetch_sha256,
+            fetch_destination,
             role: spec.role,
             team: spec.team,
             secrets: spec.secrets,
@@ -297,6 +313,11 @@ impl Stored for Arc<Spec> {
         for (at, sha256) in record.fetch_sha256 {
             if let Some(fetch) = fetch.get_mut(at) {
                 fetch.sha256 = Some(sha256);
+            }
+        }
+        for (at, destination) in record.fetch_destination {
+            if let Some(fetch) = fetch.get_mut(at) {
+                fetch.destination = Some(destination);
             }
         }
         let ports = record.named_ports.into_iter();
@@ -385,6 +406,8 @@ fn store_service(service: Service) -> ServiceRecord {
         progress_deadline: service.progress_deadline.map(store),
         stop_delay: service.stop_delay.map(store),
         canaries: service.canaries,
+        auto_promote: service.auto_promote,
+        keep_count: service.keep_count,
         routes: service.routes.iter().map(Stored::to_record).collect(),
     }
 }
@@ -398,6 +421,8 @@ fn load_service(record: ServiceRecord) -> Service {
         progress_deadline: record.progress_deadline.map(load),
         stop_delay: record.stop_delay.map(load),
         canaries: record.canaries,
+        auto_promote: record.auto_promote,
+        keep_count: record.keep_count,
         routes: record.routes.into_iter().map(Stored::from_record).collect(),
     }
 }
@@ -410,6 +435,7 @@ fn store_health(health: Health) -> HealthRecord {
         interval: store(health.interval),
         timeout: store(health.timeout),
         grace: store(health.grace),
+        never_restarts: !health.restart,
         failures: health.failures,
         port: health.port,
     }
@@ -423,6 +449,7 @@ fn load_health(health: HealthRecord) -> Health {
         interval: load(health.interval),
         timeout: load(health.timeout),
         grace: load(health.grace),
+        restart: !health.never_restarts,
         failures: health.failures,
         port: health.port,
     }

@@ -182,15 +182,23 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
             assert_eq!(result.is_ok(), revision == 6, "{fields}: {result:?}");
         }
     }
-    let json = r#"{"name":"a","user":"me","command":"x","team":"shop"}"#;
-    let of_team: Arc<Spec> = serde_json::from_str(json).unwrap();
-    assert_eq!(Arc::<Spec>::decode(&of_team.encode()).unwrap(), of_team);
-    examples.push(json!(*of_team));
-    let mut world = World::new(&[]);
-    for revision in [6, 7] {
-        world.jobs.set_common_revision(revision);
-        let result = world.submit_all(vec![Spec::clone(&of_team)]);
-        assert_eq!(result.is_ok(), revision == 7, "{result:?}");
+    for fields in [
+        r#""team":"shop""#,
+        r#""service":{"canaries":1,"auto_promote":true}"#,
+        r#""service":{"keep_count":true}"#,
+        r#""service":{"health":{"command":"y","restart":false}}"#,
+        r#""fetch":["a",{"uri":"b","destination":"c/"}]"#,
+    ] {
+        let json = format!(r#"{{"name":"a","user":"me","command":"x",{fields}}}"#);
+        let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
+        assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
+        examples.push(json!(*spec));
+        let mut world = World::new(&[]);
+        for revision in [6, 7] {
+            world.jobs.set_common_revision(revision);
+            let result = world.submit_all(vec![Spec::clone(&spec)]);
+            assert_eq!(result.is_ok(), revision == 7, "{fields}: {result:?}");
+        }
     }
     assert_every_new_field_is_set(&examples);
     let mut world = World::new(&[]);
