@@ -34,6 +34,10 @@ impl Agent {
     /// Subtracts the resources of a task or executor. Returns false if the totals must be
     /// recomputed because another consumer may claim the same resources.
     fn release(&mut self, framework_id: &FrameworkId, resources: &Resources) -> bool {
+        if resources.iter().any(|entry| entry.scalar().is_none()) {
+            let total = self.total.ports().count();
+            self.freed_ports.add(&resources.ports(), total);
+        }
         if self.overlapping {
             return false;
         }

@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::{AgentInfo, Resource};
 use prost::Message;
 
 use crate::outcome::Rejection;
-use crate::{Drain, Executor, Map, Operation, OperationUuid, Set};
+use crate::{Drain, Executor, FreedPorts, Map, Operation, OperationUuid, Set};
 
 /// An agent that was admitted and not removed.
 #[derive(Clone, Debug)]
@@ -32,6 +32,7 @@ pub struct Agent {
     pub used: Resources,
     /// The used resources by framework. Frameworks that use nothing are omitted.
     pub used_by: Map<FrameworkId, Resources>,
+    pub freed_ports: FreedPorts,
     /// Its tasks that are not completed: active ones while it is reachable, and unreachable ones
     /// otherwise.
     pub tasks: Set<(FrameworkId, TaskId)>,
@@ -71,6 +72,7 @@ impl Agent {
             total: Resources::default(),
             used: Resources::default(),
             used_by: Map::new_sync(),
+            freed_ports: FreedPorts::default(),
             tasks: Set::new_sync(),
             executors: Map::new_sync(),
             operations: Map::new_sync(),

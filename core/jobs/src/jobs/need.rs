@@ -291,7 +291,7 @@ impl<'a> Need<'a> {
         let instance = (self.spec, index, self.role.as_str());
         let volumes = volumes::take(instance, &host.stock.total, &mut vacant, &mut free)?;
         let failures = self.job.runs.get(index.position())?.failures;
-        let resources = task::take(&mut free, self.spec, failures)?;
+        let resources = task::take(&mut free, self.spec, failures, &host.stock.freed_ports)?;
         Some(Allotment {
             claimed: (before - &free - &vacant).unallocated(),
             resources,

@@ -1,6 +1,7 @@
 //! The resources that a task needs, and their selection from an agent's free resources.
 
 use caprock_model::{Amount, Name, Quantities, Ranges, Resources, Scalar};
+use caprock_registry::FreedPorts;
 
 use super::group;
 use crate::spec::Spec;
@@ -35,14 +36,25 @@ pub(crate) fn divisible(offered: &Resources) -> Resources {
 
 /// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
 /// used first, because other roles cannot use them. Each of the run's `failures` selects other
-/// ports, because a program that the agent does not know may be using one.
-pub(crate) fn take(free: &mut Resources, spec: &Spec, failures: u32) -> Option<Resources> {
+/// ports, because a program that the agent does not know may be using one. Ports that were
+/// recently freed are taken last.
+pub(crate) fn take(
+    free: &mut Resources,
+    spec: &Spec,
+    failures: u32,
+    freed: &FreedPorts,
+) -> Option<Resources> {
     let selected = spec.resource_pool.map(|pool| pool.select(free));
     let usable = selected.as_ref().unwrap_or(free);
     let mut taken = select_scalars(usable, &scalars(spec))?;
     let (offered, fixed) = (usable.ports(), fixed_ports(spec));
-    let automatic = spec.port_count().saturating_sub(fixed.count());
-    let ports = choose_ports(&offered.minus(&fixed), automatic, failures).union(&fixed);
+    let mut ports = fixed.clone();
+    if ports.count() < spec.port_count() {
+        for group in freed.by_rest(&offered.minus(&fixed)) {
+            let missing = spec.port_count() - ports.count();
+            ports = ports.union(&choose_ports(&group, missing, failures));
+        }
+    }
     if !offered.contains(&ports) || ports.count() < spec.port_count() {
         return None;
     }
@@ -122,16 +134,16 @@ mod tests {
     fn reserved_resources_are_taken_first_and_atomically() {
         let text = "cpus(jobs):1;cpus:4;mem:100;ports:[10-11,20-29]";
         let mut free = Resources::parse(text, "*").unwrap();
-        let mut spec = Spec::new("a", "true");
+        let (mut spec, freed) = (Spec::new("a", "true"), FreedPorts::default());
         (spec.cpus, spec.mem.0, spec.ports) = (2.0, 50.0, 3);
-        let taken = take(&mut free, &spec, 0).unwrap();
+        let taken = take(&mut free, &spec, 0, &freed).unwrap();
         let expected = Resources::parse("cpus(jobs):1;cpus:1;mem:50;ports:[10-11,20-20]", "*");
         assert_eq!(taken, expected.unwrap());
         let left = free.clone();
         spec.mem.0 = 51.0;
-        assert!(take(&mut free, &spec, 0).is_none());
+        assert!(take(&mut free, &spec, 0, &freed).is_none());
         (spec.mem.0, spec.ports) = (50.0, 10);
-        assert!(take(&mut free, &spec, 0).is_none());
+        assert!(take(&mut free, &spec, 0, &freed).is_none());
         assert_eq!(free, left);
     }
 }

@@ -162,6 +162,7 @@ impl<'a> Cluster<'a> {
             is_offerable: free.is_some(),
             vacancy,
             offers,
+            freed_ports: agent.freed_ports.clone(),
             used_by_jobs,
             is_shared: used_by(false).next().is_some(),
             turn: None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_allocator::{Accounts, Holder, RoleUsage, Vacancy};
 use caprock_model::{AgentId, Name, OfferId, Quantities, Resources, Role};
 use caprock_proto::mesos::v1::AgentInfo;
-use caprock_registry::Map;
+use caprock_registry::{FreedPorts, Map};
 
 use super::ResourceClaim;
 
@@ -53,6 +53,7 @@ pub struct Stock {
     pub is_offerable: bool,
     pub vacancy: Vacancy,
     pub offers: Vec<Offered>,
+    pub freed_ports: FreedPorts,
     /// What the tasks of jobs use, in allocated form.
     pub used_by_jobs: Resources,
     /// Whether frameworks use any of its resources.

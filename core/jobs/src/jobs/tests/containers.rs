@@ -78,7 +78,8 @@ fn resource_pool_restricts_what_a_task_takes_and_where_a_plan_puts_it() {
             resource_pool: Some(pool),
             ..job(json!({}))
         };
-        let taken = crate::task::take(&mut all.clone(), &spec, 0);
+        let freed = caprock_registry::FreedPorts::default();
+        let taken = crate::task::take(&mut all.clone(), &spec, 0, &freed);
         assert_eq!(taken.is_some(), fits);
         assert!(taken.is_none_or(|taken| pool.select(&taken) == taken));
         let mut world = World::new(&[5]);
