@@ -20,6 +20,9 @@ pub struct Plan {
     pub id: Option<JobId>,
     pub action: PlannedAction,
     pub changes: Vec<Change>,
+    /// The current count of the service, if the submission would change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_count: Option<u32>,
     /// The agents on which tasks would start.
     pub starts: Vec<AgentTasks>,
     /// The agents on which tasks would be stopped.
@@ -52,6 +55,15 @@ pub struct Change {
     pub field: String,
     pub old: Value,
     pub new: Value,
+}
+
+/// A submission's change to the count of an existing service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountChange {
+    pub id: JobId,
+    pub name: String,
+    pub previous_count: u32,
+    pub count: u32,
 }
 
 /// A number of tasks on one agent.

@@ -241,8 +241,14 @@ impl Request<'_> {
         let access = self.access();
         self.change(move |jobs, now| {
             access.check_specs(jobs, &submission.specs)?;
+            let specs = submission.specs.iter();
+            let counts: Vec<_> = specs.filter_map(|spec| jobs.count_change(spec)).collect();
             let ids = jobs.submit(now, submission).map_err(|it| refused(&it))?;
-            Ok((describe_submission(&ids), json!({ "ids": ids })))
+            let mut answer = json!({ "ids": ids });
+            if !counts.is_empty() {
+                answer["count_changes"] = json!(counts);
+            }
+            Ok((describe_submission(&ids), answer))
         })
         .await
     }

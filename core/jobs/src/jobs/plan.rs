@@ -151,7 +151,7 @@ impl Jobs {
 
     fn compare(&self, spec: &Spec) -> Plan {
         let job = self.updatable_named(&spec.qualified_name());
-        let changes = job.map(|job| diff(&job.spec, spec));
+        let changes = job.map(|job| diff(&job.spec, &self.with_kept_count(spec.clone())));
         Plan {
             name: spec.name.clone(),
             team: spec.team().map(str::to_owned),
@@ -162,6 +162,7 @@ impl Jobs {
                 Some(_) => PlannedAction::Update,
             },
             changes: changes.unwrap_or_default(),
+            previous_count: self.count_change(spec).map(|it| it.previous_count),
             starts: Vec::new(),
             stops: Vec::new(),
             evicts: Vec::new(),

@@ -10,6 +10,7 @@ use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
 use super::{Jobs, QueueLimits};
 use crate::check::{Problem, check};
 use crate::job::{Dependency, Job, JobId, Phase, Run};
+use crate::plan::CountChange;
 use crate::queue::{Order, Rules};
 use crate::record::Key;
 use crate::revision;
@@ -73,6 +74,8 @@ impl Jobs {
             principal,
             key,
         } = submission;
+        let specs = specs.into_iter().map(|spec| self.with_kept_count(spec));
+        let specs: Vec<Spec> = specs.collect();
         let mut positions = Positions::new();
         for (at, spec) in specs.iter().enumerate() {
             positions.entry(spec.qualified_name()).or_default().push(at);
@@ -115,6 +118,31 @@ impl Jobs {
             self.link_dependencies(*id);
         }
         Ok(ids)
+    }
+
+    /// Returns how submitting a specification would change the count of an existing service.
+    pub fn count_change(&self, spec: &Spec) -> Option<CountChange> {
+        let job = self.counted_service(spec).filter(|_| !keeps_count(spec))?;
+        (job.spec.count != spec.count).then(|| CountChange {
+            id: job.id,
+            name: spec.name.clone(),
+            previous_count: job.spec.count,
+            count: spec.count,
+        })
+    }
+
+    /// Applies `keep_count` to a submitted specification.
+    pub(super) fn with_kept_count(&self, mut spec: Spec) -> Spec {
+        if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
+            spec.count = job.spec.count;
+        }
+        spec
+    }
+
+    /// Returns the service with a `count` that a specification updates.
+    fn counted_service(&self, spec: &Spec) -> Option<&Job> {
+        let job = self.updatable_named(&spec.qualified_name())?;
+        (job.is_service() && !job.spec.every_agent && !spec.every_agent).then_some(job)
     }
 
     /// Returns the IDs that an earlier attempt with the same idempotency key returned.
@@ -319,6 +347,10 @@ impl Jobs {
         }
         Ok(())
     }
+}
+
+fn keeps_count(spec: &Spec) -> bool {
+    spec.service.as_ref().is_some_and(|it| it.keep_count)
 }
 
 pub(super) fn invalid(spec: &Spec, field: &'static str, text: String) -> Refusal {

@@ -72,3 +72,22 @@ fn plan_names_the_missing_resources() {
         "{planned:?}"
     );
 }
+
+#[test]
+fn submission_reports_a_changed_count_unless_it_keeps_the_count() {
+    let mut world = World::new(&[8]);
+    let mut keeping = web("ok 9001", 1);
+    keeping.service.as_mut().unwrap().keep_count = true;
+    let id = deploy(&mut world, keeping.clone());
+    assert_eq!(world.serving("web").len(), 1);
+    world.act(id, crate::Action::Scale(4)).unwrap();
+    world.run(20);
+    let previous_count = |spec| plan(&world, vec![spec]).previous_count;
+    assert_eq!(previous_count(web("ok 9002", 1)), Some(4));
+    assert_eq!(previous_count(web("ok 9002", 4)), None);
+    let kept = plan(&world, vec![keeping.clone()]);
+    assert_eq!((kept.previous_count, kept.changes), (None, Vec::new()));
+    keeping.command = "ok 9002".to_owned();
+    deploy(&mut world, keeping);
+    assert_eq!(world.commands("web"), ["ok 9002"; 4]);
+}
