@@ -30,6 +30,18 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
         own.flat_map(|job| &job.runs)
     };
     runs_of(&started.user).find(|run| run.state == "running")?;
+    // A waiting job holds room against later jobs, except against those that it can evict.
+    let is_held_only_against = |job: &Spec| {
+        jobs.iter().any(|holder| {
+            let evicts = |it: &Spec| it.preemptible && it.priority < holder.spec.priority;
+            holder.summary.tasks.waiting > 0
+                && holder.spec.ports != TOO_MANY_PORTS
+                && holder.spec.name != job.name
+                && holder.spec.priority >= job.priority
+                && evicts(started)
+                && !evicts(job)
+        })
+    };
     jobs.iter().find(|job| {
         job.summary.state == State::Queued
             && !job.spec.gang
@@ -38,6 +50,7 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
             && job.spec.priority >= started.priority
             && job.spec.ports <= started.ports
             && runs_of(&job.spec.user).all(|run| run.id.is_none())
+            && !is_held_only_against(&job.spec)
     })
 }
 
