@@ -340,6 +340,12 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
     {
         return problem("service.health.http", "the path must start with '/'");
     }
+    if health.tls && health.http.is_none() {
+        return problem(
+            "service.health.tls",
+            "it applies only with 'http': remove it",
+        );
+    }
     if health.failures == 0 {
         return problem("service.health.failures", "it must be at least 1");
     }

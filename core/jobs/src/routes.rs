@@ -3,6 +3,7 @@
 //! The runner keeps each service's routes in a small record of their own, so that every master can
 //! serve them from its registry without reading all jobs. [`traefik`] formats them.
 
+mod entry_points;
 pub mod traefik;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::{Job, JobId, Phase};
 use crate::record::{Key, ROUTES_PREFIX, Stored};
+pub(crate) use entry_points::missing_entry_points;
 
 /// HTTP requests for a host, a path prefix or both, or TCP connections to a port of the proxy. The
 /// short form is `HOST`, `HOST/PATH` or `/PATH`.
@@ -33,6 +35,37 @@ pub struct Route {
     /// The named port that receives the traffic instead of the first port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<String>,
+    #[serde(skip_serializing_if = "Protocol::is_default")]
+    pub protocol: Protocol,
+    /// The PEM certificates that the proxy trusts for this route instead of its system's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The name that the instances' certificates must have instead of `host`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server_name: Option<String>,
+    /// Whether the proxy accepts any certificate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub insecure_skip_verify: bool,
+}
+
+/// The protocol between a proxy and the instances of an HTTP route.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protocol {
+    /// HTTP/1.1 without TLS.
+    #[default]
+    Http,
+    /// HTTP/2 without TLS.
+    #[serde(alias = "grpc")]
+    H2c,
+    /// HTTP/2 or HTTP/1.1 over TLS, as the instance chooses.
+    Https,
+}
+
+impl Protocol {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// What a route matches: its TCP port, its host and its path prefix.
@@ -63,9 +96,12 @@ impl Route {
     }
 
     fn normalized(mut self) -> Self {
-        self.host = self
-            .host
-            .map(|host| host.trim_end_matches('.').to_ascii_lowercase());
+        for name in [&mut self.host, &mut self.server_name]
+            .into_iter()
+            .flatten()
+        {
+            *name = name.trim_end_matches('.').to_ascii_lowercase();
+        }
         if !self.prefix().is_empty() {
             self.path = Some(self.prefix().to_owned());
         }
@@ -93,6 +129,10 @@ impl<'de> Deserialize<'de> for Route {
             strip_path: bool,
             tcp: Option<crate::spec::Port>,
             port: Option<String>,
+            protocol: Option<Protocol>,
+            ca: Option<String>,
+            server_name: Option<String>,
+            insecure_skip_verify: bool,
         }
         struct Either;
         impl<'de> Visitor<'de> for Either {
@@ -119,6 +159,10 @@ impl<'de> Deserialize<'de> for Route {
                     strip_path,
                     tcp,
                     port,
+                    protocol,
+                    ca,
+                    server_name,
+                    insecure_skip_verify,
                 } = Long::deserialize(MapAccessDeserializer::new(map))?;
                 let tcp = tcp.map(|port| port.fixed().unwrap_or(0));
                 Ok(Route {
@@ -127,6 +171,10 @@ impl<'de> Deserialize<'de> for Route {
                     strip_path,
                     tcp,
                     port,
+                    protocol: protocol.unwrap_or_default(),
+                    ca,
+                    server_name,
+                    insecure_skip_verify,
                 })
             }
         }

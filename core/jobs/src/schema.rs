@@ -118,6 +118,10 @@ const ROUTE: &[Field] = &[
     ("strip_path", R6, Flag, "Removes the prefix before a request is forwarded."),
     ("tcp", R6, Count, "The port on which proxies accept TCP connections for the service."),
     ("port", R6, Text, "The named port that receives the traffic instead of the first port."),
+    ("protocol", R7, Text, "What the instances speak: http, https, or h2c, which is also grpc."),
+    ("ca", R7, Text, "The PEM text of the CAs that issue the certificates of HTTPS instances."),
+    ("server_name", R7, Text, "The name in the instances' certificates, if it is not the host."),
+    ("insecure_skip_verify", R7, Flag, "Accepts any certificate from HTTPS instances."),
 ];
 
 #[rustfmt::skip]
@@ -139,6 +143,7 @@ pub(crate) const SERVICE: &[Field] = &[
 #[rustfmt::skip]
 pub(crate) const HEALTH: &[Field] = &[
     ("http", R2, Text, "A path that must respond with 2xx or 3xx."),
+    ("tls", R7, Flag, "Requests the path over HTTPS, without verifying the certificate."),
     ("tcp", R2, Flag, "The port must accept connections."),
     ("command", R2, Text, "A shell command that must exit with 0."),
     ("interval", R2, Duration, "The time between two checks."),

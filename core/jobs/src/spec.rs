@@ -276,6 +276,9 @@ pub struct Health {
     /// A path that must respond with 2xx or 3xx.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
+    /// Whether the path is requested over HTTPS. The certificate is not verified.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: bool,
     /// The port must accept connections.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tcp: bool,
@@ -331,6 +334,7 @@ impl Default for Health {
     fn default() -> Self {
         Self {
             http: None,
+            tls: false,
             tcp: false,
             command: None,
             interval: default_interval(),

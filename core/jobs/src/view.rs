@@ -243,7 +243,7 @@ impl Jobs {
                 .get(&job.started_by.unwrap_or(id))
                 .and_then(schedule),
             volumes: self.volumes_of_service(id),
-            notes: Vec::new(),
+            notes: self.route_notes(&job.spec),
         })
     }
 

@@ -15,6 +15,7 @@ Amount = Union[float, str]
 
 class Health(TypedDict, total=False):
     http: str
+    tls: bool
     tcp: bool
     command: str
     port: str | int
@@ -31,6 +32,10 @@ class Route(TypedDict, total=False):
     strip_path: bool
     tcp: int
     port: str
+    protocol: Literal["http", "https", "h2c", "grpc"]
+    ca: str
+    server_name: str
+    insecure_skip_verify: bool
 
 
 class ServiceSettings(TypedDict, total=False):

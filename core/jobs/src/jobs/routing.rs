@@ -47,6 +47,14 @@ impl Jobs {
         Ok(())
     }
 
+    /// Returns notes on the routes of a job that no proxy serves.
+    pub(crate) fn route_notes(&self, spec: &Spec) -> Vec<String> {
+        let services = self.services.unfinished.iter();
+        let services = services.filter_map(|id| self.jobs.get(id));
+        let services = services.filter(|job| job.is_updatable());
+        crate::routes::missing_entry_points(spec, services.map(|job| &*job.spec))
+    }
+
     /// Updates the published routes of the jobs whose records have changed.
     pub(super) fn publish_routes(&mut self) {
         let changed = self

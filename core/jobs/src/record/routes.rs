@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
-use crate::routes::{Published, Route};
+use crate::routes::{Protocol, Published, Route};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RouteRecord {
@@ -17,6 +17,24 @@ pub(crate) struct RouteRecord {
     tcp: Option<u16>,
     #[serde(default, skip_serializing_if = "is_default")]
     port: Option<String>,
+    // The following fields were added in log revision 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    protocol: ProtocolRecord,
+    #[serde(default, skip_serializing_if = "is_default")]
+    ca: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    server_name: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    insecure_skip_verify: bool,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ProtocolRecord {
+    #[default]
+    Http,
+    H2c,
+    Https,
 }
 
 impl Stored for Route {
@@ -29,13 +47,26 @@ impl Stored for Route {
             strip_path,
             tcp,
             port,
+            protocol,
+            ca,
+            server_name,
+            insecure_skip_verify,
         } = self.clone();
+        let protocol = match protocol {
+            Protocol::Http => ProtocolRecord::Http,
+            Protocol::H2c => ProtocolRecord::H2c,
+            Protocol::Https => ProtocolRecord::Https,
+        };
         RouteRecord {
             host,
             path,
             strip_path,
             tcp,
             port,
+            protocol,
+            ca,
+            server_name,
+            insecure_skip_verify,
         }
     }
 
@@ -46,13 +77,26 @@ impl Stored for Route {
             strip_path,
             tcp,
             port,
+            protocol,
+            ca,
+            server_name,
+            insecure_skip_verify,
         } = record;
+        let protocol = match protocol {
+            ProtocolRecord::Http => Protocol::Http,
+            ProtocolRecord::H2c => Protocol::H2c,
+            ProtocolRecord::Https => Protocol::Https,
+        };
         Self {
             host,
             path,
             strip_path,
             tcp,
             port,
+            protocol,
+            ca,
+            server_name,
+            insecure_skip_verify,
         }
     }
 }

@@ -226,9 +226,11 @@ struct HealthRecord {
     // This field was added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     port: Option<String>,
-    // This field was added in log revision 7.
+    // The following fields were added in log revision 7.
     #[serde(default, skip_serializing_if = "is_default")]
     never_restarts: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    tls: bool,
 }
 
 impl Stored for Arc<Spec> {
@@ -430,6 +432,7 @@ fn load_service(record: ServiceRecord) -> Service {
 fn store_health(health: Health) -> HealthRecord {
     HealthRecord {
         http: health.http,
+        tls: health.tls,
         tcp: health.tcp,
         command: health.command,
         interval: store(health.interval),
@@ -444,6 +447,7 @@ fn store_health(health: Health) -> HealthRecord {
 fn load_health(health: HealthRecord) -> Health {
     Health {
         http: health.http,
+        tls: health.tls,
         tcp: health.tcp,
         command: health.command,
         interval: load(health.interval),

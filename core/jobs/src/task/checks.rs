@@ -14,6 +14,7 @@ pub(super) fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) 
     let port = spec.fixed_health_port(health).map_or(port, u32::from);
     let http = health.http.as_ref().map(|path| HttpCheckInfo {
         port,
+        scheme: health.tls.then(|| "https".to_owned()),
         path: Some(path.clone()),
         ..HttpCheckInfo::default()
     });

@@ -83,6 +83,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("service.keep_count", "true", ANY, &[]),
     ("service.routes", r#"{"host":"a"}"#, r#"{"tcp":0}"#, &[]),
     ("service.health.http", r#""/b""#, r#""b""#, &[Replaces]),
+    ("service.health.tls", "true", ANY, &[Replaces]),
     ("service.health.tcp", "true", "true", &[Replaces]),
     ("service.health.command", r#""x""#, r#""x""#, &[Replaces]),
     ("service.health.interval", r#""1s""#, r#""0s""#, &[Replaces]),

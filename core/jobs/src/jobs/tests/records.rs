@@ -186,6 +186,7 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         r#""team":"shop""#,
         r#""service":{"canaries":1,"auto_promote":true}"#,
         r#""service":{"keep_count":true}"#,
+        r#""ports":1,"service":{"health":{"http":"/","tls":true}}"#,
         r#""service":{"health":{"command":"y","restart":false}}"#,
         r#""fetch":["a",{"uri":"b","destination":"c/"}]"#,
     ] {

@@ -230,3 +230,127 @@ fn port_number_in_place_of_a_host_names_the_tcp_form() {
         assert!(problem.text.contains("{tcp: PORT}"), "{problem}");
     }
 }
+
+const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+
+#[test]
+fn tls_settings_that_would_not_verify_what_they_name_are_rejected() {
+    let https = |field: &str, value: &str| json!({"host": "a", "protocol": "https", field: value});
+    let key = CA.replace("CERTIFICATE", "PRIVATE KEY");
+    for (route, expected) in [
+        (json!({"tcp": 1, "protocol": "h2c"}), "remove 'protocol'"),
+        (json!({"host": "a", "ca": CA}), "only with"),
+        (
+            json!({"path": "/a", "protocol": "https"}),
+            "no host to verify",
+        ),
+        (https("server_name", "*.a"), "invalid 'server_name'"),
+        (https("ca", "/etc/ssl/ca.pem"), "invalid 'ca'"),
+        (https("ca", ""), "invalid 'ca'"),
+        (https("ca", &format!("{CA}{key}")), "invalid 'ca'"),
+        (https("ca", &CA.replace("AAAA", "A\u{7f}")), "invalid 'ca'"),
+        (https("ca", &CA.repeat(1000)), "more than 32768"),
+        (
+            json!({"host": "a", "protocol": "https", "ca": CA, "insecure_skip_verify": true}),
+            "no effect",
+        ),
+    ] {
+        let problem = crate::check(&routed("web", "me", json!([route]))).unwrap_err();
+        assert!(problem.text.contains(expected), "{route}: {problem}");
+    }
+    crate::check(&routed("web", "me", json!([https("ca", &CA.repeat(2))]))).unwrap();
+}
+
+#[test]
+fn protocols_are_stored_and_wait_for_all_masters_to_be_upgraded() {
+    for (route, scheme, tls) in [
+        (
+            json!({"host": "a", "protocol": "grpc"}),
+            "h2c",
+            json!([null, null, null]),
+        ),
+        (
+            json!({"host": "a", "protocol": "https"}),
+            "https",
+            json!(["a", null, false]),
+        ),
+        (
+            json!({"host": "a", "protocol": "https", "server_name": "B", "ca": CA}),
+            "https",
+            json!(["b", [CA], false]),
+        ),
+        (
+            json!({"path": "/a", "protocol": "https", "insecure_skip_verify": true}),
+            "https",
+            json!([null, null, true]),
+        ),
+    ] {
+        let (mut world, spec) = (World::new(&[8]), routed("web", "me", json!([route])));
+        world.jobs.set_common_revision(6);
+        assert!(world.submit_all(vec![spec.clone()]).is_err(), "{route}");
+        world.jobs.set_common_revision(7);
+        let id = deploy(&mut world, spec.clone());
+        world.elect();
+        assert_eq!(world.detail(id).spec, spec);
+        let http = &configuration(&world)["http"];
+        let balancer = &http["services"]["web-1-0"]["loadBalancer"];
+        assert_eq!(
+            balancer["servers"][0]["url"],
+            format!("{scheme}://web.1.0.1")
+        );
+        let transport = &http["serversTransports"][balancer["serversTransport"].as_str().unwrap()];
+        let found = ["serverName", "rootCAs", "insecureSkipVerify"].map(|it| &transport[it]);
+        assert_eq!(json!(found), tls);
+        assert_eq!(transport["forwardingTimeouts"]["dialTimeout"], "1500ms");
+    }
+}
+
+#[test]
+fn old_and_new_instances_keep_their_own_protocol_during_an_update() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, routed("web", "me", json!(["a"])));
+    let update = Spec {
+        command: "ok 9001".to_owned(),
+        ..routed("web", "me", json!([{"host": "a", "protocol": "https"}]))
+    };
+    world.submit_all(vec![update]).unwrap();
+    world.run(3);
+    let services = &configuration(&world)["http"]["services"];
+    let parts = services["web-1-0"]["weighted"]["services"].as_array();
+    let found = parts.unwrap().iter().map(|part| {
+        let balancer = &services[part["name"].as_str().unwrap()]["loadBalancer"];
+        json!([balancer["servers"][0]["url"], balancer["serversTransport"]])
+    });
+    let expected = json!([
+        ["http://web.1.0.1", "caprock"],
+        ["https://web.1.0.2", "web-1-0-part1"]
+    ]);
+    assert_eq!(found.collect::<Value>(), expected);
+}
+
+#[test]
+fn tcp_route_has_a_note_while_no_proxy_has_its_entry_point() {
+    let mut world = World::new(&[8]);
+    let db = routed("db", "me", json!([{"tcp": 543}]));
+    let proxy = |port: u16| Spec {
+        files: serde_json::from_value(
+            json!({"flags": format!("--entryPoints.tcp-{port}.address")}),
+        )
+        .unwrap(),
+        ..routed("proxy", "me", json!([]))
+    };
+    let is_noted = |notes: &[String]| notes.iter().any(|it| it.contains("entry point 'tcp-543'"));
+    for (port, expected) in [(5432, true), (543, false)] {
+        let plans = world
+            .jobs
+            .clone()
+            .plan(world.now, vec![db.clone(), proxy(port)]);
+        assert_eq!(is_noted(&plans.unwrap()[0].notes), expected, "{port}");
+    }
+    let id = deploy(&mut world, db);
+    assert!(is_noted(&world.detail(id).notes));
+    world.submit_all(vec![proxy(543)]).unwrap();
+    assert!(!is_noted(&world.detail(id).notes));
+    world.jobs.cancel(world.now, "proxy").unwrap();
+    assert!(is_noted(&world.detail(id).notes));
+}
