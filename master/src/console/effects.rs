@@ -175,6 +175,16 @@ fn of_job(job: &Displaced, eviction: Eviction) -> String {
         (Fate::Dropped, _) => {
             format!("Service {name} runs on every agent, and stops its instance on this one.")
         }
+        (Fate::Evicted, _) => format!(
+            "Job {name} loses {} on other agents, to make room for displaced instances.",
+            count(job.elsewhere, "preemptible task")
+        ),
+        (Fate::Repeated, _) if job.elsewhere > 0 => format!(
+            "Job {name} is a gang, so all of its {} lose their progress, including {} on other \
+             agents. It starts again when there is capacity for all of them.",
+            count(job.tasks + job.elsewhere, "task"),
+            job.elsewhere
+        ),
         (Fate::Repeated, _) => format!(
             "Job {name} loses the progress of {}, and repeats that work when another agent has \
              capacity.",

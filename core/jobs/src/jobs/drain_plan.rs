@@ -3,19 +3,23 @@
 use std::collections::BTreeMap;
 
 use caprock_leader::{AgentState, Stock, Supply};
-use caprock_model::{Millis, team};
+use caprock_model::Millis;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::plan::{STEPS_MIN, Tally, WORK_MAX};
 use super::{Explainer, Jobs};
-use crate::job::{Index, JobId};
+use crate::job::{Index, JobId, Outcome, Run};
 
-/// Tasks of one job that have to leave an agent, and share a fate.
+/// Tasks of one job that a drain stops, and that share a fate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Displaced {
     pub name: String,
     pub user: String,
     pub team: Option<String>,
+    /// The number of these tasks on the drained agent.
     pub tasks: usize,
+    /// The number of its other tasks whose work is lost as a consequence.
+    pub elsewhere: usize,
     pub fate: Fate,
 }
 
@@ -30,8 +34,19 @@ pub enum Fate {
     Dropped,
     /// The batch task starts again from its beginning.
     Repeated,
+    /// The task runs on another agent, and is evicted to make room for a displaced one.
+    Evicted,
     /// The instance is replaced on another agent.
     Moved,
+}
+
+/// Returns the number of a run's task that is not being stopped, or has succeeded.
+fn progress(run: &Run) -> Option<u32> {
+    match &run.live {
+        Some(live) if live.killed.is_none() && run.eviction_of(live).is_none() => Some(live.number),
+        Some(_) => None,
+        None => (run.outcome == Some(Outcome::Succeeded)).then_some(run.ended),
+    }
 }
 
 impl Jobs {
@@ -39,19 +54,43 @@ impl Jobs {
     /// runner.
     pub fn plan_drain(mut self, now: Millis, agent: &str) -> Vec<Displaced> {
         let mut places: Vec<(JobId, Index, bool)> = Vec::new();
+        let (mut kills, mut others) = (Vec::new(), Vec::new());
         for job in self.jobs.values() {
             for (index, run) in job.used_runs() {
                 let mut tasks = run.tasks();
                 let task = tasks.find(|task| task.agent.id == agent && task.killed.is_none());
-                places.extend(task.map(|task| (job.id, index, task.has_volumes)));
+                let Some(task) = task else {
+                    others.extend(progress(run).map(|number| (job.id, index, number)));
+                    continue;
+                };
+                places.push((job.id, index, task.has_volumes));
+                kills.extend((!job.is_service()).then(|| task.task.clone()));
             }
         }
         let mut ids: Vec<JobId> = places.iter().map(|(id, ..)| *id).collect();
         ids.dedup();
-        self.simulate_drain(now, agent, &ids);
+
+        self.begin_drain(now, agent, kills);
+        let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
+        others.retain(|(id, index, number)| {
+            let is_spared = self.run(*id, *index).and_then(progress) == Some(*number);
+            if !is_spared && ids.contains(id) {
+                counts.entry((Fate::Repeated, *id)).or_default().1 += 1;
+            }
+            is_spared
+        });
+        self.finish_drain(now, &ids);
+        for (id, index, number) in others {
+            let eviction = self.run(id, index).and_then(|run| run.eviction.as_ref());
+            let claimant = eviction
+                .filter(|it| it.number == number)
+                .and_then(|it| it.for_job);
+            if claimant.is_some_and(|it| ids.contains(&it)) {
+                counts.entry((Fate::Evicted, id)).or_default().1 += 1;
+            }
+        }
 
         let explainer = Explainer::new(&self);
-        let mut counts = BTreeMap::<(Fate, String, &str), usize>::new();
         for (id, index, has_volumes) in places {
             let Some(job) = self.jobs.get(&id) else {
                 continue;
@@ -65,20 +104,35 @@ impl Jobs {
                 }
                 () => Fate::Moved,
             };
-            let key = (fate, job.spec.qualified_name(), job.spec.user.as_str());
-            *counts.entry(key).or_default() += 1;
+            counts.entry((fate, id)).or_default().0 += 1;
         }
-        let displaced = |((fate, name, user), tasks): ((Fate, String, &str), usize)| Displaced {
-            name: team::split(&name).0.to_owned(),
-            team: team::split(&name).1.map(str::to_owned),
-            user: user.to_owned(),
-            tasks,
-            fate,
-        };
-        counts.into_iter().map(displaced).collect()
+        self.by_name(counts)
     }
 
-    fn simulate_drain(&mut self, now: Millis, agent: &str, ids: &[JobId]) {
+    /// Merges the jobs with one name, such as the runs of a schedule.
+    fn by_name(&self, counts: BTreeMap<(Fate, JobId), (usize, usize)>) -> Vec<Displaced> {
+        let mut merged = BTreeMap::<(Fate, String, &str), Displaced>::new();
+        for ((fate, id), (tasks, elsewhere)) in counts {
+            let Some(spec) = self.jobs.get(&id).map(|job| &job.spec) else {
+                continue;
+            };
+            let key = (fate.clone(), spec.qualified_name(), spec.user.as_str());
+            let row = merged.entry(key).or_insert_with(|| Displaced {
+                name: spec.name.clone(),
+                team: spec.team().map(str::to_owned),
+                user: spec.user.clone(),
+                tasks: 0,
+                elsewhere: 0,
+                fate,
+            });
+            row.tasks += tasks;
+            row.elsewhere += elsewhere;
+        }
+        merged.into_values().collect()
+    }
+
+    /// Marks the agent as draining, and reports the kills of its batch tasks as the leader would.
+    fn begin_drain(&mut self, now: Millis, agent: &str, kills: Vec<String>) {
         self.begin_planning(now);
         if let Some(host) = self.hosts.get(agent) {
             let stock = Stock {
@@ -90,6 +144,17 @@ impl Jobs {
             supply.set_stock(host.id, Some(stock));
             self.set_supply(supply.into());
         }
+        for task in kills {
+            let status = TaskStatus {
+                task_id: task.into(),
+                state: TaskState::TaskKilled as i32,
+                ..TaskStatus::default()
+            };
+            self.update(now, &status);
+        }
+    }
+
+    fn finish_drain(&mut self, now: Millis, ids: &[JobId]) {
         let size = self.hosts.supply.agents.size() + self.unfinished_runs + 1;
         for _ in 0..(WORK_MAX / size).max(STEPS_MIN) {
             if !self.step(now, ids, &mut Tally::new(), &mut Tally::new()) {

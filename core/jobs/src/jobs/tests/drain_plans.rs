@@ -51,3 +51,43 @@ fn volumes_every_agent_and_batch_tasks_do_not_move() {
     let expected = [Fate::Tied, Fate::Dropped, Fate::Repeated];
     assert_eq!(fates(&world), expected.map(|fate| (1, fate)));
 }
+
+fn losses(world: &World) -> Vec<(String, usize, usize, Fate)> {
+    let displaced = world.jobs.clone().plan_drain(world.now, "a1").into_iter();
+    let row = |it: crate::Displaced| (it.name, it.tasks, it.elsewhere, it.fate);
+    displaced.map(row).collect()
+}
+
+#[test]
+fn gang_loses_its_tasks_on_all_agents_and_another_job_does_not() {
+    for (is_gang, elsewhere) in [(true, 2), (false, 0)] {
+        let mut world = World::new(&[1, 1, 1]);
+        world.submit("train", "ok 90000", |spec| {
+            (spec.gang, spec.count, spec.cpus) = (is_gang, 3, 1.0);
+        });
+        world.run(5);
+        let expected = ("train".to_owned(), 1, elsewhere, Fate::Repeated);
+        assert_eq!(losses(&world), [expected]);
+    }
+}
+
+#[test]
+fn task_that_makes_room_for_a_displaced_instance_is_listed() {
+    let mut world = World::new(&[1]);
+    let spec = Spec {
+        cpus: 1.0,
+        priority: 10,
+        ..web("ok 90000", 1)
+    };
+    deploy(&mut world, spec);
+    world.agents.insert("a2".to_owned(), host(1));
+    world.submit("spot", "ok 90000", |spec| {
+        (spec.preemptible, spec.cpus) = (true, 1.0);
+    });
+    world.run(120);
+    let expected = [
+        ("spot".to_owned(), 0, 1, Fate::Evicted),
+        ("web".to_owned(), 1, 0, Fate::Moved),
+    ];
+    assert_eq!(losses(&world), expected);
+}
