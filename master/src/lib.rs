@@ -47,6 +47,7 @@ pub mod events;
 mod framework_metrics;
 mod freshness;
 mod grpc;
+mod health_facts;
 mod http;
 mod idempotency;
 pub mod job_file;

@@ -5,6 +5,7 @@ mod cluster;
 mod operations;
 mod quota;
 mod replication;
+mod verdict;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
 use crate::framework_metrics::{self, FrameworkMetrics};
+use crate::health_facts::HealthSources;
 use crate::jobs::JobsHandle;
 use crate::leader_health::Health;
 use crate::machine::{Leading, RegistryStore};
@@ -127,6 +129,7 @@ pub(crate) struct MetricSources {
     pub backups: Arc<Backups>,
     pub framework_metrics: Arc<FrameworkMetrics>,
     pub health: Arc<Health>,
+    pub health_sources: Arc<HealthSources>,
     pub takeover: Arc<Takeover>,
     pub requests: Arc<Requests>,
 }
@@ -230,6 +233,7 @@ fn gauges(from: &MetricSources, audience: &Audience) -> Values {
     let leads = from.store.leads();
     let snapshot = leads.then(|| Snapshot::take(&from.published));
     cluster::gauges(snapshot.as_ref(), &mut values);
+    verdict::gauges(&from.health_sources, snapshot.as_ref(), &mut values);
     operations::gauges(snapshot.as_ref(), &mut values);
     let timings = &from.published.timings;
     let allocation = "allocator/mesos/allocation_run";

@@ -1,12 +1,9 @@
-//! The size of the replicated state, as metrics and alarms see it.
+//! The size of the replicated state, as metrics.
 
-use caprock_model::sizes;
 use caprock_process::metrics::{Family, Values};
-use caprock_proto::caprock::registry::event_details::Severity;
 
 use crate::acl::Audience;
 use crate::config::MasterConfig;
-use crate::events::alarms::Problems;
 use crate::published::Published;
 
 /// The number of owners that have a metric of their own.
@@ -33,41 +30,5 @@ pub(crate) fn gauges(
     for (owner, bytes) in largest.filter(|(owner, _)| audience.sees_client(Some(owner))) {
         let owner = crate::audit::clipped(owner);
         values.set_labelled(&OWNER_BYTES, &[("owner", &owner)], bytes as f64);
-    }
-}
-
-/// Returns the alarms for a state of `used` bytes. A full state has both, because the end of an
-/// alarm is reported as a recovery. They name no owner, because more users may read them.
-pub(crate) fn problems(used: usize, quota: usize) -> Problems {
-    let mut problems = Problems::new();
-    let advice = "see 'caprock clients', and kill tasks, cancel jobs or raise the quota";
-    if used >= quota / 2 {
-        let message = format!(
-            "the cluster's state has reached half of its quota of {quota} bytes \
-             (--max-state-size): {advice}"
-        );
-        problems.insert("state_half_full".to_owned(), (Severity::Warning, message));
-    }
-    if sizes::is_nearly_full(used, quota) {
-        let message = format!(
-            "the cluster's state has reached 90% of its quota of {quota} bytes (--max-state-size), \
-             so new work of its largest owners may be refused: {advice}"
-        );
-        problems.insert("state_full".to_owned(), (Severity::Error, message));
-    }
-    problems
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn half_full_alarm_lasts_while_the_state_is_full() {
-        let alarms = |used| Vec::from_iter(problems(used, 100).into_keys());
-        assert_eq!(alarms(49), [""; 0]);
-        assert_eq!(alarms(50), ["state_half_full"]);
-        assert_eq!(alarms(89), ["state_half_full"]);
-        assert_eq!(alarms(90), ["state_full", "state_half_full"]);
     }
 }

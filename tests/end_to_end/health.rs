@@ -30,6 +30,34 @@ async fn wait_for_quorum_status(cluster: &Cluster, text: &str) {
     .await;
 }
 
+/// Waits until a master's route and metrics, and `caprock status`, give the same verdict.
+async fn wait_for_problem(master: &Process, status: &str, kind: &str) {
+    let address = master.address();
+    let number = if status == "warning" { 1 } else { 2 };
+    eventually(kind, async || {
+        let served = wire::get(&address, "/status").await?.text();
+        let arguments = [
+            "status",
+            "-o=json",
+            "--timeout=1secs",
+            "--masters",
+            &address,
+        ];
+        let shown = command::run(&arguments).await?;
+        for text in [served, shown.stdout] {
+            let verdict: Value = serde_json::from_str(&text)?;
+            let first = &verdict["checks"][0]["problems"][0];
+            ensure!(verdict["status"] == status && first["kind"] == kind, text);
+        }
+        ensure!(!shown.success);
+        let metrics = wire::get(&address, "/metrics").await?.text();
+        ensure!(metrics.contains(&format!("caprock_health_status {number}\n")));
+        ensure!(metrics.contains(&format!("caprock_health_problems{{kind=\"{kind}\"}} 1\n")));
+        Ok(())
+    })
+    .await;
+}
+
 async fn wait_for_log(process: &Process, text: &str) {
     eventually(text, async || {
         let log = process.log();
@@ -53,8 +81,12 @@ async fn readiness_and_failure_tolerance_follow_the_quorum() -> Result<()> {
     let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.masters[first].kill();
     wait_for_quorum_status(&cluster, "Failure tolerance: 0").await;
+    wait_for_problem(&cluster.masters[leader], "warning", "member_down").await;
+    let forwarded = wire::get(&cluster.masters[last].address(), "/status").await?;
+    assert!(forwarded.text().contains("member_down"));
     cluster.masters[leader].kill();
     wait_for_status(&cluster.masters[last], "/ready", 503).await;
+    wait_for_problem(&cluster.masters[last], "critical", "no_leader").await;
     wait_for_status(&cluster.masters[last], "/health", 200).await;
     assert_eq!(
         wire::metric(&cluster.masters[last].address(), "caprock/ready").await?,

@@ -14,7 +14,6 @@ use serde_json::json;
 
 use super::interaction::{confirm, report};
 use super::lookup;
-use super::status::Health;
 use crate::block_on;
 use crate::cli::{MigrateCommand, MigrateFlags, QueryFlags};
 use crate::output::{self, Fact, Format, Row, visible};
@@ -198,25 +197,6 @@ async fn status(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     }));
     output::print(Format::Table, &facts, "facts")?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the problem that `caprock status` reports for these metrics, if there is one.
-pub(super) fn judge(metric: impl Fn(&str) -> usize) -> Option<(Health, String)> {
-    let is_set = |name: &str| metric(&format!("caprock/migration/{name}")) > 0;
-    let (health, text) = if is_set("old_master_leads") {
-        let text = "an old Mesos master has taken over the agents and frameworks that use \
-                    ZooKeeper; stop and disable it";
-        (Health::Critical, text)
-    } else if is_set("old_masters") {
-        let text = "old Mesos masters are running; stop and disable them";
-        (Health::Warning, text)
-    } else if is_set("awaits_import") {
-        let text = "no Mesos agent is accepted until `caprock migrate import` has completed";
-        (Health::Warning, text)
-    } else {
-        return None;
-    };
-    Some((health, format!("{text} (see `caprock migrate status`)")))
 }
 
 async fn finish(yes: bool, query: &QueryFlags) -> anyhow::Result<ExitCode> {

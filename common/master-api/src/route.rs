@@ -76,6 +76,7 @@ pub enum ConsoleEndpoint {
     Session,
     Members,
     TransferLeader,
+    Status,
     Overview,
     Agents,
     Frameworks,

@@ -52,19 +52,6 @@ pub(super) fn show(reader: &Reader) -> Built {
     Ok(detail)
 }
 
-/// Returns a one-word summary of an agent's state.
-pub(super) fn state(snapshot: &Snapshot, agent: &Agent) -> &'static str {
-    match agent.drain {
-        _ if !agent.is_reachable() => "unreachable",
-        Some(drain) if drain.finished => "drained",
-        _ if !snapshot.is_attached(agent) => "disconnected",
-        Some(_) => "draining",
-        None if agent.deactivated => "deactivated",
-        None if !snapshot.view.conditions(&agent.id).is_empty() => "unhealthy",
-        None => "active",
-    }
-}
-
 struct AgentRow<'a> {
     reader: &'a Reader,
     snapshot: &'a Snapshot,
@@ -100,7 +87,7 @@ impl Row for AgentRow<'_> {
     ];
 
     fn state(&self) -> &str {
-        state(self.snapshot, self.agent)
+        self.snapshot.agent_state(self.agent)
     }
 
     fn text(&self) -> String {

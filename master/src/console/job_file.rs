@@ -1,8 +1,8 @@
 //! `/console/job-file`: reads a job file with the parser of `caprock job submit`.
 
 use caprock_http::reply;
-use serde::Deserialize;
-use serde_json::json;
+use caprock_jobs::Spec;
+use serde::{Deserialize, Serialize};
 
 use super::Built;
 use crate::job_file;
@@ -17,7 +17,12 @@ struct File {
     user: String,
 }
 
-pub(super) fn convert(body: &[u8]) -> Built {
+#[derive(Serialize)]
+pub(super) struct Converted {
+    jobs: Vec<Spec>,
+}
+
+pub(super) fn convert(body: &[u8]) -> Built<Converted> {
     if body.len() > BYTES_MAX {
         let text = "The console reads job files of up to 512 KiB: use 'caprock job submit'";
         return Err(Box::new(reply::bad_request(text)));
@@ -29,5 +34,5 @@ pub(super) fn convert(body: &[u8]) -> Built {
     })?;
     let jobs = job_file::parse(&text, &user);
     let jobs = jobs.map_err(|error| reply::bad_request(format!("Job file{error}")))?;
-    Ok(json!({ "jobs": jobs }))
+    Ok(Converted { jobs })
 }

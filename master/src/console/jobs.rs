@@ -5,28 +5,46 @@
 
 use std::collections::BTreeMap;
 
+use caprock_health::{is_troubled, lacks_instances};
 use caprock_http::{Reply, reply};
 use caprock_jobs::view::{State, Summary, Task};
-use caprock_jobs::{JobId, Jobs};
+use caprock_jobs::{JobId, Jobs, Spec};
 use caprock_model::{AgentId, Millis, team};
 use caprock_process::clock;
 use caprock_registry::Registry;
 use http::StatusCode;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
-use super::overview::RECENT_MS;
 use super::{Built, Parameters, Reader, not_found, tally};
 use crate::acl::owners;
 
 /// The overview names this many jobs that need attention, and counts the rest.
 const TROUBLED_SHOWN: usize = 5;
 
-pub(super) async fn show(reader: Reader) -> Built {
+/// A page of jobs, or of the tasks of one job.
+#[derive(Serialize)]
+pub(super) struct Shown {
+    #[serde(flatten)]
+    page: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<ShownJob>,
+}
+
+#[derive(Serialize)]
+struct ShownJob {
+    #[serde(flatten)]
+    others: Value,
+    spec: Spec,
+}
+
+pub(super) async fn show(reader: Reader) -> Built<Shown> {
     let Some(id) = reader.parameter("id").map(str::to_owned) else {
         let jobs = listed(&reader).await?;
         let page = move |it: &Reader| listing::page(rows(&jobs, it), &it.parameters);
-        return reader.build(page).await;
+        let page = reader.build(page).await?;
+        return Ok(Shown { page, job: None });
     };
     let missing = not_found("job", &id);
     let id = match id.parse::<JobId>() {
@@ -44,7 +62,7 @@ pub(super) async fn show(reader: Reader) -> Built {
         // A schedule has no tasks. On its page, the parameters belong to the list of its runs.
         let none = Parameters::new();
         let is_schedule = detail.summary.kind == "scheduled";
-        let mut page = listing::page(
+        let page = listing::page(
             rows,
             if is_schedule {
                 &none
@@ -52,11 +70,16 @@ pub(super) async fn show(reader: Reader) -> Built {
                 &reader.parameters
             },
         )?;
-        page["job"] = json!(detail);
-        page["job"]["state"] = state(&detail.summary).into();
+        let mut others = json!(detail);
+        others["state"] = state(&detail.summary).into();
         let owner = owners::of_job(&detail.summary);
-        page["job"]["may_change"] = reader.may.change_job(owner).into();
-        Ok(page)
+        others["may_change"] = reader.may.change_job(owner).into();
+        if let Some(fields) = others.as_object_mut() {
+            fields.remove("spec");
+        }
+        let spec = detail.spec;
+        let job = Some(ShownJob { others, spec });
+        Ok(Shown { page, job })
     };
     reader.build(build).await
 }
@@ -85,12 +108,8 @@ pub(super) async fn health(reader: &Reader) -> Value {
     let Ok(jobs) = listed(reader).await else {
         return Value::Null;
     };
-    let since = clock::wall().0 - RECENT_MS;
-    let is_troubled = |job: &&Summary| match state(job) {
-        "failed" => job.ended_at.is_some_and(|ended| ended.0 >= since),
-        other => other == "degraded",
-    };
-    let troubled = jobs.iter().rev().filter(is_troubled);
+    let now_ms = clock::wall().0;
+    let troubled = jobs.iter().rev().filter(|job| is_troubled(job, now_ms));
     json!({
         "states": tally(jobs.iter().map(state)),
         "troubled_count": troubled.clone().count(),
@@ -98,7 +117,7 @@ pub(super) async fn health(reader: &Reader) -> Value {
     })
 }
 
-async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
+pub(super) async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
     let mut jobs = ask(reader, |jobs| jobs.list(true)).await?;
     jobs.retain(|job| {
         let owner = owners::of_job(job);
@@ -132,9 +151,7 @@ pub(super) async fn ask_at<T: Send + 'static>(
 /// Returns the job's state as in the API, except that a service with missing instances is degraded.
 fn state(job: &Summary) -> &'static str {
     match job.state {
-        State::Running | State::Queued if job.kind == "service" && job.tasks.waiting > 0 => {
-            "degraded"
-        }
+        _ if lacks_instances(job) => "degraded",
         State::Blocked => "blocked",
         State::Queued => "queued",
         State::Running => "running",

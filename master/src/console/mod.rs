@@ -23,6 +23,7 @@ mod permissions;
 mod roles;
 mod secrets;
 pub mod session;
+mod status;
 mod tasks;
 mod teams;
 mod volumes;
@@ -40,15 +41,16 @@ use caprock_tls::Tls;
 use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::acl::{Acls, Selection};
 use crate::admission::{Admission, Kind};
 use crate::agent_versions::AgentVersions;
 use crate::auth::Authenticator;
-use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
+use crate::health_facts::HealthSources;
 use crate::jobs::{JobContext, JobsHandle};
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
@@ -57,7 +59,7 @@ use crate::reads::Snapshot;
 use permissions::Permissions;
 
 type Parameters = BTreeMap<String, String>;
-type Built = Result<Value, Box<Reply>>;
+type Built<T = Value> = Result<T, Box<Reply>>;
 
 /// The parts that the console shows, or acts on.
 #[derive(Debug)]
@@ -72,7 +74,7 @@ pub(crate) struct Console {
     pub admission: Arc<Admission>,
     pub admin: Arc<AdminService>,
     pub agent_versions: Arc<AgentVersions>,
-    pub backups: Arc<Backups>,
+    pub health_sources: Arc<HealthSources>,
     pub jobs: JobsHandle,
     pub job_context: Arc<JobContext>,
 }
@@ -87,13 +89,14 @@ pub async fn handle(
 ) -> Result<Reply, Box<Reply>> {
     // The public routes have no reader, because its error would reveal which teams exist.
     let reader = || Reader::new(console, principal, parts);
-    let mut value = match endpoint {
+    let value = match endpoint {
         ConsoleEndpoint::Assets => return Ok(asset(parts)),
         ConsoleEndpoint::Session => {
             session::handle(&console.authenticator, &console.published, parts, &body)?
         }
         ConsoleEndpoint::Members => members::show(&reader()?).await,
         ConsoleEndpoint::TransferLeader => members::transfer(reader()?, parts, &body).await?,
+        ConsoleEndpoint::Status => status::show(reader()?).await?,
         ConsoleEndpoint::Overview => {
             let reader = reader()?;
             let jobs = jobs::health(&reader).await;
@@ -103,19 +106,37 @@ pub async fn handle(
         ConsoleEndpoint::Frameworks => reader()?.build(frameworks::show).await?,
         ConsoleEndpoint::Tasks => reader()?.build(tasks::show).await?,
         ConsoleEndpoint::Roles => reader()?.build(roles::show).await?,
-        ConsoleEndpoint::Jobs => jobs::show(reader()?).await?,
+        ConsoleEndpoint::Jobs => return Ok(respond(parts, jobs::show(reader()?).await?)),
         ConsoleEndpoint::Secrets => secrets::show(reader()?).await?,
         ConsoleEndpoint::Volumes => reader()?.build(volumes::show).await?,
         ConsoleEndpoint::Effects => effects::show(reader()?).await?,
         ConsoleEndpoint::Log => Box::pin(log::show(&reader()?, parts)).await?,
-        ConsoleEndpoint::JobFile => reader()?.build(move |_| job_file::convert(&body)).await?,
+        ConsoleEndpoint::JobFile => {
+            let jobs = reader()?.build(move |_| job_file::convert(&body)).await?;
+            return Ok(respond(parts, jobs));
+        }
     };
-    // The console computes ages from this time, because the browser's clock may be wrong.
-    value["now_ms"] = clock::wall().0.into();
-    let mut reply = reply::json(&parts.headers, None, value.to_string());
+    Ok(respond(parts, value))
+}
+
+/// Sends an object. One with a job's specification must not be a [`Value`], which sorts its keys
+/// and so changes the order of `named_ports`.
+fn respond(parts: &Parts, body: impl Serialize) -> Reply {
+    #[derive(Serialize)]
+    struct Timed<T> {
+        #[serde(flatten)]
+        body: T,
+        /// The console computes ages from this time, because the browser's clock may be wrong.
+        now_ms: i64,
+    }
+    let now_ms = clock::wall().0;
+    let mut reply = match serde_json::to_string(&Timed { body, now_ms }) {
+        Ok(text) => reply::json(&parts.headers, None, text),
+        Err(error) => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
     let no_store = HeaderValue::from_static("no-store");
     reply.headers_mut().insert(CACHE_CONTROL, no_store);
-    Ok(reply)
+    reply
 }
 
 /// Serves the console's page or one of its files.
@@ -187,7 +208,10 @@ impl Reader {
             .seen_by(viewer.filter(|_| !self.sees_all_work()))
     }
 
-    async fn build(self, build: impl FnOnce(&Self) -> Built + Send + 'static) -> Built {
+    async fn build<T: Send + 'static>(
+        self,
+        build: impl FnOnce(&Self) -> Built<T> + Send + 'static,
+    ) -> Built<T> {
         let (admission, principal) = (&self.console.admission, self.principal.as_deref());
         let permit = admission.request(Kind::Read, principal, 0).await?;
         let built = tokio::task::spawn_blocking(move || {
@@ -209,7 +233,7 @@ fn not_found(kind: &str, id: &str) -> Box<Reply> {
 }
 
 /// The scalar resources that the console shows.
-#[derive(Debug, Default, Clone, Copy, serde::Serialize)]
+#[derive(Debug, Default, Clone, Copy, Serialize)]
 struct Amounts {
     cpus: f64,
     mem: f64,

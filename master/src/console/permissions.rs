@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use caprock_auth::acl::{Action, Common, Owner};
 use caprock_auth::policy::Realm;
+use caprock_model::team;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use http::request::Parts;
 use serde_json::{Value, json};
@@ -63,6 +64,7 @@ impl Permissions {
             "deactivate": operates(Action::DeactivateAgents),
             "reactivate": operates(Action::ReactivateAgents),
             "read_logs": self.allows(&self.read_only, Action::AccessMesosLogs),
+            "set_secrets": self.set_secrets(None),
             "submit_as": self.user_for_jobs(None),
         })
     }
@@ -88,6 +90,12 @@ impl Permissions {
     pub fn tear_down(&self, framework: &FrameworkInfo) -> bool {
         self.read_write
             .may(|it| self.acls.may_teardown(it, framework))
+    }
+
+    /// Returns whether the caller may set a secret of a team, unless the ACLs single out its name.
+    pub fn set_secrets(&self, team: Option<&str>) -> bool {
+        let name = team::qualify("any", team);
+        self.jobs.may(|it| self.acls.may_manage_secret(it, &name))
     }
 
     pub fn manage_members(&self, team: Option<&str>) -> bool {

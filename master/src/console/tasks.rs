@@ -47,6 +47,16 @@ pub(super) fn is_listed(reader: &Reader, framework: &Framework, task: &Task) -> 
     !reader.selection.is_explicit() || reader.selection.lists(owner().get().team)
 }
 
+/// Counts the listed tasks that have failed or were lost since a time.
+pub(super) fn failures_since(reader: &Reader, snapshot: &Snapshot, since_ms: i64) -> usize {
+    (snapshot.frameworks().chain(snapshot.completed_frameworks()))
+        .flat_map(|framework| all_of(snapshot, framework))
+        .filter(|row| matches!(state(row.task), "failed" | "lost"))
+        .filter(|row| row.ended_ms().is_some_and(|at| at >= since_ms))
+        .filter(|row| is_listed(reader, row.framework, row.task))
+        .count()
+}
+
 /// Returns the live, unreachable and finished tasks of a framework that the caller may see.
 pub(super) fn all_of<'a>(
     snapshot: &'a Snapshot,

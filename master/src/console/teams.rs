@@ -24,6 +24,7 @@ pub(super) fn choices(reader: &Reader) -> Value {
         json!({
             "name": team.unwrap_or(team::DEFAULT),
             "submit_as": reader.may.user_for_jobs(team),
+            "set_secrets": reader.may.set_secrets(team),
             "manage_members": reader.may.manage_members(team),
         })
     };

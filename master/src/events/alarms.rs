@@ -12,7 +12,7 @@ use super::{KIND_PREFIX, agent_conditions};
 /// The number of consecutive checks in which a problem must be present, or absent.
 const CHECKS: u32 = 3;
 /// The start of the name of an alarm about a member's state. The member's ID follows.
-pub(crate) const STATE_DIFFERS: &str = "state_differs/";
+const STATE_DIFFERS: &str = "state_differs/";
 
 /// The current problems by the name of their alarm.
 pub(crate) type Problems = BTreeMap<String, (Severity, String)>;
@@ -81,11 +81,16 @@ impl Alarms {
 
 /// Returns the members for which an alarm records that their state differs.
 pub(crate) fn differing_members(registry: &Registry) -> BTreeSet<u64> {
-    let raised = Alarms::recorded_with_prefix(registry, STATE_DIFFERS)
-        .raised
-        .into_keys();
-    let id = |name: String| name.strip_prefix(STATE_DIFFERS)?.parse().ok();
-    raised.filter_map(id).collect()
+    differing_states(registry).into_keys().collect()
+}
+
+/// Returns the same members, each with the message of its alarm.
+pub(crate) fn differing_states(registry: &Registry) -> BTreeMap<u64, String> {
+    let raised = Alarms::recorded_with_prefix(registry, STATE_DIFFERS).raised;
+    let by_id = |(name, message): (String, String)| {
+        Some((name.strip_prefix(STATE_DIFFERS)?.parse().ok()?, message))
+    };
+    raised.into_iter().filter_map(by_id).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::FORWARDED_BY;
-use caprock_master_api::route::{self, Endpoint, Route};
+use caprock_master_api::route::{self, ConsoleEndpoint, Endpoint, Route};
 use caprock_master_api::table::ROUTES;
 use caprock_proto::mesos::v1::master::Call;
 use futures::future::BoxFuture;
@@ -47,6 +47,8 @@ use crate::requests::Requests;
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
+/// The query parameter with which only the leader answers `/status`.
+const LEADER: &str = "leader";
 
 /// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
 pub type RequestBody = Either<Incoming, Full<Bytes>>;
@@ -162,7 +164,7 @@ impl Server {
         mut parts: Parts,
         mut body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
-        if !route.leader_only || wants_local_copy(&parts) {
+        if !route.leader_only || wants_local_copy(&parts) || self.reports_itself(route, &parts) {
             return self
                 .dispatch(of_method?, principal, &parts, body, None)
                 .await;
@@ -213,6 +215,13 @@ impl Server {
             Decision::Forward => self.gateway.forward(parts, bytes).boxed().await,
             Decision::Reply(answer) => *answer,
         })
+    }
+
+    /// Returns whether this member gives its own verdict, because there may be no leader to ask.
+    fn reports_itself(&self, route: &Route, parts: &Parts) -> bool {
+        route.endpoint == Endpoint::Console(ConsoleEndpoint::Status)
+            && self.store.readiness().is_err()
+            && !has_parameter(parts, LEADER)
     }
 
     async fn decide(&self, route: &Route, parts: &Parts, proof: Proof) -> Decision {
@@ -376,8 +385,11 @@ fn is_small_and_plain(parts: &Parts, body: &RequestBody) -> bool {
 }
 
 fn wants_local_copy(parts: &Parts) -> bool {
-    let query = parts.uri.query().unwrap_or_default();
-    parts.method == Method::GET && caprock_http::query::parse(query).contains_key(LOCAL)
+    parts.method == Method::GET && has_parameter(parts, LOCAL)
+}
+
+fn has_parameter(parts: &Parts, name: &str) -> bool {
+    caprock_http::query::parse(parts.uri.query().unwrap_or_default()).contains_key(name)
 }
 
 #[cfg(test)]

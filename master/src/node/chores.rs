@@ -34,7 +34,7 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
         let elections = events::elections::run(&master.store, &master.member);
         tokio::join!(
             elections,
-            alarm_checks::run(Arc::clone(&master.alarm_checks))
+            alarm_checks::run(Arc::clone(&master.health_sources))
         );
     }));
     chores.spawn(restarting(

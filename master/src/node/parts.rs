@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use caprock_gateway::Gateway;
 use caprock_gateway::relay::Relay;
 use caprock_http::logging_level::LoggingLevel;
@@ -16,7 +17,6 @@ use crate::acl::Acls;
 use crate::admission::Admission;
 use crate::agent_proxy::AgentProxy;
 use crate::agent_versions::AgentVersions;
-use crate::alarm_checks::AlarmChecks;
 use crate::audit::sessions::SessionLog;
 use crate::auth::Authenticator;
 use crate::backups::{BackupTask, Backups};
@@ -29,6 +29,7 @@ use crate::events::http::Timeline;
 use crate::framework_metrics::FrameworkMetrics;
 use crate::freshness::Freshness;
 use crate::grpc::{AccessService, AdminService, AgentService};
+use crate::health_facts::HealthSources;
 use crate::http::{Migration, OperatorApi, OwnRoutes, SchedulerApi, Server};
 use crate::jobs::{self, JobContext, JobsHandle};
 use crate::leader_health::{Health, LeaderHealth};
@@ -74,13 +75,13 @@ pub(super) struct Master {
     pub access_service: Arc<AccessService>,
     pub admin: Arc<AdminService>,
     pub agent_service: Arc<AgentService>,
-    pub alarm_checks: Arc<AlarmChecks>,
     pub answers: Arc<Answers>,
     pub backup_task: Arc<BackupTask>,
     pub checker: Arc<Checker>,
     pub discovery: Arc<Discovery>,
     pub freshness: Arc<Freshness>,
     pub health: Arc<Health>,
+    pub health_sources: Arc<HealthSources>,
     pub job_context: Arc<JobContext>,
     pub leader_health: Arc<LeaderHealth>,
     pub mesos_host: Arc<Host>,
@@ -157,16 +158,20 @@ pub(super) async fn assemble(
     let secrets = part! {
         SecretStore: config, store, published, tls, acls, access, jobs, keyring = keyring
     };
+    let admin = part! {
+        AdminService: member, store, published, tls, admission, health, leader_health, secrets
+    };
+    let health_sources = part! {
+        HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
+        verdicts, sample = ArcSwap::default()
+    };
     let metrics = part! {
         MetricSources: config, started_at, store, tls, published, driver, jobs, gateway, admission,
-        backups, framework_metrics, health, takeover, requests
+        backups, framework_metrics, health, health_sources, takeover, requests
     };
 
     // These parts answer requests.
     let access_service = part! { AccessService: store, published, access, session_log };
-    let admin = part! {
-        AdminService: member, store, published, tls, admission, health, leader_health, secrets
-    };
     let agent_service = part! {
         AgentService: store, published, driver, access, agent_versions, requests, takeover,
         manages_certificates = pki.keystore.are_managed()
@@ -176,7 +181,7 @@ pub(super) async fn assemble(
     };
     let console = part! {
         Console: config, member, store, published, tls, authenticator, acls, admission, admin,
-        agent_versions, backups, jobs, job_context
+        agent_versions, health_sources, jobs, job_context
     };
     let scheduler_api = part! {
         SchedulerApi: config, store, published, driver, acls, admission, framework_metrics,
@@ -199,17 +204,13 @@ pub(super) async fn assemble(
     };
 
     // These parts run in the background.
-    let alarm_checks = part! {
-        AlarmChecks: config, member, started_at, store, published, jobs, backups, secrets, takeover,
-        verdicts
-    };
     let backup_task = part! { BackupTask: config, member, store, published, pki, secrets, backups };
     let checker = part! { Checker: config, member, store, published, tls, verdicts };
     let freshness = part! { Freshness: config, store, published };
 
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
-        alarm_checks, answers, backup_task, checker, discovery, freshness, health, job_context,
+        answers, backup_task, checker, discovery, freshness, health, health_sources, job_context,
         leader_health, mesos_host, pki, secrets, server, takeover, access_service
     };
     Ok(Parts {

@@ -62,6 +62,19 @@ impl Snapshot {
         Self { viewer, ..self }
     }
 
+    /// Returns a one-word summary of an agent's state.
+    pub fn agent_state(&self, agent: &Agent) -> &'static str {
+        match agent.drain {
+            _ if !agent.is_reachable() => "unreachable",
+            Some(drain) if drain.finished => "drained",
+            _ if !self.is_attached(agent) => "disconnected",
+            Some(_) => "draining",
+            None if agent.deactivated => "deactivated",
+            None if !self.view.conditions(&agent.id).is_empty() => "unhealthy",
+            None => "active",
+        }
+    }
+
     /// Returns whether the reader sees a framework.
     pub fn shows(&self, framework: &Framework) -> bool {
         let viewer = self.viewer.as_ref();

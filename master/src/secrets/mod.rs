@@ -73,11 +73,6 @@ pub(crate) enum SecretError {
     Rejected(String),
 }
 
-/// What to do about secrets whose key is missing.
-pub(crate) const UNREADABLE_ADVICE: &str = "if --unlock-key-file has changed, give the masters the \
-                                            old key in --previous-unlock-key-file; otherwise set \
-                                            these secrets again";
-
 /// Returns the number of secrets whose key this master lacks.
 pub(crate) fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();

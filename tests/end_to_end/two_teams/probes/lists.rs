@@ -41,6 +41,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         Key::Route(
             route @ ("GET /metrics"
             | "ANY /metrics/snapshot"
+            | "GET /status"
             | "GET /agent-problems"
             | "GET /job-queue"),
         ) => Probe::summary(Request::get(path(route))),

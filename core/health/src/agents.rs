@@ -1,0 +1,142 @@
+//! The checks of the agents, their volumes and their capacity.
+
+use std::collections::BTreeMap;
+
+use caprock_model::Resources;
+
+use crate::Status::{Critical, Ok, Unknown, Warning};
+use crate::verdict::counted;
+use crate::{Check, Problem};
+
+/// What the leader knows about the agents.
+#[derive(Clone, Debug, Default)]
+pub struct Agents {
+    /// The number of agents in each state: `active`, `unhealthy`, `deactivated`, `draining`,
+    /// `drained`, `disconnected` or `unreachable`.
+    pub states: BTreeMap<&'static str, usize>,
+    /// The number of missing agents, while it is too large to mark any of them unreachable.
+    pub mass_loss: Option<usize>,
+    /// The hostname and the first condition of each agent that has one.
+    pub conditions: Vec<(String, String)>,
+    pub unclaimed_volumes: usize,
+    /// The hostname and the ID of each volume that is missing, or cannot be created or deleted.
+    pub unusable_volumes: Vec<(String, String)>,
+    /// Whether the volumes of some roles are hidden from the caller.
+    pub hides_volumes: bool,
+}
+
+impl Agents {
+    /// Describes a mass loss of agents.
+    pub fn describe_mass_loss(count: usize) -> String {
+        format!("{count} agents went missing at the same time")
+    }
+
+    pub(crate) fn check(&self) -> Check {
+        let count = |state| self.states.get(state).copied().unwrap_or(0);
+        let mut parts = vec![format!("{} active", count("active"))];
+        for (state, count) in self
+            .states
+            .iter()
+            .filter(|it| *it.0 != "active" && *it.1 > 0)
+        {
+            // `caprock agents` uses Mesos' word.
+            parts.push(format!(
+                "{count} {}",
+                state.replace("disconnected", "inactive")
+            ));
+        }
+        let mut check = Check::new("agents", Ok, parts.join(", "));
+        for (state, status) in [
+            ("unreachable", Warning),
+            ("disconnected", Warning),
+            ("draining", Ok),
+        ] {
+            if let count @ 1.. = count(state) {
+                let message = format!("{} {state}", counted(count, "agent is", "agents are"));
+                check.add(Problem::new(&format!("agents_{state}"), status, message).times(count));
+            }
+        }
+        if count("active") == 0 {
+            let message = "no agent is active, so no task can start";
+            check.add(Problem::new("no_active_agent", Warning, message));
+        }
+        if let Some((hostname, condition)) = self.conditions.first() {
+            let count = self.conditions.len();
+            let agents = counted(count, "agent is", "agents are");
+            let message =
+                format!("{agents} not offered because of a condition; {hostname}: {condition}");
+            check.report(Problem::new("agents_unhealthy", Warning, message).times(count));
+        }
+        self.check_volumes(&mut check);
+        if let Some(count) = self.mass_loss {
+            let advice = "so none is marked unreachable; check the network";
+            let message = format!("{}, {advice}", Self::describe_mass_loss(count));
+            check.report(Problem::new("agents_missing", Critical, message).times(count));
+        }
+        check
+    }
+
+    fn check_volumes(&self, check: &mut Check) {
+        if let count @ 1.. = self.unclaimed_volumes {
+            let message = format!("{count} unclaimed volume(s): see `caprock volume list`");
+            check.report(Problem::new("volumes_unclaimed", Ok, message).times(count));
+        }
+        if let Some((hostname, id)) = self.unusable_volumes.first() {
+            let message =
+                format!("volume '{id}' on {hostname} is unusable: see `caprock volume list`");
+            let problem = Problem::new("volumes_unusable", Warning, message);
+            check.report(problem.times(self.unusable_volumes.len()));
+        }
+    }
+
+    pub(crate) fn check_of_hidden_volumes(&self) -> Option<Check> {
+        let detail = "the check of the agents covers only the volumes of your roles";
+        self.hides_volumes.then(|| Check {
+            is_partial: true,
+            ..Check::new("volumes", Unknown, detail)
+        })
+    }
+}
+
+/// The amounts of one resource on all reachable agents.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Amount {
+    pub total: f64,
+    pub allocated: f64,
+    /// What tasks use in addition, as revocable resources.
+    pub borrowed: f64,
+}
+
+/// The amounts of CPUs, memory and disk space.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Capacity(pub [Amount; 3]);
+
+impl Capacity {
+    /// The names of the resources.
+    pub const NAMES: [&'static str; 3] = ["cpus", "mem", "disk"];
+
+    /// Adds the resources of an agent.
+    pub fn add(&mut self, total: &Resources, used: &Resources) {
+        let amounts = |of: &Resources| [of.cpus(), of.mem(), of.disk()].map(|it| it.to_f64());
+        let (total, all) = (amounts(total), amounts(used));
+        let allocated = amounts(&used.non_revocable());
+        for (at, sum) in self.0.iter_mut().enumerate() {
+            sum.total += total[at];
+            sum.allocated += allocated[at];
+            sum.borrowed += all[at] - allocated[at];
+        }
+    }
+
+    pub(crate) fn check(&self) -> Check {
+        let round = |value: f64| (value * 1000.0).round() / 1000.0;
+        let parts = Self::NAMES.iter().zip(self.0).map(|(name, it)| {
+            let text = format!("{name} {} of {}", round(it.allocated), round(it.total));
+            match round(it.borrowed) {
+                borrowed if borrowed > 0.0 => format!("{text} (and {borrowed} revocable)"),
+                _ => text,
+            }
+        });
+        let detail = format!("allocated: {}", Vec::from_iter(parts).join(", "));
+        Check::new("capacity", Ok, detail)
+    }
+}

@@ -1,0 +1,50 @@
+//! Decides whether a cluster is healthy. A master supplies the facts, and `caprock status`, the
+//! console, the alarms and the metrics only show the result.
+//!
+//! Reading order: `verdict` (the result), [`evaluate`], then one file for each group of checks.
+
+mod agents;
+mod quorum;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod verdict;
+mod work;
+
+pub use agents::{Agents, Amount, Capacity};
+pub use quorum::{Quorum, UNREADABLE_SECRETS_ADVICE};
+pub use upkeep::{Backup, Certificates, Migration, StateSize};
+pub use verdict::{Alarm, Check, Problem, Status, Verdict};
+pub use work::{RECENT_MS, Work, is_troubled, lacks_instances};
+
+/// What is known about a cluster at one time. A check whose facts are absent is left out.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The time in milliseconds since 1970.
+    pub now_ms: i64,
+    pub quorum: Quorum,
+    pub agents: Option<Agents>,
+    pub capacity: Option<Capacity>,
+    pub work: Option<Work>,
+    pub backup: Option<Backup>,
+    pub migration: Migration,
+    pub state: Option<StateSize>,
+    pub certificates: Option<Certificates>,
+}
+
+/// Judges the facts.
+pub fn evaluate(facts: &Facts) -> Verdict {
+    let (now_ms, agents) = (facts.now_ms, facts.agents.as_ref());
+    let checks = [
+        Some(facts.quorum.check()),
+        agents.map(Agents::check),
+        facts.capacity.as_ref().map(Capacity::check),
+        agents.and_then(Agents::check_of_hidden_volumes),
+        facts.work.as_ref().map(|it| it.check(now_ms)),
+        facts.backup.as_ref().map(|it| it.check(now_ms)),
+        facts.migration.check(),
+        facts.state.as_ref().map(StateSize::check),
+        facts.certificates.as_ref().map(Certificates::check),
+    ];
+    Verdict::of(checks.into_iter().flatten().collect())
+}

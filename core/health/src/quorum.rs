@@ -1,0 +1,148 @@
+//! The check of the masters.
+
+use std::collections::BTreeMap;
+
+use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+
+use crate::Status::{Critical, Ok, Unknown, Warning};
+use crate::{Check, Problem};
+
+/// What to do about secrets whose key is missing.
+pub const UNREADABLE_SECRETS_ADVICE: &str = "if --unlock-key-file has changed, give the masters \
+    the old key in --previous-unlock-key-file; otherwise set these secrets again";
+
+/// A voter that has not answered the leader for this long counts as down.
+const SILENCE_MAX_MS: u64 = 5_000;
+
+/// What one member knows about itself and the others.
+#[derive(Clone, Debug, Default)]
+pub struct Quorum {
+    pub own: QuorumStatusResponse,
+    /// Whether the member knows of no leader that has a majority.
+    pub is_leaderless: bool,
+    /// The members whose state differs, each with a description.
+    pub differing: BTreeMap<u64, String>,
+    /// The member's `--leader-max-fsync`, or 0 for no limit.
+    pub fsync_max_ms: u64,
+    /// Why the member has recently found its stored snapshot damaged.
+    pub snapshot_damage: Option<String>,
+}
+
+impl Quorum {
+    pub(crate) fn check(&self) -> Check {
+        let (own, id) = (&self.own, self.own_id());
+        let not_ready = own.not_ready.as_deref().filter(|it| !it.is_empty());
+        let mut check = match own.serving {
+            true => self.check_as_leader(),
+            false => Check::new("quorum", Unknown, ""),
+        };
+        match not_ready {
+            Some(reason) if self.is_leaderless => {
+                let message = format!(
+                    "no leader found: member {id} reports '{reason}'; running tasks continue, but \
+                     nothing new starts (see `caprock quorum status`)"
+                );
+                check.report(Problem::new("no_leader", Critical, message));
+            }
+            Some(reason) => {
+                let message = format!("member {id} is not ready: {reason}");
+                check.report(Problem::new("member_not_ready", Warning, message).about(id));
+            }
+            None if own.serving => {}
+            None => check.mention(&format!(
+                "member {id} follows, so it knows only its own state"
+            )),
+        }
+        self.check_storage(&mut check);
+        check
+    }
+
+    fn own_id(&self) -> u64 {
+        self.own.member.as_ref().map_or(0, |it| it.member_id)
+    }
+
+    fn answers(&self, member: &Member) -> bool {
+        let silence = member.last_contact_ms;
+        member.member_id == self.own_id() || silence.is_some_and(|ms| ms <= SILENCE_MAX_MS)
+    }
+
+    fn check_as_leader(&self) -> Check {
+        let members = &self.own.members;
+        let voters = members.iter().filter(|member| member.voter);
+        let count = voters.clone().count();
+        let up = voters.filter(|it| self.answers(it) && replication(it).0 != "stalled");
+        let up = up.count();
+        let tolerance = self.own.failure_tolerance.unwrap_or(0);
+        let detail = format!(
+            "{up} of {count} voters up, member {} leads, failure tolerance {tolerance}",
+            self.own_id()
+        );
+        let mut check = Check::new("quorum", Ok, detail);
+        for member in members {
+            self.check_member(member, tolerance, &mut check);
+        }
+        // One or two voters never tolerate a failure. A voter that lags for a moment is no problem.
+        if tolerance == 0 && count > 2 {
+            let status = if up < count { Warning } else { Ok };
+            let message = "the cluster stops if one more master fails";
+            check.add(Problem::new("no_failure_tolerance", status, message));
+        }
+        for (id, finding) in &self.differing {
+            check.mention(&format!("the state of member {id} differs"));
+            let problem = Problem::new("state_differs", Critical, finding);
+            check.add(problem.about(*id).with_alarm());
+        }
+        if let count @ 1.. = self.own.unreadable_secrets {
+            let message =
+                format!("secrets that cannot be decrypted: {count}; {UNREADABLE_SECRETS_ADVICE}");
+            let problem = Problem::new("secrets_unreadable", Warning, message);
+            check.report(problem.times(count as usize).with_urgent_alarm(true));
+        }
+        check
+    }
+
+    fn check_member(&self, member: &Member, tolerance: u32, check: &mut Check) {
+        let id = member.member_id;
+        if member.voter && !self.answers(member) {
+            let mut message = format!("member {id} ({}) is down", member.address);
+            if tolerance == 0 {
+                message += ", and one more failure would lose the quorum";
+            }
+            let problem = Problem::new("member_down", Warning, message);
+            check.report(problem.about(id).with_urgent_alarm(tolerance == 0));
+        }
+        let (state, description) = replication(member);
+        let (kind, status) = match state {
+            "catching_up" | "snapshot" => ("member_behind", Ok),
+            "stalled" => ("member_stalled", Warning),
+            // A learner is not covered by `member_down`.
+            "unreachable" if !member.voter => ("member_stalled", Warning),
+            _ => return,
+        };
+        let problem = Problem::new(kind, status, format!("member {id} {description}"));
+        check.report(problem.about(id).with_alarm());
+    }
+
+    fn check_storage(&self, check: &mut Check) {
+        let (id, fsync_ms) = (self.own_id(), self.own.fsync_p99_ms());
+        if self.fsync_max_ms > 0 && fsync_ms > self.fsync_max_ms {
+            let role = if self.own.serving { "leader" } else { "member" };
+            let message = format!("the disk of {role} {id} is slow: fsync takes {fsync_ms} ms");
+            check.report(Problem::new("slow_disk", Warning, message).with_alarm());
+        }
+        if let Some(error) = &self.snapshot_damage {
+            let message = format!(
+                "the stored snapshot of member {id} was damaged, so it writes a new one from \
+                 memory; check its disk: {error}"
+            );
+            let problem = Problem::new("snapshot_damaged", Warning, message);
+            check.report(problem.with_urgent_alarm(true));
+        }
+    }
+}
+
+/// Returns the state of the replication to a member, and its description.
+fn replication(member: &Member) -> (&str, &str) {
+    let report = member.replication.as_ref();
+    report.map_or(("", ""), |it| (&it.state, &it.description))
+}

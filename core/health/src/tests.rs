@@ -1,0 +1,262 @@
+//! Each test changes the facts of a healthy cluster.
+
+use caprock_jobs::JobId;
+use caprock_jobs::view::{Counts, State, Summary};
+use caprock_model::Millis;
+use caprock_proto::caprock::admin::{Member, QuorumStatusResponse, Replication};
+use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
+
+use super::Status::{Critical, Ok, Unknown, Warning};
+use super::*;
+
+const NOW_MS: i64 = 10 * RECENT_MS;
+
+fn healthy() -> Facts {
+    let member = |member_id| Member {
+        member_id,
+        voter: true,
+        last_contact_ms: Some(5_000),
+        ..Member::default()
+    };
+    let own = QuorumStatusResponse {
+        member: Some(member(1)),
+        members: (1..=3).map(member).collect(),
+        serving: true,
+        failure_tolerance: Some(1),
+        ..QuorumStatusResponse::default()
+    };
+    Facts {
+        now_ms: NOW_MS,
+        quorum: Quorum {
+            own,
+            ..Quorum::default()
+        },
+        agents: Some(Agents {
+            states: [("active", 2)].into(),
+            ..Agents::default()
+        }),
+        backup: Some(Backup::default()),
+        ..Facts::default()
+    }
+}
+
+fn verdict(change: impl FnOnce(&mut Facts)) -> Verdict {
+    let mut facts = healthy();
+    change(&mut facts);
+    evaluate(&facts)
+}
+
+/// Returns the status, and the kinds of the problems with a `!` after those that raise an alarm.
+fn judge(change: impl FnOnce(&mut Facts)) -> (Status, String) {
+    let verdict = verdict(change);
+    let mark = |it: &Problem| format!("{}{}", it.kind, it.alarm.as_ref().map_or("", |_| "!"));
+    let kinds = Vec::from_iter(verdict.problems().map(mark));
+    (verdict.status, kinds.join(" "))
+}
+
+#[track_caller]
+fn expect(status: Status, kinds: &str, change: impl FnOnce(&mut Facts)) {
+    assert_eq!(judge(change), (status, kinds.to_owned()));
+}
+
+fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
+    Summary {
+        id: JobId(1),
+        name: "web".to_owned(),
+        kind: kind.to_owned(),
+        state,
+        user: "nobody".to_owned(),
+        team: None,
+        priority: 0,
+        submitted_at: Millis(0),
+        ended_at: Some(Millis(NOW_MS - age_ms)),
+        tasks: Counts {
+            waiting,
+            ..Counts::default()
+        },
+        reason: String::new(),
+        next_start: None,
+        started_by: None,
+        labels: [].into(),
+    }
+}
+
+fn with_jobs(jobs: Vec<Summary>, is_filtered: bool) -> impl FnOnce(&mut Facts) {
+    move |it| {
+        it.work = Some(Work {
+            jobs: Some(jobs),
+            is_filtered,
+            ..Work::default()
+        });
+    }
+}
+
+#[test]
+fn members_that_are_down_or_stalled_are_warnings_and_catching_up_is_not() {
+    expect(Ok, "", |_| {});
+    expect(Warning, "member_down! no_failure_tolerance", |it| {
+        it.quorum.own.members[1].last_contact_ms = Some(5_001);
+        it.quorum.own.failure_tolerance = Some(0);
+    });
+    for (state, status, kinds) in [
+        ("snapshot", Ok, "member_behind!"),
+        ("stalled", Warning, "member_stalled!"),
+    ] {
+        expect(status, kinds, |it| {
+            it.quorum.own.members[1].replication = Some(Replication {
+                state: state.to_owned(),
+                ..Replication::default()
+            });
+        });
+    }
+    expect(Critical, "state_differs!", |it| {
+        it.quorum.differing.insert(2, String::new());
+    });
+}
+
+#[test]
+fn single_master_is_healthy_without_failure_tolerance() {
+    expect(Ok, "", |it| {
+        it.quorum.own.members.truncate(1);
+        it.quorum.own.failure_tolerance = Some(0);
+    });
+}
+
+#[test]
+fn follower_never_calls_the_cluster_healthy() {
+    for (reason, is_leaderless, status, kinds) in [
+        ("", false, Unknown, ""),
+        ("behind", false, Warning, "member_not_ready"),
+        ("alone", true, Critical, "no_leader"),
+    ] {
+        expect(status, kinds, |it| {
+            it.quorum.own.serving = false;
+            it.quorum.own.not_ready = Some(reason.to_owned());
+            it.quorum.is_leaderless = is_leaderless;
+        });
+    }
+}
+
+#[test]
+fn missing_agents_are_a_warning_and_a_mass_loss_is_critical() {
+    for (state, mass_loss, status, kinds) in [
+        ("draining", None, Ok, "agents_draining"),
+        ("unreachable", None, Warning, "agents_unreachable"),
+        (
+            "disconnected",
+            Some(6),
+            Critical,
+            "agents_disconnected agents_missing",
+        ),
+    ] {
+        expect(status, kinds, |it| {
+            let agents = it.agents.as_mut().unwrap();
+            agents.states.insert(state, 6);
+            agents.mass_loss = mass_loss;
+        });
+    }
+    expect(Warning, "no_active_agent", |it| {
+        it.agents = Some(Agents::default())
+    });
+}
+
+#[test]
+fn only_recent_failures_and_services_that_wait_are_reported() {
+    for (job, status, kinds) in [
+        (
+            job("batch", State::Failed, 0, RECENT_MS),
+            Warning,
+            "job_failed",
+        ),
+        (job("batch", State::Failed, 0, RECENT_MS + 1), Ok, ""),
+        (job("batch", State::Queued, 1, 0), Ok, ""),
+        (
+            job("service", State::Running, 1, 0),
+            Warning,
+            "service_degraded",
+        ),
+    ] {
+        expect(status, kinds, with_jobs(vec![job], false));
+    }
+}
+
+#[test]
+fn many_failed_jobs_are_all_counted_but_not_all_listed() {
+    let verdict = verdict(with_jobs(
+        vec![job("batch", State::Failed, 0, 0); 100],
+        false,
+    ));
+    assert_eq!(verdict.problems().count(), 6);
+    assert_eq!(verdict.problems().map(|it| it.count).sum::<usize>(), 100);
+}
+
+#[test]
+fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_has_a_problem() {
+    let statuses = |jobs| {
+        let verdict = verdict(with_jobs(jobs, true));
+        let check = verdict.checks.iter().find(|it| it.name == "jobs");
+        (verdict.status, check.unwrap().status)
+    };
+    assert_eq!(statuses(vec![]), (Ok, Unknown));
+    let failed = job("batch", State::Failed, 0, 0);
+    assert_eq!(statuses(vec![failed]), (Warning, Warning));
+}
+
+#[test]
+fn backup_is_overdue_after_two_intervals() {
+    for (age_ms, uptime_ms, status, kinds) in [
+        (200, 999, Ok, ""),
+        (201, 200, Warning, "snapshots_overdue"),
+        (201, 201, Warning, "snapshots_overdue!"),
+    ] {
+        expect(status, kinds, |it| {
+            it.backup = Some(Backup {
+                member: 1,
+                interval_ms: 100,
+                last_ms: NOW_MS - age_ms,
+                uptime_ms,
+            });
+        });
+    }
+}
+
+#[test]
+fn state_warns_from_half_of_the_quota_and_its_alarms_name_no_owner() {
+    for (used, status, kinds) in [
+        (49, Ok, ""),
+        (50, Warning, "state_half_full!"),
+        (89, Warning, "state_half_full!"),
+        (90, Critical, "state_full! state_half_full!"),
+    ] {
+        let fill = |it: &mut Facts| {
+            it.state = Some(StateSize {
+                used,
+                quota: 100,
+                owners: vec![("shop".to_owned(), used)],
+            });
+        };
+        expect(status, kinds, fill);
+        assert!(
+            verdict(fill)
+                .problems()
+                .all(|it| !it.message.contains("shop"))
+        );
+    }
+}
+
+#[test]
+fn only_a_certificate_without_a_successor_is_overdue() {
+    let record = |issued_ms| CertificateRecord {
+        role: IdentityRole::Agent.into(),
+        id: "a".to_owned(),
+        issued_ms,
+        ends_ms: issued_ms + 100,
+        ..CertificateRecord::default()
+    };
+    let status = |all: &[_], now_ms| Certificates::of(all, now_ms).check().status;
+    assert_eq!(status(&[record(0)], 60), Ok);
+    assert_eq!(status(&[record(0)], 80), Warning);
+    assert_eq!(status(&[record(50), record(0)], 80), Ok);
+    let detail = Certificates::of(&[record(0)], 0).check().detail;
+    assert!(detail.ends_with("1970-01-01 00:00:00 UTC"), "{detail}");
+}

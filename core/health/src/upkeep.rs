@@ -1,0 +1,200 @@
+//! The checks of backups, the migration from Mesos, the size of the state and certificates.
+
+use std::collections::BTreeMap;
+
+use caprock_model::sizes;
+use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
+use chrono::DateTime;
+
+use crate::Status::{Critical, Off, Ok, Warning};
+use crate::{Check, Problem};
+
+/// The number of owners that the check of the state names.
+const OWNERS_NAMED: usize = 3;
+
+fn utc(ms: i64) -> String {
+    let time = DateTime::from_timestamp(ms.div_euclid(1000), 0);
+    time.map_or_else(|| format!("{ms} ms after 1970"), |time| time.to_string())
+}
+
+/// The scheduled snapshots of one member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backup {
+    pub member: u64,
+    /// 0 if no snapshots are scheduled.
+    pub interval_ms: i64,
+    /// 0 if none has been written.
+    pub last_ms: i64,
+    pub uptime_ms: i64,
+}
+
+impl Backup {
+    pub(crate) fn check(&self, now_ms: i64) -> Check {
+        let detail = match (self.interval_ms, self.last_ms) {
+            (0, _) => {
+                let detail = "no backup is configured: set --snapshot-dir on the masters";
+                return Check::new("backup", Off, detail);
+            }
+            (_, 0) => "no scheduled snapshot has been written".to_owned(),
+            (_, last_ms) => format!("last scheduled snapshot {}", utc(last_ms)),
+        };
+        let mut check = Check::new("backup", Ok, detail);
+        let limit_ms = self.interval_ms.saturating_mul(2);
+        if now_ms - self.last_ms > limit_ms {
+            let member = self.member;
+            let message = format!("member {member} has written no snapshot for two intervals");
+            let problem = Problem::new("snapshots_overdue", Warning, message);
+            // A member that has just started is about to write one, which is not worth an event.
+            check.add(match self.uptime_ms > limit_ms {
+                true => problem.with_alarm(),
+                false => problem,
+            });
+        }
+        check
+    }
+}
+
+/// What remains to be done of a migration from Mesos.
+#[derive(Clone, Debug, Default)]
+pub struct Migration {
+    pub awaits_import: bool,
+    /// The addresses of the Mesos masters that still run.
+    pub old_masters: Vec<String>,
+    /// Whether the first of them has taken over.
+    pub old_master_leads: bool,
+}
+
+impl Migration {
+    pub(crate) fn check(&self) -> Option<Check> {
+        let problem = match self.old_masters.first() {
+            Some(first) if self.old_master_leads => {
+                let message = format!(
+                    "the old Mesos master {first} has taken over in ZooKeeper; stop and disable it"
+                );
+                Problem::new("mesos_master_leads", Critical, message).with_alarm()
+            }
+            Some(_) => {
+                let all = self.old_masters.join(", ");
+                let message = format!("old Mesos masters run at {all}; stop and disable them");
+                Problem::new("mesos_masters_running", Warning, message).with_alarm()
+            }
+            None if self.awaits_import => {
+                let message =
+                    "no Mesos agent is accepted until `caprock migrate import` has completed";
+                Problem::new("import_pending", Warning, message)
+            }
+            None => return None,
+        };
+        let detail = format!("{} (see `caprock migrate status`)", problem.message);
+        let mut check = Check::new("migration", Ok, detail);
+        check.add(problem);
+        Some(check)
+    }
+}
+
+/// The size of the replicated state, in bytes.
+#[derive(Clone, Debug, Default)]
+pub struct StateSize {
+    pub used: usize,
+    /// 0 if the leader's release has none.
+    pub quota: usize,
+    /// The owners that the caller may see, the largest first.
+    pub owners: Vec<(String, usize)>,
+}
+
+impl StateSize {
+    pub(crate) fn check(&self) -> Check {
+        let (used, quota) = (self.used, self.quota);
+        if quota == 0 {
+            return Check::new("state", Ok, "the leader's release has no quota");
+        }
+        let [used_mb, quota_mb] = [used, quota].map(|bytes| bytes as f64 / f64::from(1 << 20));
+        let percent = |bytes: usize| 100.0 * bytes as f64 / quota as f64;
+        let all = percent(used);
+        let detail = format!("{used_mb:.1} MB, {all:.0}% of the quota of {quota_mb:.1} MB");
+        let mut check = Check::new("state", Ok, detail);
+        let largest = self.owners.iter().take(OWNERS_NAMED);
+        let largest = largest
+            .filter(|(_, bytes)| percent(*bytes) >= 1.0)
+            .map(|(name, bytes)| format!("{} {:.0}%", name.escape_debug(), percent(*bytes)));
+        let largest = Vec::from_iter(largest).join(", ");
+        if !largest.is_empty() {
+            check.mention(&format!("largest owners: {largest}"));
+        }
+        // A full state has both problems, because the end of an alarm is reported as a recovery.
+        // Their messages name no owner, because every user may read alarms.
+        let advice = "see 'caprock clients', and kill tasks, cancel jobs or raise the quota";
+        if sizes::is_nearly_full(used, quota) {
+            check.mention(
+                "new work of large owners may be refused: kill tasks, cancel jobs or raise \
+                 --max-state-size",
+            );
+            let message = format!(
+                "the cluster's state has reached 90% of its quota of {quota} bytes \
+                 (--max-state-size), so new work of its largest owners may be refused: {advice}"
+            );
+            check.add(Problem::new("state_full", Critical, message).with_alarm());
+        }
+        if used >= quota / 2 {
+            let message = format!(
+                "the cluster's state has reached half of its quota of {quota} bytes \
+                 (--max-state-size): {advice}"
+            );
+            check.add(Problem::new("state_half_full", Warning, message).with_alarm());
+        }
+        check
+    }
+}
+
+/// A summary of the newest certificate of each process. Operators renew theirs by logging in.
+#[derive(Clone, Debug, Default)]
+pub struct Certificates {
+    pub in_use: usize,
+    /// The number of failed renewals. Processes renew at half of the lifetime, so a renewal has
+    /// failed if less than a quarter is left.
+    pub overdue: usize,
+    first_overdue: Option<String>,
+    first_end_ms: Option<i64>,
+}
+
+impl Certificates {
+    /// Summarizes all certificates that the cluster has issued.
+    pub fn of<'a>(all: impl IntoIterator<Item = &'a CertificateRecord>, now_ms: i64) -> Self {
+        let mut newest: BTreeMap<(i32, &str), &CertificateRecord> = BTreeMap::new();
+        for record in all {
+            if record.revoked_ms.is_none() && record.role() != IdentityRole::Operator {
+                let kept = newest.entry((record.role, &record.id)).or_insert(record);
+                if record.ends_ms > kept.ends_ms {
+                    *kept = record;
+                }
+            }
+        }
+        let overdue = newest.values();
+        let overdue = overdue.filter(|it| (it.ends_ms - now_ms) * 4 < it.ends_ms - it.issued_ms);
+        let first = overdue.clone().min_by_key(|it| it.ends_ms);
+        Self {
+            in_use: newest.len(),
+            overdue: overdue.count(),
+            first_overdue: first
+                .map(|it| format!("{}/{}", it.role().as_str_name().to_lowercase(), it.id)),
+            first_end_ms: newest.values().map(|it| it.ends_ms).min(),
+        }
+    }
+
+    pub(crate) fn check(&self) -> Check {
+        let (in_use, overdue) = (self.in_use, self.overdue);
+        let detail = match self.first_end_ms.map(utc) {
+            Some(first) => {
+                format!("{in_use} in use, {overdue} overdue for renewal, the first expires {first}")
+            }
+            None => "none issued".to_owned(),
+        };
+        let mut check = Check::new("certificates", Ok, detail);
+        if let Some(first) = &self.first_overdue {
+            let message = format!("certificates overdue for renewal: {overdue}, first {first}");
+            let problem = Problem::new("certificates_overdue", Warning, message);
+            check.add(problem.times(overdue).with_alarm());
+        }
+        check
+    }
+}

@@ -1,0 +1,119 @@
+//! The check of jobs, tasks and frameworks.
+
+use caprock_jobs::view::{State, Summary};
+use caprock_model::team;
+
+use crate::Status::{Critical, Ok, Unknown, Warning};
+use crate::verdict::counted;
+use crate::{Check, Problem};
+
+/// How long a failure is reported.
+pub const RECENT_MS: i64 = 60 * 60 * 1000;
+/// This many jobs with the same problem are named, and the rest are counted.
+const NAMED_MAX: usize = 5;
+
+/// The work that the caller may see.
+#[derive(Clone, Debug, Default)]
+pub struct Work {
+    /// The jobs, oldest first. They are absent if the job runner did not respond.
+    pub jobs: Option<Vec<Summary>>,
+    /// Whether other jobs may exist.
+    pub is_filtered: bool,
+    /// The member whose job runner has crashed and is disabled.
+    pub runner_down: Option<u64>,
+    /// The number of tasks that failed or were lost within [`RECENT_MS`].
+    pub failed_tasks: usize,
+    pub disconnected_frameworks: usize,
+}
+
+/// Returns whether a job is a service of which some instances are waiting.
+pub fn lacks_instances(job: &Summary) -> bool {
+    let is_active = matches!(job.state, State::Running | State::Queued);
+    is_active && job.kind == "service" && job.tasks.waiting > 0
+}
+
+fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
+    job.state == State::Failed && job.ended_at.is_some_and(|at| at.0 >= now_ms - RECENT_MS)
+}
+
+/// Returns whether a job makes the verdict a warning.
+pub fn is_troubled(job: &Summary, now_ms: i64) -> bool {
+    lacks_instances(job) || has_just_failed(job, now_ms)
+}
+
+fn name_of(job: &Summary) -> String {
+    team::qualify(&job.name, job.team.as_deref())
+}
+
+impl Work {
+    pub(crate) fn check(&self, now_ms: i64) -> Check {
+        let mut check = match &self.jobs {
+            Some(jobs) => self.check_jobs(jobs, now_ms),
+            None => Check::new("jobs", Unknown, "the job runner does not respond"),
+        };
+        if let Some(member) = self.runner_down {
+            let message = format!("the job runner has crashed: see the log of member {member}");
+            check.report(Problem::new("job_runner_down", Critical, message).with_alarm());
+        }
+        // Schedulers retry their tasks and reconnect by themselves, so these are only remarks.
+        if let count @ 1.. = self.failed_tasks {
+            let tasks = counted(count, "task", "tasks");
+            let message = format!("{tasks} failed in the last hour");
+            check.add(Problem::new("tasks_failed", Ok, message).times(count));
+        }
+        if let count @ 1.. = self.disconnected_frameworks {
+            let frameworks = counted(count, "framework is", "frameworks are");
+            let message = format!("{frameworks} disconnected");
+            check.report(Problem::new("frameworks_disconnected", Ok, message).times(count));
+        }
+        check
+    }
+
+    fn check_jobs(&self, jobs: &[Summary], now_ms: i64) -> Check {
+        let count = |state| jobs.iter().filter(|job| job.state == state).count();
+        let newest = || jobs.iter().rev();
+        let failed = Vec::from_iter(newest().filter(|job| has_just_failed(job, now_ms)));
+        let degraded = Vec::from_iter(newest().filter(|job| lacks_instances(job)));
+        let (status, scope) = match self.is_filtered {
+            true => (Unknown, "only the jobs that you may see: "),
+            false => (Ok, ""),
+        };
+        let detail = format!(
+            "{scope}{} running, {} queued, {} failed in the last hour",
+            count(State::Running),
+            count(State::Queued),
+            failed.len()
+        );
+        let mut check = Check::new("jobs", status, detail);
+        check.is_partial = self.is_filtered;
+        if !degraded.is_empty() {
+            let names = Vec::from_iter(degraded.iter().rev().map(|job| name_of(job))).join(", ");
+            check.mention(&format!("services with missing instances: {names}"));
+        }
+        for (kind, jobs, noun, [one, several]) in [
+            (
+                "service_degraded",
+                degraded,
+                "service",
+                ["is missing instances", "are missing instances"],
+            ),
+            ("job_failed", failed, "job", ["has failed", "have failed"]),
+        ] {
+            for job in jobs.iter().take(NAMED_MAX) {
+                let mut message = format!("{noun} {} {one}", name_of(job));
+                if !job.reason.is_empty() {
+                    message += &format!(": {}", job.reason);
+                }
+                check.add(Problem::new(kind, Warning, message).about(job.id.0));
+            }
+            if let rest @ 1.. = jobs.len().saturating_sub(NAMED_MAX) {
+                let (one, several) = (
+                    format!("more {noun} {one}"),
+                    format!("more {noun}s {several}"),
+                );
+                check.add(Problem::new(kind, Warning, counted(rest, &one, &several)).times(rest));
+            }
+        }
+        check
+    }
+}
