@@ -26,8 +26,8 @@ export function launch() {
 }
 
 /**
- * Opens a page with its own storage.
- * @param {import("playwright-core").Browser} browser
+ * Opens a page with its own storage, or one that shares the storage and connections of a context.
+ * @param {import("playwright-core").Browser | import("playwright-core").BrowserContext} browser
  * @param {string} url
  * @param {string[]} problems receives exceptions and violations of the Content-Security-Policy
  */

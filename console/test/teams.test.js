@@ -148,6 +148,9 @@ test("two teams share a cluster", async (context) => {
     for (const page of [ann, sam]) {
       await see(page, /No problem was found in this view.*outside the team shop.*is unknown/);
     }
+    const { status, text } = await read(sam, "status");
+    assert.equal(status, 200);
+    assert.doesNotMatch(text, /blog|huge/);
   });
 
   await step("a team's administrator adds, changes and removes a member", async () => {

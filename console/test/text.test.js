@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PALETTE, PLAIN, Screen } from "../web/lib/ansi.js";
+import { parseJson, toJson } from "../web/lib/json.js";
 import { toYaml } from "../web/lib/yaml.js";
 
 /** @param {Screen} screen */
@@ -64,4 +65,10 @@ volumes:
 service: {}
 `;
   assert.equal(toYaml(job), expected);
+});
+
+test("named ports keep their order, even if a name is a number", () => {
+  const text = '{"env":{"A":"\\"named_ports\\":{\\"1\\":2}"},"named_ports":{"web":"auto","80":80}}';
+  assert.equal(toJson(parseJson(text)), text);
+  assert.match(toYaml(parseJson(text)), /named_ports:\n {2}web: auto\n {2}"80": 80\n/);
 });

@@ -93,13 +93,19 @@ interface Allowed {
   deactivate: boolean;
   reactivate: boolean;
   read_logs: boolean;
+  set_secrets?: boolean;
   /** A user as which jobs may run. */
   submit_as: string | null;
 }
 interface Quorum {
   cluster: string | null;
   may?: Allowed;
-  teams?: { name: string; submit_as: string | null; manage_members: boolean }[];
+  teams?: {
+    name: string;
+    submit_as: string | null;
+    manage_members: boolean;
+    set_secrets?: boolean;
+  }[];
   member: number;
   leader: number | null;
   term: number;
@@ -109,19 +115,31 @@ interface Quorum {
   members: Member[];
 }
 
+interface Problem {
+  kind: string;
+  status: string;
+  message: string;
+  subject?: number;
+}
+interface Check {
+  name: string;
+  status: string;
+  problems: Problem[];
+  is_partial?: boolean;
+}
+interface Verdict {
+  status: string;
+  checks: Check[];
+}
+
 interface Overview {
-  is_filtered?: boolean;
   agents: Counts;
   frameworks: Counts;
   tasks: Counts;
-  jobs: { states: Counts; troubled: Job[]; troubled_count: number } | null;
+  jobs: { states: Counts } | null;
   total: Amounts;
   allocated: Amounts;
   sample: { busy_agents: number; agents: { id: string; allocated: Amounts }[] };
-  recent_task_failures: number;
-  missing_agents: number | null;
-  overdue_certificates: number | null;
-  backup: { last_ms: number | null; interval_ms: number | null };
 }
 
 interface Agent {
@@ -288,12 +306,21 @@ interface JobDetail extends Job {
     schedule?: string;
     time_zone?: string;
     every_agent?: boolean;
-    service?: { stop_first?: boolean };
+    service?: { stop_first?: boolean; routes?: ServiceRoute[] };
     volumes?: { name?: string }[];
   };
   rollout?: { state: string; ready: number; desired: number };
   history?: JobVersion[];
   schedule?: { paused: boolean; next_starts: number[] };
+}
+interface ServiceRoute {
+  host?: string;
+  path?: string;
+  strip_path?: boolean;
+  tcp?: number;
+  port?: string;
+  protocol?: string;
+  insecure_skip_verify?: boolean;
 }
 interface Run {
   index: number;
@@ -304,6 +331,8 @@ interface Run {
   ports?: number[];
   started_at?: number;
   healthy?: boolean;
+  ready?: boolean;
+  unready_message?: string;
   failures: number;
   next_try?: number;
   message?: string;

@@ -14,6 +14,7 @@ const TONES = [
       "active",
       "connected",
       "healthy",
+      "ready",
       "leader",
       "complete",
       "current",
@@ -23,7 +24,7 @@ const TONES = [
   ],
   ["info", ["starting", "progressing", "canary", "scheduled", "draining", "stopping", "killing"]],
   ["warning", ["degraded", "unhealthy", "queued", "waiting", "blocked", "paused", "disconnected"]],
-  ["warning", ["deactivated", "at limit", "candidate", "rolled back"]],
+  ["warning", ["deactivated", "at limit", "candidate", "rolled back", "not ready"]],
   ["error", ["failed", "lost", "unreachable"]],
   ["done", ["succeeded", "finished"]],
 ];

@@ -52,7 +52,7 @@ export function eventTable(filter) {
     const kinds = incomplete.map(({ kind }) => kind).join(", ");
     return [
       events.length > 0
-        ? table(COLUMNS, events.toReversed())
+        ? h("div.events", null, table(COLUMNS, events.toReversed()))
         : empty("No events", "Nothing that matches has been recorded."),
       h(
         "footer.pager",

@@ -19,7 +19,9 @@ function reasons({ refused, suppressed, connected }) {
       "p",
       null,
       `${text} `,
-      muted(`(${plural(agents, "agent")}, such as ${examples.join(", ")})`),
+      muted(
+        `(${plural(agents, "agent")}${examples.length > 0 ? `, such as ${examples.join(", ")}` : ""})`,
+      ),
       advice && h("small", null, advice),
     ),
   );

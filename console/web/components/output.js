@@ -51,6 +51,31 @@ export function screenText(screen, search = "", truncation = "") {
   return view;
 }
 
-/** A box that stays scrolled to its end, unless the reader has scrolled up. @param {string} label @param {Child} text */
-export const following = (label, text) =>
-  h("div.output.following", { key: label, tabindex: 0, role: "log", "aria-label": label }, text);
+/** @param {VNode | string} node @returns {string} */
+const textIn = (node) => (typeof node === "string" ? node : node.children.map(textIn).join(""));
+
+/** What the box shows. A page has only one. @type {{label: string, view: VNode} | undefined} */
+let shown;
+
+/** Whether a new view would change selected text, because old lines were dropped or rewritten. @param {VNode} view */
+function disturbsSelection(view) {
+  const [selection, text] = [getSelection(), document.querySelector(".following pre")];
+  if (!text || !selection || selection.isCollapsed || !text.contains(selection.anchorNode)) {
+    return false;
+  }
+  const upToEnd = selection.getRangeAt(0).cloneRange();
+  upToEnd.setStart(text, 0);
+  if (!text.contains(upToEnd.endContainer)) upToEnd.setEnd(text, text.childNodes.length);
+  return !textIn(view).startsWith(upToEnd.toString());
+}
+
+/** A box that stays scrolled to its end, unless the reader has scrolled up. @param {string} label @param {VNode} view */
+export function following(label, view) {
+  const isPaused = shown?.label === label && shown.view !== view && disturbsSelection(view);
+  if (!shown || !isPaused) shown = { label, view };
+  const props = { key: label, tabindex: 0, role: "log", "aria-label": label };
+  return [
+    h("div.output.following", props, shown.view),
+    isPaused && h("footer.pager", null, muted("The log is paused while text is selected.")),
+  ];
+}

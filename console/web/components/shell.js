@@ -103,7 +103,7 @@ function sidebar(current, quorum) {
       "footer",
       null,
       h("button", { onclick: toggleTheme }, icon("theme"), "Switch theme"),
-      h("button", { onclick: showShortcuts }, icon("keyboard"), "Shortcuts"),
+      h("button.needs-keyboard", { onclick: showShortcuts }, icon("keyboard"), "Shortcuts"),
       quorum && h("small", null, `Version ${quorum.version}`),
     ),
   );

@@ -3,6 +3,7 @@
 // The session is a bearer token and not a cookie: browsers send cookies to every port of a host,
 // including those of tasks, and along with requests that other sites cause.
 
+import { parseJson, toJson } from "./json.js";
 import { stored } from "./storage.js";
 
 // All modules are served as one script, console/assets/main.js.
@@ -36,6 +37,7 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
  * @property {string} [body]
  * @property {Record<string, string>} [headers]
  * @property {AbortSignal} [signal]
+ * @property {RequestCredentials} [credentials]
  * @property {number} [timeoutMs] covers the body of the response too
  * @property {number} [tolerate] a status that is not an error
  */
@@ -64,7 +66,7 @@ export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, 
   // The error pages of reverse proxies are HTML.
   const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
   const text = isText ? (await response.text()).trim() : "";
-  if (response.status === 404 && path.startsWith("console/") && /^(404 |$)/.test(text)) {
+  if (response.status === 404 && /^(console\/|status)/.test(path) && /^(404 |$)/.test(text)) {
     throw new ApiError(
       404,
       "This needs a newer version on the masters. Try again after the upgrade.",
@@ -81,7 +83,7 @@ export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, 
  * @returns {Promise<T>}
  */
 export async function getJson(path, options) {
-  const value = await (await request(path, options)).json();
+  const value = parseJson(await (await request(path, options)).text());
   if (typeof value.now_ms === "number") clockOffsetMs = value.now_ms - Date.now();
   return value;
 }
@@ -91,14 +93,16 @@ export async function getJson(path, options) {
  * @template T
  * @param {string} method
  * @param {string} path
- * @param {unknown} [body]
+ * @param {unknown} [body] a string is sent as it is, and everything else as JSON
  * @returns {Promise<T>}
  */
 export async function send(method, path, body = {}) {
   const key = [...crypto.getRandomValues(new Uint32Array(4))].map((n) => n.toString(16)).join("-");
-  const headers = { "Content-Type": "application/json", "Caprock-Idempotency-Key": key };
-  const response = await request(path, { method, headers, body: JSON.stringify(body) });
-  return JSON.parse((await response.text()) || "null");
+  const isRaw = typeof body === "string";
+  const type = isRaw ? "application/octet-stream" : "application/json";
+  const headers = { "Content-Type": type, "Caprock-Idempotency-Key": key };
+  const response = await request(path, { method, headers, body: isRaw ? body : toJson(body) });
+  return parseJson((await response.text()) || "null");
 }
 
 /** Sends a call of the operator API. @param {string} type @param {object} fields */

@@ -43,11 +43,19 @@ export function patch(parent, content) {
     const old = parent.childNodes[index];
     const node = old && fits(old, child) ? old : create(parent, child);
     if (typeof child !== "string") update(/** @type {HTMLElement} */ (node), child);
-    else if (node.nodeValue !== child) node.nodeValue = child;
+    else if (node.nodeValue !== child) setText(/** @type {Text} */ (node), child);
     if (!old) parent.append(node);
     else if (node !== old) old.replaceWith(node);
   }
   while (parent.childNodes.length > children.length) parent.lastChild?.remove();
+}
+
+/** Replaces only the end that differs, which keeps a selection before it. @param {Text} node @param {string} text */
+function setText(node, text) {
+  const old = node.data;
+  let same = text.startsWith(old) ? old.length : 0;
+  while (same < old.length && old[same] === text[same]) same++;
+  node.replaceData(same, old.length - same, text.slice(same));
 }
 
 /** @param {Node} node @param {VNode | string} child */

@@ -1,13 +1,15 @@
 // Runs a command in a task's container, with the calls that `caprock exec` sends, so the same ACLs
 // and records apply. Browsers cannot stream a request body, so each piece of input is one request.
 
-import { onAgent, request } from "./api.js";
+import { getJson, onAgent, request } from "./api.js";
+import { session } from "./session.js";
 
 const RECORDS = "application/recordio";
 const JSON_TYPE = "application/json";
 /** The longest timeout that browsers support. */
 const UNLIMITED_MS = 2 ** 31 - 1;
 const INPUT_PIECE_BYTES = 16 * 1024;
+const PROBE_TIMEOUT_MS = 8000;
 
 /** @typedef {{rows: number, columns: number}} Size */
 
@@ -42,6 +44,32 @@ async function* outputOf(body) {
   }
 }
 
+/**
+ * Chooses the connections for the output. Over HTTP/1.1, a browser opens six connections to a host,
+ * and each terminal holds one. Requests without cookies have six of their own, so that terminals
+ * cannot block keys and pages. The session is not a cookie, but a reverse proxy may need one.
+ * @param {AbortSignal} signal
+ * @returns {Promise<RequestCredentials>}
+ */
+async function credentialsForOutput(signal) {
+  const timeout = AbortSignal.timeout(PROBE_TIMEOUT_MS);
+  try {
+    /** @type {Session} */
+    const { principal } = await getJson("console/session", {
+      credentials: "omit",
+      signal: AbortSignal.any([signal, timeout]),
+    });
+    return principal === session.info?.principal ? "omit" : "same-origin";
+  } catch {
+    if (!timeout.aborted) return "same-origin";
+  }
+  // This fails if the cause is the master and not the browser.
+  await getJson("console/session", { signal });
+  throw new Error(
+    `A browser allows six terminals for ${location.host}. Close one, or use caprock exec.`,
+  );
+}
+
 export class Exec {
   #path;
   #id;
@@ -59,10 +87,10 @@ export class Exec {
     this.#id = { value: random.map((part) => part.toString(16)).join("-"), parent };
   }
 
-  /** @param {string} body @param {Record<string, string>} headers @param {number} [timeoutMs] */
-  #post(body, headers, timeoutMs) {
+  /** @param {string} body @param {Record<string, string>} headers @param {import("./api.js").Options} [more] */
+  #post(body, headers, more) {
     const signal = this.#abort.signal;
-    return request(this.#path, { method: "POST", body, headers, signal, timeoutMs });
+    return request(this.#path, { method: "POST", body, headers, signal, ...more });
   }
 
   /**
@@ -84,7 +112,9 @@ export class Exec {
     };
     const headers = { "Content-Type": JSON_TYPE, Accept: RECORDS, "Message-Accept": JSON_TYPE };
     try {
-      const { body } = await this.#post(JSON.stringify(launch), headers, UNLIMITED_MS);
+      const credentials = await credentialsForOutput(this.#abort.signal);
+      const options = { credentials, timeoutMs: UNLIMITED_MS };
+      const { body } = await this.#post(JSON.stringify(launch), headers, options);
       this.#canSend = true;
       this.#flush();
       for await (const data of outputOf(body ?? new Blob().stream())) await show(data);

@@ -1,5 +1,7 @@
 // Writes JSON values as YAML. The masters read YAML, with the parser of `caprock job submit`.
 
+import { portName } from "./json.js";
+
 /** Text that YAML reads as itself, and not as a number, a boolean or syntax. */
 const PLAIN = /^[a-z/$][\w$/.=@+ -]*(?::[\w$/.][\w$/.=@+ -]*)*(?<! )$/i;
 const KEYWORD = /^(?:y|n|yes|no|on|off|true|false|null|inf|infinity|nan)$/i;
@@ -18,16 +20,17 @@ const isNested = (value) => typeof value === "object" && Object.keys(value ?? {}
 /** @param {string} line */
 const indented = (line) => line && `  ${line}`;
 
-/** @param {object} value @returns {string[]} */
-function lines(value) {
+/** @param {object} value @param {string} [field] its own key @returns {string[]} */
+function lines(value, field) {
   return Object.entries(value).flatMap(([key, item]) => {
-    const head = Array.isArray(value) ? "-" : `${inline(key)}:`;
+    const name = field === "named_ports" ? portName(key) : key;
+    const head = Array.isArray(value) ? "-" : `${inline(name)}:`;
     if (typeof item === "string" && item.includes("\n") && BLOCK.test(item)) {
       const rows = item.replace(/\n$/, "").split("\n");
       return [`${head} ${item.endsWith("\n") ? "|" : "|-"}`, ...rows.map(indented)];
     }
     if (!isNested(item)) return [`${head} ${inline(item)}`];
-    const [first, ...rest] = lines(item);
+    const [first, ...rest] = lines(item, key);
     if (Array.isArray(value)) return [`- ${first}`, ...rest.map(indented)];
     return [head, ...[first, ...rest].map(indented)];
   });

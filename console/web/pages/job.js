@@ -28,9 +28,19 @@ import { liveJson } from "../lib/live.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
 import { actionsOf, rollBack } from "./job/actions.js";
 import { definitionOf } from "./job/review.js";
+import { routesCard } from "./job/routes.js";
 import { runList } from "./jobs.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
+
+/** Whether an instance receives traffic, and why not. @param {Run} run */
+function readiness({ ready, unready_message }) {
+  if (ready === undefined) return muted("–");
+  return [
+    badge(ready ? "ready" : "not ready"),
+    unready_message && h("small.reason", null, unready_message),
+  ];
+}
 
 /** @param {JobDetail} job @returns {import("../components/table.js").Column<Run>[]} */
 function runColumns({ framework_id, kind }) {
@@ -67,7 +77,10 @@ function runColumns({ framework_id, kind }) {
     },
     { title: "State", sort: "state", cell: taskBadge },
     ...(kind === "service"
-      ? [{ title: "Version", cell: (/** @type {Run} */ run) => run.version ?? "–" }]
+      ? [
+          { title: "Readiness", cell: readiness },
+          { title: "Version", cell: (/** @type {Run} */ run) => run.version ?? "–" },
+        ]
       : []),
     {
       title: "Agent",
@@ -215,6 +228,7 @@ function details(job, source) {
       ]),
     ),
     progress(job),
+    routesCard(job),
     tabs({
       Runs: job.kind === "scheduled" && (() => runList(job.id)),
       Tasks:

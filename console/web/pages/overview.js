@@ -111,8 +111,8 @@ export function overviewPage() {
     h(
       "div.stack",
       null,
+      attention(),
       loaded(overview, (data) => [
-        attention(data, quorum.data),
         h(
           "div.tiles",
           null,

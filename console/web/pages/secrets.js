@@ -1,12 +1,16 @@
 // The secrets and the jobs that use them. No route returns a value.
 
-import { ago, badge, code, link, muted, pageHeader } from "../components/basics.js";
+import { ago, badge, button, code, link, muted, pageHeader } from "../components/basics.js";
+import { confirm, field } from "../components/dialog.js";
 import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN } from "../components/teams.js";
+import { send } from "../lib/api.js";
+import { may } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
-import { selectedTeam } from "../lib/teams.js";
+import { withQuery } from "../lib/router.js";
+import { hasTeams, selectedTeam, teams } from "../lib/teams.js";
 
 /** @param {Secret} secret */
 function users({ jobs, job_count, state }) {
@@ -30,6 +34,42 @@ const COLUMNS = [
   { title: "Used by", kind: "wrap", cell: users },
 ];
 
+/** @param {string[]} choices the teams, of which a cluster without teams has none */
+function setSecret(choices) {
+  const plain = { required: true, autocomplete: "off", spellcheck: "false" };
+  const options = choices.map((value) => h("option", { value }, value));
+  confirm({
+    title: "Set a secret",
+    text: "This replaces a secret with the same name. Running tasks keep the old value until they are restarted.",
+    fields: [
+      hasTeams() && field("Team", h("select", { name: "team" }, options)),
+      field("Name", h("input", { name: "name", ...plain })),
+      field(
+        "Value",
+        h("textarea", { name: "value", rows: 4, ...plain }),
+        "It cannot be shown again.",
+      ),
+    ],
+    verb: "Set",
+    done: "The secret was set.",
+    run: async ({ team, name, value }) => {
+      // A browser resolves these names as parts of the path.
+      if (/^\.{0,2}$/.test(name.trim())) throw new Error("Enter the name of a secret.");
+      const path = withQuery(`secrets/${encodeURIComponent(name.trim())}`, { team });
+      return send("PUT", path, value.replaceAll("\r\n", "\n"));
+    },
+  });
+}
+
+/** @param {string} [only] the selected team */
+function setButton(only) {
+  const choices = teams().filter(({ name, set_secrets }) => set_secrets && (only ?? name) === name);
+  const isAllowed = teams().length > 0 ? choices.length > 0 : may().set_secrets;
+  return (
+    isAllowed && button("Set secret", () => setSecret(choices.map(({ name }) => name)), "primary")
+  );
+}
+
 /** @returns {View} */
 export function secretsPage() {
   const team = selectedTeam();
@@ -46,5 +86,5 @@ export function secretsPage() {
     team,
     note: "Values are never shown. Tasks of other frameworks may use a secret too.",
   });
-  return { title: "Secrets", body: [pageHeader("Secrets"), content] };
+  return { title: "Secrets", body: [pageHeader("Secrets", { actions: setButton(team) }), content] };
 }

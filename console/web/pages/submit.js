@@ -1,16 +1,19 @@
 // Submits a job from a form or from a job file, or edits an existing one.
 
-import { empty, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
+import { button, empty, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
 import { field } from "../components/dialog.js";
 import { getJson, messageOf, send } from "../lib/api.js";
 import { cluster } from "../lib/cluster.js";
 import { fieldValue, h, submitted } from "../lib/dom.js";
+import { draftOf } from "../lib/drafts.js";
 import { live } from "../lib/live.js";
 import { redraw } from "../lib/redraw.js";
 import { setQuery, withQuery } from "../lib/router.js";
 import { session } from "../lib/session.js";
 import { DEFAULT_TEAM, hasTeams, selectedTeam, targets, teamOf } from "../lib/teams.js";
 import { definitionOf, review } from "./job/review.js";
+
+/** @typedef {import("../lib/drafts.js").Draft} Draft */
 
 const EXAMPLE = `name: web
 command: python3 -m http.server $PORT0
@@ -78,34 +81,52 @@ function jobOf({
 
 /**
  * @param {Target} target
+ * @param {Draft} draft
  * @param {(values: Record<string, string>) => unknown} read
  * @param {...Child} fields
  */
-function form({ team }, read, ...fields) {
+function form({ team }, draft, read, ...fields) {
   const onsubmit = async (/** @type {Event} */ event) => {
     const values = submitted(event);
     rejection = "";
     try {
-      await review(await read(values), team);
+      await review(await read(values), team, draft.discard);
     } catch (error) {
       rejection = messageOf(error);
     }
     redraw();
   };
+  const oninput = (/** @type {Event} */ event) => {
+    const { name, value } = /** @type {HTMLInputElement} */ (event.target);
+    if (name) draft.set(name, value);
+  };
+  const hasDraft = Object.keys(draft.values).length > 0;
   const problem = rejection && notice("error", rejection);
   return h(
     "form.card.padded.form",
-    { onsubmit },
+    { key: draft.key, onsubmit, oninput },
     fields,
     problem && h("div", { role: "alert" }, problem),
-    h("footer", null, h("button.button.primary", null, "Review and submit")),
+    h(
+      "footer",
+      null,
+      hasDraft && button("Discard changes", draft.discard),
+      h("button.button.primary", null, "Review and submit"),
+    ),
   );
 }
 
 /** @param {Target} target @param {Target[]} choices */
 function fieldsForm(target, choices) {
-  const input = (/** @type {string} */ name, /** @type {object} */ more = {}) =>
-    h("input", { name, autocomplete: "off", spellcheck: "false", ...more });
+  const draft = draftOf("form");
+  const control = (
+    /** @type {string} */ tag,
+    /** @type {string} */ name,
+    /** @type {Record<string, unknown>} */ more,
+  ) =>
+    h(tag, { name, spellcheck: "false", ...more, value: draft.values[name] ?? more.value ?? "" });
+  const input = (/** @type {string} */ name, more = {}) =>
+    control("input", name, { autocomplete: "off", ...more });
   const numeric = (/** @type {string} */ name, /** @type {number} */ value, step = "1") =>
     input(name, { type: "number", min: 0, step, required: true, value });
   const kinds = [
@@ -114,6 +135,7 @@ function fieldsForm(target, choices) {
   ];
   return form(
     target,
+    draft,
     jobOf,
     h(
       "div.fields",
@@ -124,7 +146,7 @@ function fieldsForm(target, choices) {
         "Kind",
         h(
           "select",
-          { name: "kind" },
+          { name: "kind", value: draft.values.kind ?? "service" },
           kinds.map(([value, text]) => h("option", { value }, text)),
         ),
       ),
@@ -136,7 +158,7 @@ function fieldsForm(target, choices) {
     ),
     field(
       "Command",
-      h("textarea", { name: "command", rows: 3, spellcheck: "false" }),
+      control("textarea", "command", { rows: 3 }),
       "A shell command. It can be empty if the image has an entrypoint.",
     ),
     h(
@@ -162,48 +184,43 @@ function fieldsForm(target, choices) {
         "For a batch job: a cron expression in UTC.",
       ),
     ),
-    field(
-      "Environment",
-      h("textarea", { name: "env", rows: 2, spellcheck: "false" }),
-      "One NAME=value on each line.",
-    ),
+    field("Environment", control("textarea", "env", { rows: 2 }), "One NAME=value on each line."),
   );
 }
 
-/** Copies a chosen file into the editor. @param {Event} event */
-async function openFile({ currentTarget }) {
-  const { files, form } = /** @type {HTMLInputElement} */ (currentTarget);
-  const editor = form?.querySelector("textarea");
-  if (!editor || !files?.[0]) return;
+/** Copies a chosen file into the editor. @param {Event} event @param {Draft} draft */
+async function openFile({ currentTarget }, draft) {
+  const { files } = /** @type {HTMLInputElement} */ (currentTarget);
+  if (!files?.[0]) return;
   const bytes = new Uint8Array(await files[0].arrayBuffer());
   const encoding = bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8";
   try {
-    editor.value = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    draft.set("text", new TextDecoder(encoding, { fatal: true }).decode(bytes));
     rejection = "";
   } catch {
     // Guessing a code page could silently change a command.
-    editor.value = "";
+    draft.set("text", "");
     rejection = `${files[0].name} is not UTF-8. Save it as UTF-8, and open it again.`;
   }
   redraw();
 }
 
-/** @param {string} definition @param {Target} target @param {Target[]} choices */
-function fileForm(definition, target, choices) {
-  const editor = h("textarea", { name: "text", rows: 20, spellcheck: "false", value: definition });
+/** @param {string} definition @param {Draft} draft @param {Target} target @param {Target[]} choices */
+function fileForm(definition, draft, target, choices) {
+  const value = draft.values.text ?? definition;
+  const editor = h("textarea", { name: "text", rows: 20, spellcheck: "false", value });
+  const onchange = (/** @type {Event} */ event) => openFile(event, draft);
   const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) =>
     /** @type {{jobs: object[]}} */ (await send("POST", "console/job-file", { text, user })).jobs;
   const hint = `YAML or JSON, as for caprock job submit. Jobs without a user run as ${user}.`;
   return form(
     target,
+    draft,
     read,
     teamField(target, choices),
     field("Definition", editor, hint),
-    field(
-      "Open a file",
-      h("input", { type: "file", accept: ".yaml,.yml,.json", onchange: openFile }),
-    ),
+    field("Open a file", h("input", { type: "file", accept: ".yaml,.yml,.json", onchange })),
   );
 }
 
@@ -219,7 +236,10 @@ function newJob(wanted) {
   const target = choices.find(({ team }) => team === wanted) ?? choices.at(0);
   if (!target) return refusal(selectedTeam());
   return tabs(
-    { Form: () => fieldsForm(target, choices), File: () => fileForm(EXAMPLE, target, choices) },
+    {
+      Form: () => fieldsForm(target, choices),
+      File: () => fileForm(EXAMPLE, draftOf("file"), target, choices),
+    },
     ["team"],
   );
 }
@@ -227,7 +247,8 @@ function newJob(wanted) {
 /** The job stays in its team, whichever is selected. @param {JobDetail} job */
 function existingJob(job) {
   const target = targets(teamOf(job)).at(0);
-  return target ? fileForm(definitionOf(job), target, [target]) : refusal(teamOf(job));
+  if (!target) return refusal(teamOf(job));
+  return fileForm(definitionOf(job), draftOf(`job ${job.id}`), target, [target]);
 }
 
 /** @param {Route} route @returns {View} */

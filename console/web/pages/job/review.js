@@ -47,10 +47,11 @@ function describe(plan) {
 
 /**
  * @param {unknown} jobs one job or a list
- * @param {string} [team] is absent in a cluster without teams
+ * @param {string | undefined} team is absent in a cluster without teams
+ * @param {() => void} onAccepted
  * @throws if the master rejects them
  */
-export async function review(jobs, team) {
+export async function review(jobs, team, onAccepted) {
   /** @type {Plan[]} */
   const plans = await send("POST", withQuery("job-plan", { team }), jobs);
   const subject = plans.length === 1 ? qualified(plans[0]) : plural(plans.length, "job");
@@ -62,6 +63,7 @@ export async function review(jobs, team) {
     run: async () => {
       /** @type {{ids: number[]}} */
       const { ids } = await send("POST", withQuery("jobs", { team }), jobs);
+      onAccepted();
       location.hash = href(ids.length === 1 ? ["jobs", ids[0]] : ["jobs"]);
     },
   });
