@@ -2,6 +2,10 @@
 # working hours. Cluster metrics are zero on followers, so sums over all masters are correct.
 # `runbook` names a section of the manual, relative to the root of the repository. To get a link,
 # put the address of your copy before it in the Alertmanager template.
+#
+# The masters decide what a problem is, and publish it in caprock_health_problems. These rules only
+# decide how long it may last. The other rules cover what the leader cannot see: masters that do not
+# answer, trends over time, and the limits of single processes.
 groups:
   - name: caprock
     rules:
@@ -34,10 +38,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
 
       - alert: CaprockNoFailureTolerance
-        # One or two voters never tolerate a failure, so the alert would never clear.
-        expr: >-
-          caprock_quorum_failure_tolerance == 0
-          and caprock_master_elected == 1 and caprock_quorum_voters > 2
+        expr: sum without (kind) (caprock_health_problems{kind="no_failure_tolerance"})
         for: 10m
         labels:
           severity: critical
@@ -49,7 +50,7 @@ groups:
           runbook: docs/operating/members.md#health-checks
 
       - alert: CaprockMembersDiffer
-        expr: caprock_quorum_differing_members > 0 and caprock_master_elected == 1
+        expr: sum without (kind) (caprock_health_problems{kind="state_differs"})
         labels:
           severity: critical
         annotations:
@@ -61,7 +62,9 @@ groups:
 
       - alert: CaprockMasterNotReady
         # Without a leader no master is ready, and CaprockNoLeader reports that.
-        expr: caprock_ready == 0 and on (cluster) caprock_master_elected == 1
+        expr: >-
+          sum without (kind) (caprock_health_problems{kind=~"member_not_ready|no_leader"})
+          and on (cluster) caprock_master_elected == 1
         for: 5m
         labels:
           severity: warning
@@ -73,9 +76,7 @@ groups:
           runbook: docs/operating/members.md#health-checks
 
       - alert: CaprockSnapshotsOverdue
-        # The interval is 0 on masters without --snapshot-dir.
-        expr: >-
-          time() - caprock_snapshots_last_success_secs > 2 * (caprock_snapshots_interval_secs > 0)
+        expr: sum without (kind) (caprock_health_problems{kind="snapshots_overdue"})
         for: 15m
         labels:
           severity: warning
@@ -88,8 +89,8 @@ groups:
 
       - alert: CaprockStateHalfFull
         expr: >-
-          caprock_state_size_bytes / caprock_state_quota_bytes >= 0.5
-          and caprock_master_elected == 1
+          caprock_state_size_bytes / caprock_state_quota_bytes
+          and ignoring (kind) caprock_health_problems{kind="state_half_full"}
         for: 5m
         labels:
           severity: warning
@@ -102,8 +103,8 @@ groups:
 
       - alert: CaprockStateFull
         expr: >-
-          caprock_state_size_bytes / caprock_state_quota_bytes >= 0.9
-          and caprock_master_elected == 1
+          caprock_state_size_bytes / caprock_state_quota_bytes
+          and ignoring (kind) caprock_health_problems{kind="state_full"}
         for: 1m
         labels:
           severity: critical
@@ -128,9 +129,10 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockLeaderDiskSlow
-        # The limit is the default of --leader-max-fsync. A leader that exceeds it steps down if
-        # another member is much healthier, so recent leaders count as well.
-        expr: caprock_hygiene_fsync_p99_ms > 500 and max_over_time(caprock_master_elected[15m]) == 1
+        # A slow leader steps down if another member is much healthier, so recent leaders count too.
+        expr: >-
+          caprock_hygiene_fsync_p99_ms and ignoring (kind) caprock_health_problems{kind="slow_disk"}
+          and max_over_time(caprock_master_elected[15m]) == 1
         for: 1m
         labels:
           severity: critical
@@ -142,7 +144,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockOldMesosMasterLeads
-        expr: sum by (cluster) (caprock_migration_old_master_leads) > 0
+        expr: sum by (cluster) (caprock_health_problems{kind="mesos_master_leads"})
         labels:
           severity: critical
         annotations:
@@ -153,7 +155,7 @@ groups:
           runbook: docs/operating/migrating.md#if-an-old-master-comes-back
 
       - alert: CaprockManyAgentsMissing
-        expr: sum by (cluster) (caprock_alarm_agents_missing) > 0
+        expr: sum by (cluster) (caprock_health_problems{kind="agents_missing"})
         labels:
           severity: critical
         annotations:
@@ -166,8 +168,7 @@ groups:
 
       - alert: CaprockAgentMissing
         expr: >-
-          sum by (cluster) (caprock_master_slaves_disconnected + caprock_master_slaves_unreachable)
-          > 0
+          sum by (cluster) (caprock_health_problems{kind=~"agents_disconnected|agents_unreachable"})
         for: 5m
         labels:
           severity: warning
@@ -179,7 +180,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
 
       - alert: CaprockAgentUnhealthy
-        expr: sum by (cluster) (caprock_agents_unhealthy) > 0
+        expr: sum by (cluster) (caprock_health_problems{kind="agents_unhealthy"})
         for: 10m
         labels:
           severity: warning
@@ -189,6 +190,21 @@ groups:
             `caprock agents` names each condition, such as a full disk. Their tasks keep running,
             and they are offered again once the cause is gone.
           runbook: docs/guides/containers.md#when-an-agent-cannot-start-tasks
+
+      - alert: CaprockNeedsAttention
+        # The cluster's problems that have no alert of their own.
+        expr: >-
+          sum by (cluster, kind) (
+          caprock_health_problems{kind=~"member_stalled|snapshot_damaged|secrets_unreadable"}
+          or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue"}
+          or caprock_health_problems{kind="mesos_masters_running"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster has a problem: {{ $labels.kind }}'
+          description: '`caprock status` describes it.'
+          runbook: docs/operating/monitoring.md#the-verdict
 
       - alert: CaprockFrameworkWithoutOffers
         # The framework is connected and wants offers, but has received none for half an hour.
@@ -209,7 +225,8 @@ groups:
 
       - alert: CaprockJobRunnerDown
         expr: >-
-          increase(caprock_jobs_runner_crashes_total[10m]) > 0 or caprock_jobs_runner_disabled > 0
+          increase(caprock_jobs_runner_crashes_total[10m]) > 0
+          or sum without (kind) (caprock_health_problems{kind="job_runner_down"})
         for: 1m
         labels:
           severity: critical

@@ -14,9 +14,6 @@ tests:
       - {series: 'caprock_master_elected{instance="b"}', values: '0x120 1x120'}
       - {series: 'caprock_log_term{instance="a"}', values: '2x120 3x120'}
       - {series: 'caprock_hygiene_fsync_p99_ms{instance="a"}', values: '5x240'}
-      - {series: 'caprock_alarm_agents_missing{instance="a"}', values: '0x240'}
-      - {series: 'caprock_master_slaves_disconnected{instance="a"}', values: '0x240'}
-      - {series: 'caprock_master_slaves_unreachable{instance="a"}', values: '0x240'}
       - {series: 'caprock_slave_executor_directory_max_allowed_age_secs{instance="d"}', values: '60x240'}
       - {series: 'caprock_open_files{instance="a"}', values: '700x240'}
       - {series: 'caprock_open_files_limit{instance="a"}', values: '1000x240'}
@@ -50,6 +47,8 @@ tests:
       - {series: 'caprock_state_size_bytes{instance="b"}', values: '49x9 50x9 90x9'}
       - {series: 'caprock_state_quota_bytes{instance="a"}', values: '100x30'}
       - {series: 'caprock_state_quota_bytes{instance="b"}', values: '100x30'}
+      - {series: 'caprock_health_problems{kind="state_full", instance="a"}', values: '_x20 1x9'}
+      - {series: 'caprock_health_problems{kind="state_half_full", instance="a"}', values: '_x10 1x19'}
     promql_expr_test:
       - {expr: 'ALERTS', eval_time: 9m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -75,9 +74,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'caprock_jobs_runner_crashes_total{instance="a"}', values: '0x4 1x30'}
-      - {series: 'caprock_jobs_runner_disabled{instance="b"}', values: '0x4 1x5 0x25'}
+      - {series: 'caprock_health_problems{kind="job_runner_down", instance="b"}', values: '_x5 1x5 stale'}
       - {series: 'caprock_jobs_runner_crashes_total{instance="c"}', values: '0x35'}
-      - {series: 'caprock_jobs_runner_disabled{instance="c"}', values: '0x35'}
     promql_expr_test:
       - {expr: 'ALERTS{alertname="CaprockJobRunnerDown"}', eval_time: 4m, exp_samples: []}
       - expr: ALERTS{alertname="CaprockJobRunnerDown", alertstate="firing"}
@@ -128,6 +126,8 @@ tests:
       - {series: 'caprock_master_elected{instance="b"}', values: '0x122'}
       - {series: 'caprock_hygiene_fsync_p99_ms{instance="a"}', values: '5x20 800x100'}
       - {series: 'caprock_hygiene_fsync_p99_ms{instance="b"}', values: '800x122'}
+      - {series: 'caprock_health_problems{kind="slow_disk", instance="a"}', values: '_x21 1x100'}
+      - {series: 'caprock_health_problems{kind="slow_disk", instance="b"}', values: '1x122'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -141,7 +141,7 @@ tests:
   - name: an old Mesos master takes over
     interval: 15s
     input_series:
-      - {series: 'caprock_migration_old_master_leads{instance="a"}', values: '0x20 1x20'}
+      - {series: 'caprock_health_problems{kind="mesos_master_leads", instance="a"}', values: '_x21 1x20'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -151,9 +151,8 @@ tests:
   - name: one agent is away, then many
     interval: 15s
     input_series:
-      - {series: 'caprock_alarm_agents_missing{instance="a"}', values: '0x40 12x40'}
-      - {series: 'caprock_master_slaves_disconnected{instance="a"}', values: '0 1x39 12x40'}
-      - {series: 'caprock_master_slaves_unreachable{instance="a"}', values: '0x80'}
+      - {series: 'caprock_health_problems{kind="agents_missing", instance="a"}', values: '_x41 12x40'}
+      - {series: 'caprock_health_problems{kind="agents_disconnected", instance="a"}', values: '_ 1x39 12x40'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -168,7 +167,7 @@ tests:
   - name: an agent has a condition briefly, then for long
     interval: 1m
     input_series:
-      - {series: 'caprock_agents_unhealthy{instance="a"}', values: '1x5 0x4 1x20'}
+      - {series: 'caprock_health_problems{kind="agents_unhealthy", instance="a"}', values: '1x5 stale _x4 1x20'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -212,19 +211,13 @@ tests:
               framework_id="1", severity="warning"}
             value: 1
 
-  - name: a follower is cut off; a single master in another cluster raises no alert
+  - name: a follower is cut off
     interval: 1m
     input_series:
       - {series: 'caprock_master_elected{instance="a", cluster="x"}', values: '1x20'}
-      - {series: 'caprock_quorum_voters{instance="a", cluster="x"}', values: '3x20'}
-      - {series: 'caprock_quorum_failure_tolerance{instance="a", cluster="x"}', values: '1x2 0x18'}
+      - {series: 'caprock_health_problems{kind="no_failure_tolerance", instance="a", cluster="x"}', values: '_x3 1x18'}
       - {series: 'caprock_master_elected{instance="b", cluster="x"}', values: '0x20'}
-      - {series: 'caprock_quorum_voters{instance="b", cluster="x"}', values: '3x20'}
-      - {series: 'caprock_quorum_failure_tolerance{instance="b", cluster="x"}', values: '0x20'}
-      - {series: 'caprock_ready{instance="b", cluster="x"}', values: '1x2 0x18'}
-      - {series: 'caprock_master_elected{instance="c", cluster="y"}', values: '1x20'}
-      - {series: 'caprock_quorum_voters{instance="c", cluster="y"}', values: '1x20'}
-      - {series: 'caprock_quorum_failure_tolerance{instance="c", cluster="y"}', values: '0x20'}
+      - {series: 'caprock_health_problems{kind="no_leader", instance="b", cluster="x"}', values: '_x3 1x18'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -244,8 +237,7 @@ tests:
     input_series:
       - {series: 'caprock_master_elected{instance="a"}', values: '1x10'}
       - {series: 'caprock_master_elected{instance="b"}', values: '0x10'}
-      - {series: 'caprock_quorum_differing_members{instance="a"}', values: '0x4 1x5'}
-      - {series: 'caprock_quorum_differing_members{instance="b"}', values: '0x4 1x5'}
+      - {series: 'caprock_health_problems{kind="state_differs", instance="a"}', values: '_x5 1x5'}
     promql_expr_test:
       - {expr: 'ALERTS{alertname="CaprockMembersDiffer"}', eval_time: 3m, exp_samples: []}
       - expr: ALERTS{alertname="CaprockMembersDiffer"}
@@ -256,15 +248,10 @@ tests:
               severity="critical"}
             value: 1
 
-  - name: scheduled snapshots stop on one master, continue on one, and are disabled on one
+  - name: scheduled snapshots stop on one master
     interval: 1m
     input_series:
-      - {series: 'caprock_snapshots_interval_secs{instance="a"}', values: '600x60'}
-      - {series: 'caprock_snapshots_last_success_secs{instance="a"}', values: '0x60'}
-      - {series: 'caprock_snapshots_interval_secs{instance="b"}', values: '600x60'}
-      - {series: 'caprock_snapshots_last_success_secs{instance="b"}', values: '0+60x60'}
-      - {series: 'caprock_snapshots_interval_secs{instance="c"}', values: '0x60'}
-      - {series: 'caprock_snapshots_last_success_secs{instance="c"}', values: '0x60'}
+      - {series: 'caprock_health_problems{kind="snapshots_overdue", instance="a"}', values: '_x21 1x39'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 34m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -309,4 +296,19 @@ tests:
           - labels: >-
               ALERTS{alertname="CaprockCertificateEnds", alertstate="firing", instance="a",
               severity="warning"}
+            value: 1
+
+  - name: a secret cannot be decrypted, and a failed job is left to its owner
+    interval: 1m
+    input_series:
+      - {series: 'caprock_health_problems{kind="secrets_unreadable", instance="a"}', values: '1x20'}
+      - {series: 'caprock_health_problems{kind="job_failed", instance="a"}', values: '1x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockNeedsAttention", alertstate="firing",
+              kind="secrets_unreadable", severity="warning"}
             value: 1
