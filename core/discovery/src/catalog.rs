@@ -2,15 +2,17 @@
 //! one, plus the number of frameworks if one has subscribed, changed or left. The cost of a lookup
 //! is proportional to the number of instances returned.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::{FrameworkId, TaskId};
+use caprock_model::task::is_job_runner;
+use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_registry::{Agent, Framework, Map, Registry};
 
 use crate::holders::{self, Holder};
 use crate::instance::Entry;
 use crate::name::{self, Key};
+use crate::view::State;
 
 type TaskKey = (FrameworkId, TaskId);
 
@@ -19,6 +21,8 @@ type TaskKey = (FrameworkId, TaskId);
 pub struct Catalog {
     registry: Arc<Registry>,
     holders: Arc<BTreeMap<FrameworkId, Holder>>,
+    /// The agents that have stopped answering the leader.
+    silent: Arc<BTreeSet<AgentId>>,
     tasks: Map<TaskKey, Arc<Entry>>,
     /// The same entries in the order of their names.
     by_name: Map<(Key, TaskKey), Arc<Entry>>,
@@ -30,15 +34,15 @@ impl Catalog {
     /// Indexes all tasks.
     pub fn new(registry: Arc<Registry>) -> Self {
         let mut catalog = Self {
+            silent: silent_agents(&registry),
             registry,
             holders: Arc::default(),
             tasks: Map::new_sync(),
             by_name: Map::new_sync(),
             schedulers: Map::new_sync(),
         };
-        for task in catalog.assign_names() {
-            catalog.refresh(task);
-        }
+        let tasks = catalog.assign_names();
+        catalog.refresh_all(tasks);
         catalog
     }
 
@@ -68,11 +72,22 @@ impl Catalog {
                 tasks.extend(new.tasks.iter().cloned());
             }
         }
+        let sidecars = tasks.iter().filter(|(it, _)| is_job_runner(it.as_str()));
+        let main_tasks = sidecars.filter_map(|(framework, task)| {
+            let main = (framework.clone(), task.as_str().rsplit_once('.')?.0.into());
+            self.tasks.contains_key(&main).then_some(main)
+        });
+        tasks.extend(main_tasks.collect::<Vec<_>>());
+        next.silent = silent_agents(&registry);
+        let changed = next.silent.symmetric_difference(&self.silent);
+        for agent in changed.filter_map(|id| registry.agent(id)) {
+            tasks.extend(agent.tasks.iter().cloned());
+        }
         next.registry = registry;
         if may_be_renamed {
             tasks.extend(next.assign_names());
         }
-        tasks.into_iter().for_each(|task| next.refresh(task));
+        next.refresh_all(tasks);
         next
     }
 
@@ -177,6 +192,47 @@ impl Catalog {
         stale
     }
 
+    fn refresh_all(&mut self, tasks: impl IntoIterator<Item = TaskKey>) {
+        let mut names = BTreeSet::new();
+        for task in tasks {
+            let name = |catalog: &Self| {
+                let entry = (!catalog.silent.is_empty()).then(|| catalog.tasks.get(&task));
+                entry.flatten().map(|entry| entry.key.clone())
+            };
+            names.extend(name(self));
+            self.refresh(task.clone());
+            names.extend(name(self));
+        }
+        names.iter().for_each(|name| self.review_last_resorts(name));
+    }
+
+    /// Lists the instances on silent agents as healthy while their service has no ready one. Only
+    /// the masters may have lost contact with them, and an empty list would fail every request.
+    fn review_last_resorts(&mut self, name: &Key) {
+        let entries = self.by_name.range((name.clone(), TaskKey::default())..);
+        let entries: Vec<_> = entries.take_while(|((it, _), _)| it == name).collect();
+        let ready = entries
+            .iter()
+            .filter(|(_, it)| it.instance.unready_reason.is_none());
+        let served: BTreeSet<&str> = ready.map(|(_, it)| it.service.as_str()).collect();
+        let mut changed = Vec::new();
+        for (place, entry) in entries.iter().filter(|(_, it)| it.is_last_resort) {
+            let state = match served.contains(entry.service.as_str()) {
+                true => State::Unhealthy,
+                false => State::Healthy,
+            };
+            if state != entry.instance.state {
+                let mut entry = Entry::clone(entry);
+                entry.instance.state = state;
+                changed.push(((*place).clone(), Arc::new(entry)));
+            }
+        }
+        for (place, entry) in changed {
+            self.tasks.insert_mut(place.1.clone(), Arc::clone(&entry));
+            self.by_name.insert_mut(place, entry);
+        }
+    }
+
     /// Makes the entry of one task match the registry.
     fn refresh(&mut self, id: TaskKey) {
         if let Some(old) = self.tasks.get(&id) {
@@ -191,6 +247,7 @@ impl Catalog {
                 holder,
                 task,
                 self.registry.agent(&task.agent_id)?,
+                self.silent.contains(&task.agent_id),
             )
         });
         if let Some(entry) = entry.map(Arc::new) {
@@ -199,6 +256,10 @@ impl Catalog {
             self.tasks.insert_mut(id, entry);
         }
     }
+}
+
+fn silent_agents(registry: &Registry) -> Arc<BTreeSet<AgentId>> {
+    Arc::new(registry.silent_agents().map(AgentId::from).collect())
 }
 
 fn tasks_of(framework: &Framework) -> impl Iterator<Item = TaskKey> {

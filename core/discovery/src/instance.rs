@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::team;
+use caprock_model::{TaskId, team};
 use caprock_proto::mesos::v1::{NetworkInfo, TaskInfo, TaskState};
+use caprock_registry::readiness::{Check, Facts, Reason};
 use caprock_registry::{Agent, Framework, Task};
 
 use crate::holders::Holder;
@@ -39,6 +40,8 @@ pub struct Entry {
     pub(crate) addresses: Vec<String>,
     pub(crate) agent_address: String,
     pub(crate) agent_ports: Vec<u16>,
+    /// Whether it was ready when its agent stopped answering, and so may still be serving.
+    pub(crate) is_last_resort: bool,
 }
 
 impl Entry {
@@ -49,6 +52,7 @@ impl Entry {
         holder: &Holder,
         task: &Task,
         agent: &Agent,
+        is_agent_silent: bool,
     ) -> Option<Self> {
         if task.has_ended() {
             return None;
@@ -91,6 +95,22 @@ impl Entry {
         if addresses.is_empty() {
             addresses.push(agent_address.clone());
         }
+        // Only the agents of jobs are watched, and frameworks decide for themselves.
+        let has_contact = !(is_job && is_agent_silent);
+        let sidecar = is_job.then(|| failing_sidecar(framework, task)).flatten();
+        let facts = Facts {
+            state: state(task),
+            is_killed: task.kill.is_some(),
+            has_contact: true,
+            check: check(task, &info),
+            sidecar,
+        };
+        let unready = Facts {
+            has_contact,
+            ..facts
+        }
+        .unready()
+        .map(|it| it.reason);
         Some(Self {
             service: match is_job {
                 true => task_name.to_owned(),
@@ -104,7 +124,8 @@ impl Entry {
                 hostname: agent.info.hostname.clone(),
                 address: addresses[0].clone(),
                 ports: ports(&info, &agent_ports, &mappings),
-                state: state(task, &info),
+                state: State::of(unready),
+                unready_reason: unready.map(|it| it.as_str().to_owned()),
                 labels,
             },
             user: user(&info).unwrap_or(&holder.user).to_owned(),
@@ -114,6 +135,7 @@ impl Entry {
             addresses,
             agent_address,
             agent_ports,
+            is_last_resort: !has_contact && facts.unready().is_none(),
         })
     }
 
@@ -135,18 +157,52 @@ fn user(info: &TaskInfo) -> Option<&str> {
     commands.find_map(|command| command.user.as_deref())
 }
 
-fn state(task: &Task, info: &TaskInfo) -> State {
-    if task.kill.is_some() || task.latest_state == TaskState::TaskKilling {
-        return State::Stopping;
+impl State {
+    fn of(unready: Option<Reason>) -> Self {
+        match unready {
+            None => Self::Healthy,
+            Some(Reason::Starting) => Self::Starting,
+            Some(Reason::CheckFailing | Reason::SidecarFailing | Reason::NoContact) => {
+                Self::Unhealthy
+            }
+            Some(Reason::Stopping) => Self::Stopping,
+        }
     }
+}
+
+/// Returns the result in the latest `TASK_RUNNING` status, if there is one. The cause is left out,
+/// because discovery does not show it.
+fn last_check(task: &Task) -> Option<Check<'static>> {
     let mut statuses = task.statuses.iter();
-    let running = statuses.rfind(|status| status.state() == TaskState::TaskRunning);
-    match running.map(|status| status.healthy) {
-        Some(Some(false)) => State::Unhealthy,
-        Some(Some(true)) => State::Healthy,
-        Some(None) if info.health_check.is_none() => State::Healthy,
-        Some(None) | None => State::Starting,
+    let running = statuses.rfind(|status| status.state() == TaskState::TaskRunning)?;
+    Some(Check {
+        healthy: running.healthy,
+        cause: "",
+    })
+}
+
+/// Returns the state that counts. A task runs only when that status, with its addresses, is stored.
+fn state(task: &Task) -> TaskState {
+    match (task.latest_state, last_check(task)) {
+        (TaskState::TaskKilling, _) => TaskState::TaskKilling,
+        (_, Some(_)) => TaskState::TaskRunning,
+        (_, None) => TaskState::TaskStarting,
     }
+}
+
+/// A custom executor may report its health although the task has no health check.
+fn check(task: &Task, info: &TaskInfo) -> Option<Check<'static>> {
+    let check = last_check(task).unwrap_or_default();
+    (info.health_check.is_some() || check.healthy.is_some()).then_some(check)
+}
+
+/// The ID of a sidecar is that of its main task, followed by `.NAME`.
+fn failing_sidecar<'a>(framework: &'a Framework, main: &Task) -> Option<(&'a str, Check<'a>)> {
+    let prefix = format!("{}.", main.id);
+    let later = framework.tasks.range(TaskId::from(prefix.as_str())..);
+    let sidecars = later.map_while(|(id, task)| Some((id.as_str().strip_prefix(&prefix)?, task)));
+    let mut checks = sidecars.filter_map(|(name, task)| Some((name, last_check(task)?)));
+    checks.find(|(_, check)| check.fails())
 }
 
 /// Returns the networks in the latest status that names any.

@@ -3,6 +3,7 @@
 mod catalog;
 mod dns;
 mod owners;
+mod readiness;
 
 use std::sync::Arc;
 

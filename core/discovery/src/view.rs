@@ -53,6 +53,9 @@ pub struct Instance {
     pub address: String,
     pub ports: Vec<Port>,
     pub state: State,
+    /// Why the instance is not ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unready_reason: Option<String>,
     pub labels: BTreeMap<String, String>,
 }
 

@@ -115,6 +115,8 @@ struct Services {
     claims: BTreeMap<(String, Index), Claim>,
     /// The routes of the active services, as they are stored.
     routes: BTreeMap<JobId, Published>,
+    /// The agents whose instances are withdrawn from service discovery, as they are stored.
+    silent: BTreeSet<String>,
 }
 
 /// The state of the job runner.
@@ -295,6 +297,7 @@ impl Jobs {
                 version.map(Stored::encode)
             }
             Key::Routes(id) => self.services.routes.get(id).map(Stored::encode),
+            Key::Silent(agent) => self.services.silent.contains(agent).then(|| b"{}".to_vec()),
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),

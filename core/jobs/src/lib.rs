@@ -25,6 +25,7 @@ pub mod changes;
 mod check;
 pub mod cluster;
 mod constraint;
+mod contact;
 mod cron;
 mod fields;
 mod ids;

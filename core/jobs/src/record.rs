@@ -8,6 +8,7 @@
 //! | 1 | No `schema` field. Keys `common`, `job/ID`, `run/ID/INDEX` and `learnt/NAME` |
 //! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
 //! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
+//! | 2, log revision 7 | Adds optional fields and `silent/AGENT` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
@@ -19,6 +20,7 @@ mod spec;
 use std::sync::Arc;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{
@@ -43,6 +45,7 @@ pub(crate) enum Key {
     Claim(String, Index),
     Routes(JobId),
     Usage(String),
+    Silent(String),
 }
 
 impl Key {
@@ -53,6 +56,7 @@ impl Key {
             Self::Run(id, index) => format!("run/{id}/{index}"),
             Self::Version(id, number) => format!("version/{id}/{number}"),
             Self::Routes(id) => format!("{ROUTES_PREFIX}{id}"),
+            Self::Silent(agent) => format!("{SILENT_PREFIX}{agent}"),
             Self::Learnt(name) => format!("learnt/{name}"),
             Self::Usage(owner) => format!("usage/{owner}"),
             Self::Claim(name, index) => format!("claim/{name}/{index}"),
@@ -68,6 +72,7 @@ impl Key {
             ["run", id, index] => Self::Run(id.parse().ok()?, index.parse().ok()?),
             ["version", id, number] => Self::Version(id.parse().ok()?, number.parse().ok()?),
             ["routes", id] => Self::Routes(id.parse().ok()?),
+            ["silent", agent] => Self::Silent(agent.to_owned()),
             ["learnt", name] => Self::Learnt(name.to_owned()),
             ["usage", _, ..] => Self::Usage(text.split_once('/')?.1.to_owned()),
             ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),

@@ -17,6 +17,7 @@ use caprock_proto::mesos::v1::TaskStatus;
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};
 use caprock_registry::Registry;
 
+use crate::contact::Watch;
 use crate::registry::{self, AgentTracker};
 use crate::{Effects, Jobs};
 
@@ -68,6 +69,9 @@ pub struct Session {
     pub jobs: Jobs,
     intervals: Intervals,
     agents: AgentTracker,
+    watch: Watch,
+    /// The pings for the next effects.
+    pings: Option<JobCall>,
     is_subscribed: bool,
     subscribe_at: Millis,
     reconcile_at: Millis,
@@ -83,6 +87,8 @@ impl Session {
             jobs,
             intervals,
             agents: AgentTracker::default(),
+            watch: Watch::default(),
+            pings: None,
             is_subscribed: false,
             subscribe_at: now,
             reconcile_at: now,
@@ -183,6 +189,7 @@ impl Session {
     /// Returns the pending effects.
     pub fn take_effects(&mut self) -> Effects {
         let mut effects = self.jobs.take_effects();
+        effects.claims.extend(self.pings.take());
         if !self.is_subscribed {
             // Reconciliation after the next subscription repeats the calls that matter.
             effects.calls.clear();
@@ -268,6 +275,7 @@ impl Session {
         self.jobs.set_common_revision(cluster.common_revision());
         let (registry, view) = (cluster.registry(), cluster.view());
         self.agents.refresh(&mut self.jobs, (&registry, &view), now);
+        self.pings = self.watch.round(&mut self.jobs, &view, now);
     }
 
     fn reconcile(&mut self, now: Millis, cluster: &impl Cluster) {

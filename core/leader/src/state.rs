@@ -68,6 +68,8 @@ pub(crate) struct LeaderState {
     pub drains: Drains,
     /// See [`LeaderView::silent_agents`].
     pub silent_agents: rpds::RedBlackTreeMapSync<caprock_model::AgentId, Millis>,
+    /// See [`LeaderView::unanswered`].
+    pub unanswered: rpds::RedBlackTreeMapSync<caprock_model::AgentId, Millis>,
     /// The maintenance windows as last reported to frameworks.
     pub windows: Windows,
     pub inverse: InverseOffers,
@@ -110,6 +112,7 @@ impl LeaderState {
             doubtful_removals: BTreeSet::new(),
             drains: Drains::default(),
             silent_agents: rpds::RedBlackTreeMapSync::new_sync(),
+            unanswered: rpds::RedBlackTreeMapSync::new_sync(),
             windows: Windows::default(),
             inverse: InverseOffers::default(),
             removal_limit: RemovalLimit::default(),
@@ -130,6 +133,7 @@ impl LeaderState {
             connected_agents: self.agents.connected().clone(),
             waiting_agents: self.agents.waiting().clone(),
             silent_agents: self.silent_agents.clone(),
+            unanswered: self.unanswered.clone(),
             agent_health: self.agents.health().clone(),
             attached_at: self.agents.attached_at().clone(),
             inverse_offers: self.inverse.view().clone(),

@@ -42,6 +42,9 @@ pub struct LeaderView {
     pub waiting_agents: RedBlackTreeMapSync<AgentId, AgentSessionId>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,
+    /// Agents that owe an answer to [`JobCall::Ping`](crate::JobCall::Ping), with the running time
+    /// of the first such ping.
+    pub unanswered: RedBlackTreeMapSync<AgentId, Millis>,
     /// The problems and the revocable resources that attached agents have reported.
     pub agent_health: RedBlackTreeMapSync<AgentId, Arc<Health>>,
     /// When each agent last attached in this term, even if its session has since closed.

@@ -52,6 +52,7 @@ mod outcome;
 mod owners;
 mod pki;
 mod quota;
+pub mod readiness;
 mod registry;
 mod removed;
 mod retention;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_registry::readiness::{Check, Facts, Unready};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Index;
@@ -43,6 +45,12 @@ pub struct Live {
     pub checked: bool,
     /// The last result of that check.
     pub healthy: Option<bool>,
+    /// Why that check fails; empty if it passes or the cause is unknown.
+    pub check_cause: String,
+    /// The sidecars whose checks fail, by name, each with its last result and the cause.
+    pub failing_sidecars: BTreeMap<String, (Option<bool>, String)>,
+    /// Its agent has not answered for a few seconds, so service discovery omits it.
+    pub is_withdrawn: bool,
     pub healthy_since: Option<Millis>,
     /// Whether the task has been healthy for the service's `min_healthy_time`.
     pub stable: bool,
@@ -91,12 +99,43 @@ impl Live {
         self.killed.is_some() && !self.overdue
     }
 
-    /// Returns whether the task is running on a reachable agent and passes its health check, if it
-    /// has one.
+    /// Returns whether the task is ready.
     pub fn is_healthy(&self) -> bool {
-        self.state == TaskState::TaskRunning
-            && self.killed.is_none()
-            && self.lost_since().is_none()
-            && (!self.checked || self.healthy == Some(true))
+        self.unready().is_none()
+    }
+
+    /// Returns why the task is not ready, or `None` if it is.
+    pub fn unready(&self) -> Option<Unready<'_>> {
+        let sidecar = self.failing_sidecars.first_key_value();
+        let facts = Facts {
+            state: self.state,
+            is_killed: self.killed.is_some(),
+            has_contact: self.lost_since().is_none() && !self.is_withdrawn,
+            check: self.checked.then_some(Check {
+                healthy: self.healthy,
+                cause: &self.check_cause,
+            }),
+            sidecar: sidecar.map(|(name, (healthy, cause))| {
+                let healthy = *healthy;
+                (name.as_str(), Check { healthy, cause })
+            }),
+        };
+        facts.unready()
+    }
+
+    /// Records the result in a `TASK_RUNNING` status of the task, or of one of its sidecars.
+    pub(crate) fn note_check(&mut self, task: &str, healthy: Option<bool>, message: &str) {
+        let cause = &*truncated(message, SHORT_TEXT_BYTES);
+        let fails = Check { healthy, cause }.fails();
+        let rest = task.strip_prefix(&self.task);
+        match rest.and_then(|rest| rest.strip_prefix('.')) {
+            Some(name) if fails => {
+                let result = (healthy, cause.to_owned());
+                self.failing_sidecars.insert(name.to_owned(), result);
+            }
+            Some(name) => drop(self.failing_sidecars.remove(name)),
+            None if fails => cause.clone_into(&mut self.check_cause),
+            None => self.check_cause.clear(),
+        }
     }
 }

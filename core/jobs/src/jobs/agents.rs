@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_registry::readiness::SILENT_REVISION;
 
 use super::Jobs;
 use super::end::End;
@@ -22,6 +23,35 @@ const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
 const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
 
 impl Jobs {
+    /// Returns the agents that run instances of services, or `None` until the tasks are known.
+    pub(crate) fn agents_of_services(&self) -> Option<BTreeSet<&str>> {
+        let services = self.services.unfinished.iter();
+        let tasks = services
+            .filter_map(|id| self.jobs.get(id))
+            .flat_map(Job::live);
+        let tasks = tasks.filter(|task| task.unreachable_since.is_none());
+        let agents = tasks.map(|task| task.agent.id.as_str());
+        self.hosts.are_known.then(|| agents.collect())
+    }
+
+    /// Returns the agents whose instances are withdrawn from service discovery.
+    pub(crate) fn withdrawn_agents(&self) -> &BTreeSet<String> {
+        &self.services.silent
+    }
+
+    /// Withdraws the instances on exactly these agents. Every master learns that from the log.
+    pub(crate) fn withdraw_agents(&mut self, mut agents: BTreeSet<String>) {
+        // A leader of an older release would never delete the records.
+        if self.common_revision.is_some_and(|it| it < SILENT_REVISION) {
+            agents.clear();
+        }
+        for agent in agents.symmetric_difference(&self.services.silent) {
+            self.changed.insert(Key::Silent(agent.clone()));
+            self.hosts.have_changed = true;
+        }
+        self.services.silent = agents;
+    }
+
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(super) fn review_agents(&mut self, now: Millis) {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
@@ -57,6 +87,7 @@ impl Jobs {
         for task in run.tasks_mut() {
             let host = self.hosts.get(&task.agent.id);
             task.silent_since = host.and_then(|host| host.silent_since);
+            task.is_withdrawn = self.services.silent.contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
             let deadline = task.lost_since().map(|since| since + timeout + self.paused);
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);

@@ -77,6 +77,9 @@ impl Jobs {
         let sidecars = sidecar_resources(&tasks);
         let mut seen = BTreeSet::new();
         let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
+        let running = tasks.iter().filter(|it| it.state == TaskState::TaskRunning);
+        let checked = running.filter(|it| it.info.health_check.is_some());
+        let checked: Vec<KnownTask> = checked.cloned().collect();
         let mut placed: Vec<(Place, KnownTask)> = tasks
             .into_iter()
             .filter_map(|task| Some((task::place(&task.info.task_id.value)?, task)))
@@ -93,6 +96,9 @@ impl Jobs {
                 let sidecars = sidecars.get(&task.info.task_id.value).cloned();
                 self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
             }
+        }
+        for task in checked {
+            self.note_check(&task.info.task_id.value, task.healthy, &task.message);
         }
         for (id, index, task) in self.missing(&seen) {
             let end = match terminal.get(&(id, index)) {

@@ -143,6 +143,9 @@ impl Jobs {
                 average.at = average.at.min(now);
                 self.fairness.averages.insert(owner.clone(), average);
             }
+            Key::Silent(agent) => {
+                self.services.silent.insert(agent.clone());
+            }
             Key::Learnt(name) => {
                 self.learnt.insert(name.clone(), Learnt::decode(value)?);
             }

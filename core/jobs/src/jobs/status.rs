@@ -33,6 +33,9 @@ impl Jobs {
         let running = self.running_time(now);
         let id = status.task_id.value.as_str();
         let state = status.state();
+        if state == TaskState::TaskRunning {
+            self.note_check(id, status.healthy, status.message());
+        }
         let Some(place) = task::place(id) else {
             return;
         };
@@ -71,6 +74,22 @@ impl Jobs {
         if has_ended {
             let message = message(status);
             self.record_end(now, job, index, id, &End { state, message });
+        }
+    }
+
+    /// Records the result of the health check of a running task or sidecar.
+    pub(super) fn note_check(&mut self, id: &str, healthy: Option<bool>, message: &str) {
+        let main = task::group::main_task(id).unwrap_or(id);
+        let Some(place) = task::place(main) else {
+            return;
+        };
+        let run = self.run_mut(place.job, place.index);
+        if let Some(live) = run.and_then(|run| run.tasks_mut().find(|it| it.task == main)) {
+            live.note_check(id, healthy, message);
+            if !live.failing_sidecars.is_empty() {
+                (live.healthy_since, live.stable) = (None, false);
+            }
+            self.wake_service(place.job);
         }
     }
 

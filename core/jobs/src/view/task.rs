@@ -28,6 +28,15 @@ pub struct Task {
     pub ended_at: Option<Millis>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
+    /// Whether a live instance of a service is ready for traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<bool>,
+    /// Why it is not: `starting`, `check_failing`, `sidecar_failing`, `no_contact` or `stopping`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unready_reason: Option<String>,
+    /// The same for users, with the cause of a failing check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unready_message: Option<String>,
     pub failures: u32,
     /// The time of the next retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,6 +69,9 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         started_at: None,
         ended_at: None,
         healthy: None,
+        ready: None,
+        unready_reason: None,
+        unready_message: None,
         failures: run.failures,
         next_try: run.not_before.filter(|_| run.live.is_none()),
         message: String::new(),
@@ -77,17 +89,24 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         message: ended.message.clone(),
         has_sidecars: ended.has_sidecars,
     };
-    let show = |live: &Live| Task {
-        state: state_name(live).to_owned(),
-        id: Some(live.task.clone()),
-        agent: Some(live.agent.clone()),
-        ports: live.ports.clone(),
-        named_ports: live.named_ports.clone(),
-        version: Some(live.version).filter(|version| *version > 0),
-        has_sidecars: Some(live.has_sidecars),
-        started_at: live.running_since,
-        healthy: live.healthy.filter(|_| live.lost_since().is_none()),
-        ..empty.clone()
+    let show = |live: &Live| {
+        let is_instance = live.version > 0;
+        let unready = live.unready().filter(|_| is_instance);
+        Task {
+            state: state_name(live).to_owned(),
+            id: Some(live.task.clone()),
+            agent: Some(live.agent.clone()),
+            ports: live.ports.clone(),
+            named_ports: live.named_ports.clone(),
+            version: Some(live.version).filter(|version| *version > 0),
+            has_sidecars: Some(live.has_sidecars),
+            started_at: live.running_since,
+            healthy: live.healthy.filter(|_| live.lost_since().is_none()),
+            ready: is_instance.then_some(unready.is_none()),
+            unready_reason: unready.map(|it| it.reason.as_str().to_owned()),
+            unready_message: unready.map(|it| it.to_string()),
+            ..empty.clone()
+        }
     };
     if let Some(live) = run.tasks().next() {
         let replaced = run.previous.as_ref().filter(|_| run.live.is_some());

@@ -60,6 +60,7 @@ impl LeaderState {
         {
             pings.answer();
             self.silent_agents.remove_mut(agent);
+            self.unanswered.remove_mut(agent);
         }
     }
 

@@ -4,6 +4,7 @@
 pub(crate) mod adoption;
 pub(crate) mod attach;
 pub(crate) mod confirm;
+mod contact;
 pub(crate) mod drains;
 mod health;
 mod impostors;

@@ -115,6 +115,7 @@ impl LeaderState {
             peer.pings = Pings::default();
         }
         self.silent_agents.remove_mut(agent);
+        self.unanswered.remove_mut(agent);
         self.apply_health(cx, session, agent);
         let known = cx.registry.agent(agent);
         if let Some(known) = known

@@ -34,6 +34,8 @@ use crate::state::LeaderState;
 pub enum JobCall {
     Claim(ResourceClaim),
     Demand(Demand),
+    /// Pings these agents. The view shows which of them have not answered.
+    Ping(Vec<AgentId>),
 }
 
 /// Launches that succeed or fail together.
@@ -68,7 +70,7 @@ impl JobCall {
     pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         let shares = match self {
             Self::Claim(claim) => Some(claim.shares.values()),
-            Self::Demand(_) => None,
+            Self::Demand(_) | Self::Ping(_) => None,
         };
         let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
         operations.flat_map(crate::offers::accept::tasks_of)
@@ -97,6 +99,10 @@ impl LeaderState {
             JobCall::Demand(demand) => {
                 let stream = self.sessions.of(&framework.id).map(|session| session.id);
                 self.allocation.set_job_demand(cx, stream, demand);
+                cx.accepted(request);
+            }
+            JobCall::Ping(agents) => {
+                self.probe_agents(cx, agents);
                 cx.accepted(request);
             }
             JobCall::Claim(claim) => {

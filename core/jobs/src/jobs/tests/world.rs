@@ -489,6 +489,7 @@ impl World {
             match call {
                 JobCall::Claim(claim) if self.launch(claim.clone()) => {}
                 JobCall::Claim(_) => return self.elect(),
+                JobCall::Ping(_) => {}
                 JobCall::Demand(it) => {
                     self.kept = it.kept.iter().map(|id| id.to_string()).collect();
                 }
