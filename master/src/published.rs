@@ -1,6 +1,8 @@
 //! The state that HTTP handlers read: the registry after each batch of applied entries, and the
 //! leader's view after each step of the driver. Readers never block the writers.
 
+mod superseded;
+
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,6 +15,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::change::Change;
 use crate::timer::Timer;
+use superseded::Superseded;
 
 /// An operator stream that lags by more than this many changes is closed.
 const CHANGE_BUFFER: usize = 16_384;
@@ -84,6 +87,7 @@ pub struct Published {
     timers: AtomicUsize,
     pub(crate) timings: Timings,
     pub(crate) state_refusals: Refusals,
+    pub(crate) superseded: Superseded,
 }
 
 /// The timers for the leader's work.
@@ -114,6 +118,7 @@ impl Published {
             timers: AtomicUsize::new(0),
             timings: Timings::default(),
             state_refusals: Refusals::default(),
+            superseded: Superseded::default(),
         }
     }
 

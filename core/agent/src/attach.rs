@@ -271,6 +271,13 @@ impl Agent {
         }
     }
 
+    /// Returns the milliseconds since the leader's last message, if it is on another link.
+    pub(crate) fn leader_silence_for(&self, link: LinkId) -> Option<u32> {
+        let found = self.attachment.as_ref();
+        let found = found.filter(|it| it.is_established() && it.link != link)?;
+        u32::try_from(self.now.since(found.heard_at).0).ok()
+    }
+
     pub(crate) fn master_silence(&mut self) {
         let Some(found) = self
             .attachment

@@ -174,6 +174,7 @@ impl Agent {
     fn ping(&mut self, link: LinkId, sender: Sender, ping: Ping) {
         let pong = Pong {
             sequence: ping.sequence,
+            leader_silence_ms: self.leader_silence_for(link),
         };
         self.send_to_master(link, from_agent::Message::Pong(pong));
         if self.fence.refuses(sender) {

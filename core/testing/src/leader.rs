@@ -181,6 +181,7 @@ impl LeaderRig {
                 {
                     let message = from_agent::Message::Pong(Pong {
                         sequence: ping.sequence,
+                        ..Pong::default()
                     });
                     answers.push(Input::AgentMessage { session, message });
                 }

@@ -11,7 +11,7 @@ use caprock_discovery::Cluster;
 use caprock_discovery::dns::{Response, Server, Transport};
 use caprock_http::server;
 use caprock_process::open_files::Rank;
-use caprock_process::supervise;
+use caprock_process::{clock, supervise};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::Discovery;
 use super::forward::Forwarder;
 use super::hosts::Hosts;
-use super::udp;
+use super::{stale, udp};
 use crate::config::DnsFlags;
 use crate::machine::Leading;
 
@@ -135,9 +135,13 @@ impl Responder {
             response = attempt().0;
         }
         match response {
-            Response::Send(bytes) if super::stale::is_stale(&discovery.published) => {
-                super::stale::weaken(bytes)
-                    .or_else(|| super::stale::failure(&self.server, query, transport))
+            Response::Send(bytes) if stale::is_stale(&discovery.published) => {
+                let is_superseded = discovery.published.superseded.holds_at(clock::now());
+                let Some(bytes) = stale::weaken(bytes).filter(|_| !is_superseded) else {
+                    return stale::failure(&self.server, query, transport);
+                };
+                tokio::time::sleep(stale::DELAY).await;
+                Some(bytes)
             }
             Response::Send(bytes) => Some(bytes),
             Response::Ignore => None,

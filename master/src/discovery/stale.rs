@@ -1,6 +1,9 @@
 //! DNS answers of a master whose state is out of date. DNS has no field for the age of an answer.
 //! Old records are still useful, but the absence of a name is not: a resolver would cache it and
-//! not ask another master.
+//! not ask another master. Old records are harmful too while other masters have current ones, which
+//! this master learns from its agents.
+
+use std::time::Duration;
 
 use caprock_discovery::dns::{Response, Server, Transport};
 
@@ -11,6 +14,9 @@ const AGE_MAX_MS: u64 = 5_000;
 /// The flags in the third byte of a DNS header (RFC 1035, section 4.1.1).
 const AUTHORITATIVE: u8 = 0b100;
 const TRUNCATED: u8 = 0b10;
+
+/// Stale records are sent this late, so that a client which asks all masters takes current ones.
+pub(super) const DELAY: Duration = Duration::from_millis(250);
 
 pub(super) fn is_stale(published: &Published) -> bool {
     published.age_ms() > AGE_MAX_MS

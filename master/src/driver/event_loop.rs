@@ -4,6 +4,7 @@
 mod effects;
 mod inputs;
 mod leadership;
+mod witnesses;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -67,6 +68,7 @@ pub struct Driver {
     announcements: Announcements,
     timers: Timers,
     standby_at: Millis,
+    witnesses: witnesses::Witnesses,
     proposer: Proposer,
     next_request: u64,
     next_session: u64,
@@ -123,6 +125,7 @@ impl Driver {
             member_addresses,
             timers: Timers::default(),
             standby_at: Millis::default(),
+            witnesses: witnesses::Witnesses::default(),
             proposer,
             next_request: 1,
             next_session: 1,
@@ -241,6 +244,7 @@ impl Driver {
         } else if pauses::running() >= self.standby_at {
             self.leader.stand_by(&self.published.registry());
             self.standby_at = pauses::running() + STANDBY_INTERVAL;
+            self.ask_witnesses();
         }
         // Closing a stream that is too slow produces new effects, which must be performed too.
         while !self.effects.is_empty() {

@@ -527,7 +527,11 @@ fn agent_with_slow_ping_replies_stays_healthy() {
     harness.pass(interval);
     for sequence in 1..20 {
         harness.pass(interval);
-        harness.receive(agent, from_agent::Message::Pong(Pong { sequence }));
+        let pong = Pong {
+            sequence,
+            ..Pong::default()
+        };
+        harness.receive(agent, from_agent::Message::Pong(pong));
     }
     let known = harness.registry.agents().next().unwrap();
     assert!(known.is_reachable());

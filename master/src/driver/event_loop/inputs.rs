@@ -45,6 +45,7 @@ impl Driver {
                 permit: _until_handled,
             } => {
                 if self.agents.contains(session) {
+                    self.hear_witness(&message);
                     self.step(Input::AgentMessage {
                         session,
                         message: *message,
