@@ -4,12 +4,14 @@
 
 mod command;
 mod judge;
+mod output;
 mod probe;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use caprock_agent_core::Input;
+use caprock_agent_core::job_check::Style;
 use caprock_model::ContainerId;
 use caprock_process::pauses;
 use caprock_proto::mesos::v1::{CheckInfo, HealthCheck, TaskStatus};
@@ -18,7 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
 use crate::secrets;
-use judge::{CheckJudge, HealthJudge};
+use judge::{CheckJudge, HealthJudge, JobJudge};
 use probe::Probe;
 
 /// The running checks, by container.
@@ -54,6 +56,7 @@ impl Checks {
         container: ContainerId,
         check: Option<CheckInfo>,
         health: Option<HealthCheck>,
+        style: Style,
     ) {
         self.stop(&container);
         let mut handles = Vec::new();
@@ -66,8 +69,13 @@ impl Checks {
         if let Some(health) = health
             && let Some(probe) = Probe::of_health(&health)
         {
-            let judge = HealthJudge::new(&health);
-            handles.push(self.spawn(&container, probe, pace_of_health(&health), judge));
+            let pace = pace_of_health(&health);
+            handles.push(match style {
+                Style::Mesos => self.spawn(&container, probe, pace, HealthJudge::new(&health)),
+                Style::Job { .. } => {
+                    self.spawn(&container, probe, pace, JobJudge::new(&health, style))
+                }
+            });
         }
         if !handles.is_empty() {
             self.running.insert(container, handles);
@@ -107,6 +115,18 @@ impl Drop for Checks {
 trait Judge {
     /// Returns the status update for an outcome, if it needs one.
     fn judge(&mut self, outcome: &probe::Outcome) -> Option<TaskStatus>;
+
+    /// Is called when a probe starts.
+    fn note_start(&mut self) {}
+
+    /// Returns the pause before the next probe, if it is not the interval.
+    fn pause(&self) -> Option<Duration> {
+        None
+    }
+
+    fn style(&self) -> Style {
+        Style::Mesos
+    }
 }
 
 async fn repeat(
@@ -121,9 +141,14 @@ async fn repeat(
     // Dropping this scope cleans up after the probe if the check is aborted.
     let mut scope = JoinSet::new();
     let mut is_suspended = false;
+    let style = judge.style();
     loop {
         match probe.resolve_secrets(&containerizer, &container).await {
-            Ok(()) => match probe.clone().prepare(&containerizer, &container).await {
+            Ok(()) => match probe
+                .clone()
+                .prepare(&containerizer, &container, style)
+                .await
+            {
                 Ok(run) => scope.spawn(run),
                 // A healthy task must not be killed because the agent's disk has failed.
                 Err(error) => {
@@ -141,6 +166,7 @@ async fn repeat(
             ))),
         };
         is_suspended = false;
+        judge.note_start();
         let outcome = match pace.timeout {
             None => scope.join_next().await,
             Some(limit) => pauses::timeout(limit, scope.join_next())
@@ -166,7 +192,7 @@ async fn repeat(
                 })
                 .await;
         }
-        tokio::time::sleep(pace.interval).await;
+        tokio::time::sleep(judge.pause().unwrap_or(pace.interval)).await;
         while scope.try_join_next().is_some() {}
     }
 }

@@ -323,9 +323,10 @@ impl Loop {
                 container,
                 check,
                 health,
+                style,
             } => {
-                self.checks
-                    .start(container, check.map(|it| *it), health.map(|it| *it));
+                let (check, health) = (check.map(|it| *it), health.map(|it| *it));
+                self.checks.start(container, check, health, style);
             }
             Effect::StopChecks(container) => self.checks.stop(&container),
             Effect::CollectSandbox(container) => self.containerizer.collect(&container),

@@ -7,6 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
+use super::output::Output;
 use crate::container::command_tree::{CommandTree, Reach};
 use crate::containerizer::enclosures::Enclosure;
 use crate::containerizer::exec::{Check, Place, remove_files};
@@ -40,8 +41,12 @@ impl Drop for Guard {
     }
 }
 
-/// Runs a check, and discards its output.
-pub async fn run(check: Check, helpers: Helpers) -> io::Result<ExitStatus> {
+/// Runs a check. With `keeps_output`, it also returns the end of the output.
+pub async fn run(
+    check: Check,
+    helpers: Helpers,
+    keeps_output: bool,
+) -> io::Result<(ExitStatus, String)> {
     let piped_if = |is_piped| {
         if is_piped {
             Stdio::piped()
@@ -70,7 +75,18 @@ pub async fn run(check: Check, helpers: Helpers) -> io::Result<ExitStatus> {
         inner_pid: None,
         has_exited: false,
     });
+    let mut output = None;
+    if keeps_output {
+        let (reader, writer) = Output::open()?;
+        if !prints_pid {
+            command.stdout(writer.try_clone()?);
+        }
+        command.stderr(writer);
+        output = Some(reader);
+    }
     let mut child = command.spawn()?;
+    // This closes the agent's copies of the pipe's writing end.
+    drop(command);
     let mut tree = CommandTree::new(Identity::of_child(&child)?, Reach::All);
     (tree.is_inside, tree.cgroup) = (matches!(started.place, Place::Inside(_)), cgroup);
     let (record, written) = helpers.record(tree.clone());
@@ -81,9 +97,13 @@ pub async fn run(check: Check, helpers: Helpers) -> io::Result<ExitStatus> {
         let _ = stdin.write_all(input).await;
     }
     started.inner_pid = read_pid(&mut child).await?;
-    let status = child.wait().await?;
+    let (status, output) = match output {
+        Some(output) => output.read_until(child.wait()).await?,
+        None => (child.wait().await, String::new()),
+    };
+    let status = status?;
     started.has_exited = true;
-    Ok(status)
+    Ok((status, output))
 }
 
 async fn read_pid(child: &mut Child) -> io::Result<Option<u32>> {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use caprock_process::pauses::Stopwatch;
+use caprock_agent_core::job_check::{JobCheck, Style};
+use caprock_model::Millis;
+use caprock_process::pauses::{self, Stopwatch};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     CheckInfo, CheckStatusInfo, HealthCheck, TaskStatus, check_info, check_status_info,
@@ -95,12 +97,7 @@ impl HealthJudge {
 
 impl Judge for HealthJudge {
     fn judge(&mut self, outcome: &Outcome) -> Option<TaskStatus> {
-        let healthy = match outcome {
-            Outcome::Exited(code) => *code == 0,
-            Outcome::Answered(code) => (200..400).contains(code),
-            Outcome::Connected(succeeded) => *succeeded,
-            Outcome::Failed(_) => false,
-        };
+        let healthy = outcome.is_healthy();
         let starting = self.last_healthy.is_none() && self.started.elapsed() < self.grace_period;
         if (!healthy && starting) || (healthy && self.last_healthy == Some(true)) {
             return None;
@@ -116,6 +113,57 @@ impl Judge for HealthJudge {
             message,
             ..TaskStatus::default()
         })
+    }
+}
+
+/// Applies [`JobCheck`] to the probes of a job, whose failures all have a cause.
+#[derive(Debug)]
+pub struct JobJudge {
+    check: JobCheck,
+    style: Style,
+    origin: Millis,
+    started: Millis,
+    pause: Duration,
+}
+
+impl JobJudge {
+    /// Starts the grace period.
+    pub fn new(health: &HealthCheck, style: Style) -> Self {
+        Self {
+            check: JobCheck::new(health),
+            style,
+            origin: pauses::running(),
+            started: Millis(0),
+            pause: Duration::ZERO,
+        }
+    }
+
+    fn now(&self) -> Millis {
+        Millis(pauses::running().since(self.origin).0)
+    }
+}
+
+impl Judge for JobJudge {
+    fn judge(&mut self, outcome: &Outcome) -> Option<TaskStatus> {
+        let cause = match outcome {
+            Outcome::Failed(cause) => Some(cause.clone()),
+            Outcome::Exited(_) | Outcome::Answered(_) | Outcome::Connected(_) => None,
+        };
+        let (status, pause) = self.check.judge((self.started, self.now()), cause);
+        self.pause = seconds(pause.seconds_f64());
+        status
+    }
+
+    fn note_start(&mut self) {
+        self.started = self.now();
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        Some(self.pause)
+    }
+
+    fn style(&self) -> Style {
+        self.style
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use caprock_agent_core::job_check::Style;
 use caprock_model::ContainerId;
 use caprock_model::secrets::HasSecrets;
 use caprock_proto::mesos::v1::network_info::Protocol;
@@ -13,6 +14,7 @@ use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use reqwest::StatusCode;
+use reqwest::redirect::Policy;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -44,6 +46,24 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Returns whether a health check has passed.
+    pub fn is_healthy(&self) -> bool {
+        match self {
+            Self::Exited(code) => *code == 0,
+            Self::Answered(code) => (200..400).contains(code),
+            Self::Connected(succeeded) => *succeeded,
+            Self::Failed(_) => false,
+        }
+    }
+
+    /// Replaces a failure of a job's probe with its cause.
+    fn explained(self, style: Style, cause: impl FnOnce() -> String) -> Self {
+        match style == Style::Mesos || self.is_healthy() {
+            true => self,
+            false => Self::Failed(cause()),
+        }
+    }
+
     fn of(status: ExitStatus) -> Self {
         match (status.code(), status.signal()) {
             (Some(code), _) => Self::Exited(code),
@@ -118,6 +138,7 @@ impl Probe {
         self,
         containerizer: &Containerizer,
         container: &ContainerId,
+        style: Style,
     ) -> Result<BoxFuture<'static, Outcome>, Error> {
         let failed = |error: &dyn std::error::Error| Outcome::Failed(error.to_string());
         Ok(match self {
@@ -129,24 +150,50 @@ impl Probe {
                     Err(error @ Error::Io { .. }) => return Err(error),
                     Err(error) => return Ok(std::future::ready(failed(&error)).boxed()),
                 };
-                let run = command::run(check, containerizer.settings().tools.helpers.clone());
-                run.map(move |status| status.map_or_else(|it| failed(&it), Outcome::of))
-                    .boxed()
+                let helpers = containerizer.settings().tools.helpers.clone();
+                let keeps_output = style == Style::Job { shows_output: true };
+                let run = command::run(check, helpers, keeps_output);
+                run.map(move |result| match result {
+                    Ok((status, output)) => {
+                        Outcome::of(status).explained(style, || describe_exit(status, &output))
+                    }
+                    Err(error) => failed(&error),
+                })
+                .boxed()
             }
             Probe::Http { url } => {
-                let ask = async move || match ask(&url).await {
-                    Ok(status) => Outcome::Answered(status.as_u16()),
-                    Err(error) => Outcome::Failed(format!("{:#}", anyhow::Error::from(error))),
+                let ask = async move || match ask(&url, style).await {
+                    Ok(status) => Outcome::Answered(status.as_u16())
+                        .explained(style, || format!("GET {url} returned HTTP {status}")),
+                    Err(error) => {
+                        let error = anyhow::Error::from(error);
+                        Outcome::Failed(format!("{error:#}")).explained(style, || {
+                            format!("GET {url} failed: {}", error.root_cause())
+                        })
+                    }
                 };
                 in_network(containerizer.network_of(container), ask).boxed()
             }
             Probe::Tcp { address, port } => {
-                let connect = async move || {
-                    Outcome::Connected(TcpStream::connect((address, port)).await.is_ok())
+                let connect = async move || match TcpStream::connect((address, port)).await {
+                    Ok(_) => Outcome::Connected(true),
+                    Err(error) => Outcome::Connected(false)
+                        .explained(style, || format!("cannot connect to port {port}: {error}")),
                 };
                 in_network(containerizer.network_of(container), connect).boxed()
             }
         })
+    }
+}
+
+fn describe_exit(status: ExitStatus, output: &str) -> String {
+    let exit = match (status.code(), status.signal()) {
+        (Some(code), _) => format!("the command exited with status {code}"),
+        (None, signal) => format!("the command got signal {}", signal.unwrap_or_default()),
+    };
+    match output {
+        "" => exit,
+        output => format!("{exit}: {output}"),
     }
 }
 
@@ -237,12 +284,16 @@ fn tcp_probe(protocol: Protocol, port: u32) -> Option<Probe> {
 
 /// Sends the HTTP request without verifying certificates, because a task's certificate does not
 /// name this address.
-async fn ask(url: &str) -> reqwest::Result<StatusCode> {
+async fn ask(url: &str, style: Style) -> reqwest::Result<StatusCode> {
     // The client uses the process-wide crypto provider. Installing it again has no effect.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder()
         .tls_danger_accept_invalid_certs(true)
         .no_proxy()
+        .redirect(match style {
+            Style::Mesos => Policy::default(),
+            Style::Job { .. } => Policy::none(),
+        })
         .build()?;
     Ok(client.get(url).send().await?.status())
 }

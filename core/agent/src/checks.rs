@@ -1,12 +1,16 @@
 //! Results of checks and health checks of tasks that the agent runs itself
 //! (Mesos: src/checks, and taskHealthUpdated in src/launcher/executor.cpp).
 
+use caprock_model::secrets::HasSecrets;
+use caprock_model::task::is_job_runner;
 use caprock_model::{ContainerId, FrameworkId, TaskId};
-use caprock_proto::mesos::v1::{CheckInfo, CheckStatusInfo, TaskState, TaskStatus};
+use caprock_proto::mesos::v1::task_status::Reason;
+use caprock_proto::mesos::v1::{CheckInfo, CheckStatusInfo, TaskInfo, TaskState, TaskStatus};
 use caprock_proto::mesos::v1::{check_info, check_status_info};
 
 use crate::agent::Agent;
 use crate::effect::Effect;
+use crate::job_check::Style;
 use crate::task::KillCause;
 
 impl Agent {
@@ -40,7 +44,11 @@ impl Agent {
             None => {}
         }
         let too_ill = limit.is_some_and(|limit| limit > 0 && process.unhealthy >= limit);
-        let healthy = result.healthy.or_else(|| last_healthy(&task.statuses));
+        // The grace period starts again with the agent. It then delays only the kill of a job's
+        // instance, which must not keep its traffic.
+        let is_failure = result.reason() == Reason::TaskHealthCheckStatusUpdated;
+        let before = last_healthy(&task.statuses).map(|it| it && !is_failure);
+        let healthy = result.healthy.or(before);
         let mut status = self.process_status(
             &owner.framework,
             &owner.executor,
@@ -64,6 +72,19 @@ impl Agent {
             self.kill_process(&owner.framework, &id, grace, KillCause::Unhealthy);
         }
         self.continue_start_order(&owner.framework, &owner.executor);
+    }
+
+    /// Returns the rules for a task's health check. The output of a check is stored in the log, so
+    /// it is left out if it could contain a secret of the task or of its pod.
+    pub(crate) fn check_style(&self, framework: &FrameworkId, id: &TaskId) -> Style {
+        if !is_job_runner(framework.as_str()) {
+            return Style::Mesos;
+        }
+        let owner = self.frameworks.get(framework);
+        let executor = owner.and_then(|it| it.executors.get(it.placed.get(id)?));
+        let mut tasks = executor.into_iter().flat_map(|it| it.tasks.values());
+        let shows_output = tasks.all(|it| TaskInfo::clone(&it.info).secret_names().is_empty());
+        Style::Job { shows_output }
     }
 
     /// Adds the latest check result to a status of a task that has a check (Mesos: src/checks).

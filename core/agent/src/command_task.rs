@@ -4,7 +4,7 @@
 
 use caprock_model::owner::RunOwner;
 use caprock_model::task::{eviction_priority, is_job_runner};
-use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, TaskId};
+use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     self, CommandInfo, ExecutorInfo, NetworkInfo, Resource, TaskInfo, TaskState, value,
@@ -180,7 +180,7 @@ impl Agent {
         let Some(process) = &task.process else { return };
         let container = process.container.clone();
         let (check, health) = (task.info.check.clone(), task.info.health_check.clone());
-        if let Some(at) = completion_deadline(task) {
+        if let Some(at) = self.completion_deadline(&container) {
             self.wake(at, TimerKey::MaxCompletion(container.clone()));
         }
         if check.is_some() || health.is_some() {
@@ -188,6 +188,7 @@ impl Agent {
                 container,
                 check: check.map(Box::new),
                 health: health.map(Box::new),
+                style: self.check_style(framework, id),
             });
         }
     }
@@ -219,13 +220,14 @@ impl Agent {
         let Some(executor) = owner.placed.get(id).cloned() else {
             return;
         };
-        // The job runner has to learn of an eviction before the other tasks of a gang fail.
-        let is_evicted = owner
+        // The job runner has to learn of an eviction before the other tasks of a gang fail, and an
+        // instance that has lost a sidecar must get no more requests.
+        let is_news = owner
             .executors
             .get(&executor)
-            .is_some_and(|it| it.eviction().is_some());
-        let reports_killing = owner.capabilities.task_killing_state
-            || (is_evicted && is_job_runner(framework.as_str()));
+            .is_some_and(|it| it.eviction().is_some() || it.sidecar_failure.is_some());
+        let reports_killing =
+            owner.capabilities.task_killing_state || (is_news && is_job_runner(framework.as_str()));
         let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
             return;
         };
@@ -292,12 +294,22 @@ impl Agent {
         let Some(owner) = self.owners.get(container).cloned() else {
             return;
         };
-        let deadline = self.task_in(container).and_then(completion_deadline);
+        let deadline = self.completion_deadline(container);
         let Some(id) = owner.task else { return };
         if self.is_due(deadline, TimerKey::MaxCompletion(container.clone())) {
             let cause = KillCause::CompletionTime;
             self.kill_process(&owner.framework, &id, DurationMs::ZERO, cause);
         }
+    }
+
+    /// Returns the completion deadline of a running process, or `None` if it has none or is being
+    /// killed.
+    fn completion_deadline(&self, container: &ContainerId) -> Option<Millis> {
+        let (owner, task) = (self.owners.get(container)?, self.task_in(container)?);
+        let process = task.process.as_ref().filter(|it| it.kill.is_none())?;
+        let executor = self.executor(&owner.framework, &owner.executor)?;
+        let (limited, since) = executor.time_limit_of(task, process.started_at?)?;
+        Some(since + DurationMs::from(limited.info.max_completion_time.as_ref()?))
     }
 
     pub(crate) fn task_in(&self, container: &ContainerId) -> Option<&Task> {
@@ -365,6 +377,10 @@ impl Agent {
         let destroyed = self
             .executor(framework, executor)
             .and_then(|found| found.termination.clone());
+        let failed_check = task
+            .failed_check()
+            .filter(|_| is_job_runner(framework.as_str()));
+        let failed_check = failed_check.map(str::to_owned);
         let lost = wait_status.is_none() && cause.is_none();
         let outside_cause = outside_cause.filter(|_| cause.is_none());
         let termination = destroyed
@@ -386,7 +402,10 @@ impl Agent {
                 Some(KillCause::CompletionTime) => {
                     status.reason = Some(Reason::MaxCompletionTimeReached as i32);
                 }
-                Some(KillCause::Unhealthy) => status.healthy = Some(false),
+                Some(KillCause::Unhealthy) => {
+                    status.healthy = Some(false);
+                    status.message = failed_check.or(status.message);
+                }
                 Some(KillCause::Requested) | None => {}
             }
             self.apply_status(framework, executor, status);
@@ -435,21 +454,6 @@ fn kill_grace(config: &Config, task: &TaskInfo, call: Option<&v1::KillPolicy>) -
         .or(of_task)
         .map_or(config.kill_grace_period, DurationMs::from);
     DurationMs(grace.0.max(0))
-}
-
-/// Returns the completion deadline of a running process, or `None` if it has none or is being
-/// killed.
-fn completion_deadline(task: &Task) -> Option<caprock_model::Millis> {
-    let process = task
-        .process
-        .as_ref()
-        .filter(|process| process.kill.is_none())?;
-    let span = task
-        .info
-        .max_completion_time
-        .as_ref()
-        .map(DurationMs::from)?;
-    Some(process.started_at? + span)
 }
 
 fn end_state(cause: Option<KillCause>, wait_status: Option<i32>) -> TaskState {

@@ -56,6 +56,7 @@ pub enum Effect {
         container: ContainerId,
         check: Option<Box<CheckInfo>>,
         health: Option<Box<HealthCheck>>,
+        style: crate::job_check::Style,
     },
     /// Stop a container's checks.
     StopChecks(ContainerId),

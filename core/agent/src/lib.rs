@@ -29,6 +29,7 @@ pub mod conditions;
 pub mod config;
 pub mod effect;
 pub mod input;
+pub mod job_check;
 pub mod recovery;
 pub mod view;
 mod volumes;

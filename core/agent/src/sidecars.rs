@@ -8,7 +8,7 @@
 //! exited.
 
 use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, eviction_priority, label_of};
-use caprock_model::{DurationMs, ExecutorId, FrameworkId, TaskId};
+use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
 use crate::agent::Agent;
@@ -36,6 +36,30 @@ impl Executor {
     /// Returns whether a task of an ordered pod is being killed, which ends all of them.
     pub(crate) fn is_stopping_in_order(&self) -> bool {
         !self.start_order().is_empty() && self.tasks.values().any(is_stopping)
+    }
+
+    /// Returns the task whose time limit applies to one that started at `started_at`, and when the
+    /// clock started. An init task has its own limit. That of the main task runs from the start of
+    /// the first other sidecar, and applies to these sidecars until the main task starts.
+    pub(crate) fn time_limit_of<'a>(
+        &'a self,
+        task: &'a Task,
+        started_at: Millis,
+    ) -> Option<(&'a Task, Millis)> {
+        let main = self.start_order().pop().filter(|_| !is_init(task));
+        let Some(main) = main else {
+            return Some((task, started_at));
+        };
+        let lasting = self.tasks.values().filter(|it| !is_init(it));
+        let since = lasting
+            .filter_map(|it| it.process.as_ref()?.started_at)
+            .min()?;
+        let main = self.tasks.get(&main)?;
+        let has_started = main
+            .process
+            .as_ref()
+            .is_some_and(|it| it.started_at.is_some());
+        (!has_started || main.info.task_id == task.info.task_id).then_some((main, since))
     }
 
     /// Removes the tasks that may start now from the queue.
@@ -175,10 +199,14 @@ fn failure_of(id: &TaskId, task: &Task) -> Option<String> {
         .as_ref()
         .and_then(|it| it.kill)
         .map(|kill| kill.cause);
-    let message = match task.state {
-        TaskState::TaskFailed | TaskState::TaskFinished => task.statuses.last()?.message(),
-        TaskState::TaskKilled if cause == Some(KillCause::Unhealthy) => "it was unhealthy",
+    let message = match (task.state, cause) {
+        (TaskState::TaskFailed, Some(KillCause::CompletionTime)) => "it exceeded the time limit",
+        (TaskState::TaskFailed | TaskState::TaskFinished, _) => task.statuses.last()?.message(),
+        (TaskState::TaskKilled, Some(KillCause::Unhealthy)) => "it was unhealthy",
         _ => return None,
     };
-    Some(format!("Sidecar {id} ended: {message}"))
+    Some(match task.failed_check() {
+        Some(check) => format!("Sidecar {id} ended: {message}; its last check: {check}"),
+        None => format!("Sidecar {id} ended: {message}"),
+    })
 }

@@ -80,6 +80,16 @@ impl Task {
         is_terminal(self.state)
     }
 
+    /// Returns why the health check fails, if it does.
+    pub fn failed_check(&self) -> Option<&str> {
+        let mut statuses = self.statuses.iter();
+        let running = statuses.rfind(|it| it.state() == TaskState::TaskRunning)?;
+        running
+            .message
+            .as_deref()
+            .filter(|_| running.healthy != Some(true))
+    }
+
     /// Records a new status (Mesos: Executor::updateTaskState in src/slave/slave.cpp).
     pub fn record(&mut self, status: &TaskStatus) {
         self.state = status.state();

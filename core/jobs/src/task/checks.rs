@@ -38,7 +38,12 @@ pub(super) fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) 
         interval_seconds: Some(health.interval.0.seconds_f64()),
         timeout_seconds: Some(health.timeout.0.seconds_f64()),
         grace_period_seconds: Some(health.grace.0.seconds_f64()),
-        consecutive_failures: Some(health.failures),
+        // Mesos' executors would take 0 to mean the first failure.
+        consecutive_failures: Some(if health.restart {
+            health.failures
+        } else {
+            u32::MAX
+        }),
         http,
         tcp,
         command,
