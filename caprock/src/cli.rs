@@ -9,7 +9,7 @@ pub mod diagnose;
 mod explain;
 mod gateway;
 mod identity;
-mod job;
+pub mod job;
 mod master;
 mod migrate;
 pub mod operate;
