@@ -54,6 +54,7 @@ mod statistics;
 pub mod streams;
 mod subject;
 mod supported;
+mod templates;
 pub mod tools;
 mod unused_images;
 

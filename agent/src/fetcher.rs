@@ -8,6 +8,7 @@
 mod archive;
 pub mod cache;
 mod checksum;
+mod destination;
 mod download;
 mod error;
 mod ftp;
@@ -57,12 +58,17 @@ pub struct Item {
     pub output_file: Option<String>,
     #[serde(default)]
     pub cache: bool,
+    /// Whether `output_file` is the `destination` of a job.
+    #[serde(default)]
+    pub has_destination: bool,
 }
 
 impl From<&Uri> for Item {
     fn from(uri: &Uri) -> Self {
+        let of_job = uri.value.strip_prefix(destination::PREFIX);
         Self {
-            uri: uri.value.trim().to_string(),
+            uri: of_job.unwrap_or(&uri.value).trim().to_string(),
+            has_destination: of_job.is_some(),
             executable: uri.executable(),
             extract: uri.extract(),
             cache: uri.cache(),
@@ -85,7 +91,11 @@ pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
 fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     let (checksum, uri) = checksum::split(&item.uri);
     let source = Source::parse(uri, spec.frameworks_home.as_deref())?;
-    let target = spec.directory.join(output_name(item, uri)?);
+    let sandbox = &spec.directory;
+    let (target, extract_into) = match &item.output_file {
+        Some(path) if item.has_destination => destination::resolve(sandbox, path, uri)?,
+        _ => (sandbox.join(output_name(item, uri)?), Some(sandbox.clone())),
+    };
     if let Some(dir) = target.parent() {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
@@ -111,7 +121,8 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
         fs::set_permissions(&target, Permissions::from_mode(0o755))
             .map_err(|error| Error::file("chmod", &target, error))?;
     } else if item.extract
-        && let Err(error) = archive::extract(&target, &spec.directory)
+        && let Some(directory) = extract_into
+        && let Err(error) = archive::extract(&target, &directory)
     {
         // A truncated archive or a proxy's error page would otherwise fail every later task too.
         if let Some(directory) = cache {

@@ -17,6 +17,7 @@ use super::error::Error;
 use super::launch::SLOW_START;
 use super::state::Containerizer;
 use super::subject::Subject;
+use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::run_dir::{GroupRecord, RunDir};
 use crate::container::sandbox::Sandbox;
@@ -126,6 +127,7 @@ impl Containerizer {
             persistent_volumes: Vec::new(),
             read_only: Vec::new(),
             parent_sandbox: None,
+            templates: Templates::default(),
             parent_pid: None,
         }
     }

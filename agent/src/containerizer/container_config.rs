@@ -10,6 +10,7 @@ use super::error::Error;
 use super::pod::Pod;
 use super::state::Containerizer;
 use super::supported::plain;
+use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::account::{self, Account};
 use crate::container::run_dir::ExecSpec;
@@ -43,6 +44,8 @@ pub(super) struct ContainerConfig {
     pub group: Option<cgroups::Request>,
     /// The environment variables. Later entries override earlier ones.
     pub environment: Vec<(String, String)>,
+    /// The variables and files that are filled in once the address is known.
+    pub templates: Templates,
     /// `None` means the agent's user.
     pub account: Option<Account>,
     pub persistent_volumes: Vec<VolumeMount>,
@@ -56,7 +59,11 @@ pub(super) struct ContainerConfig {
 
 impl Containerizer {
     /// Describes the container of an executor or a task.
-    pub(super) fn config_of(&self, spec: LaunchSpec) -> Result<ContainerConfig, Error> {
+    pub(super) fn config_of(
+        &self,
+        spec: LaunchSpec,
+        templates: Templates,
+    ) -> Result<ContainerConfig, Error> {
         let settings = self.settings();
         let work_dir = &settings.work_dir;
         let account = self.account_in(spec.container_info.as_ref(), spec.user.as_deref())?;
@@ -100,6 +107,7 @@ impl Containerizer {
             run,
             environment: environment::environment(&settings.environment, &spec, &sandbox.path),
             sandbox,
+            templates,
             command: spec.command,
             info,
             group,

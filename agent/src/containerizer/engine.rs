@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use caprock_process::source;
-use caprock_proto::mesos::v1::container_info::DockerInfo;
+use caprock_proto::mesos::v1::container_info::{DockerInfo, docker_info};
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, Type as SourceType};
 use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Volume};
@@ -23,6 +23,7 @@ use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::state::Containerizer;
 use super::supported::plain;
+use super::templates::Location;
 use crate::container::engine::{Engine, EngineContainer};
 use crate::container::run_dir::{LimitExceeded, RunDir};
 use crate::volumes::mounted::{self, Place};
@@ -51,8 +52,18 @@ impl Containerizer {
     fn describe_to(
         &self,
         engine: &Engine,
-        config: ContainerConfig,
+        mut config: ContainerConfig,
     ) -> Result<ContainerConfig, Error> {
+        let host_address = self.settings().environment.address();
+        let network = config.info.docker.as_ref().map(DockerInfo::network);
+        let location = Location {
+            // The engine assigns any other address when it starts the container.
+            address: (network == Some(docker_info::Network::Host)).then_some(host_address),
+            host_address,
+            sandbox: &self.settings().tools.allowed.defaults.sandbox_directory,
+        };
+        let templates = std::mem::take(&mut config.templates);
+        templates.fill(location, &mut config.environment, &mut config.info)?;
         let docker = config.info.docker.as_ref();
         let docker = docker.ok_or(caprock_runtime::DescribeError::MissingDockerInfo)?;
         if config.pod.is_some() || config.parent_sandbox.is_some() {

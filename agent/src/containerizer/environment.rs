@@ -32,6 +32,14 @@ pub struct Settings {
     pub executor_key: Option<Key>,
 }
 
+impl Settings {
+    /// Returns the agent's IP address, without the brackets of IPv6.
+    pub fn address(&self) -> &str {
+        let host = self.endpoint.rsplit_once(':').map_or("", |(host, _)| host);
+        host.trim_matches(['[', ']'])
+    }
+}
+
 /// A list of variables in which a later one replaces an earlier one of the same name.
 #[derive(Debug, Default)]
 struct Variables(Vec<(String, String)>);

@@ -126,6 +126,8 @@ pub enum Error {
     Sandbox(#[source] io::Error),
     #[error("Failed to resolve secrets: {0}")]
     Secrets(#[from] crate::secrets::Error),
+    #[error(transparent)]
+    Template(#[from] super::templates::Error),
     #[error("Failed to create the cgroup: {0}")]
     Cgroup(#[source] io::Error),
     #[error("Failed to mount persistent volumes: {0}")]

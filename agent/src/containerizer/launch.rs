@@ -18,6 +18,7 @@ use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
 use super::subject::Subject;
+use super::templates::Templates;
 use crate::container::order::Order;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
@@ -50,7 +51,9 @@ impl Containerizer {
         let needed = Subject::of_launch(&spec, self.settings().tools.engine.is_some());
         // The launch is boxed, because its future is much larger than that of the wait.
         let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
-            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals)).await,
+            Ok((spec, templates)) => {
+                Box::pin(self.start(|this| this.config_of(spec, templates), signals)).await
+            }
             Err(error) => Err(error),
         };
         match started {
@@ -85,19 +88,21 @@ impl Containerizer {
         }
     }
 
-    /// Replaces the references to secrets with their values.
+    /// Replaces the references to secrets with their values, and separates the templates.
     async fn with_secrets(
         &self,
         mut spec: LaunchSpec,
         mut signals: Signals,
-    ) -> Result<LaunchSpec, Error> {
+    ) -> Result<(LaunchSpec, Templates), Error> {
+        let mut templates = Templates::take(&mut spec);
         let resolver = &self.settings().secrets;
         tokio::select! {
             biased;
             resolved = resolver.resolve(Owner::of(&spec), &mut spec) => resolved?,
             _ = signals.wait_for(Option::is_some) => return Err(Error::Killed),
         }
-        Ok(spec)
+        templates.take_secrets(&mut spec);
+        Ok((spec, templates))
     }
 
     /// Starts a container. `describe` runs on a blocking thread, because it does file I/O.

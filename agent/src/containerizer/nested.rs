@@ -19,6 +19,7 @@ use super::launchers::Launcher;
 use super::state::Containerizer;
 use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
+use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::run_dir::{ExecSpec, Found, GroupRecord, LaunchInfo, Processes, RunDir};
 use crate::container::sandbox::Sandbox;
@@ -177,6 +178,7 @@ impl Containerizer {
             persistent_volumes: Vec::new(),
             read_only,
             parent_sandbox,
+            templates: Templates::default(),
             parent_pid,
         })
     }

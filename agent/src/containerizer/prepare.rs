@@ -12,6 +12,7 @@ use super::error::Error;
 use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
+use super::templates::Location;
 use super::{cgroups, environment, supported};
 use crate::container::rlimit;
 use crate::container::run_dir::{GroupPaths, LaunchInfo, RunDir};
@@ -83,6 +84,14 @@ impl Containerizer {
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         if config.needs_root.is_none() {
+            let host_address = self.settings().environment.address();
+            let location = Location {
+                address: Some(host_address),
+                host_address,
+                sandbox: &sandbox.path,
+            };
+            let templates = std::mem::take(&mut config.templates);
+            templates.fill(location, &mut config.environment, &mut config.info)?;
             (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
             launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
             let work_dir = &self.settings().work_dir;

@@ -21,6 +21,7 @@ use super::error::Error;
 use super::namespaces::Sharing;
 use super::pod::{Pod, split_volumes};
 use super::state::Containerizer;
+use super::templates::{Location, Templates};
 use super::{limits, registry_login};
 use crate::container::account::Account;
 use crate::container::run_dir::{BundleRecord, RunDir};
@@ -40,6 +41,7 @@ pub(super) struct OciContainer {
     pub info: ContainerInfo,
     pub command: CommandInfo,
     pub environment: Vec<(String, String)>,
+    pub templates: Templates,
     pub account: Option<Account>,
     pub sandbox: PathBuf,
     pub parent_sandbox: Option<PathBuf>,
@@ -85,6 +87,7 @@ impl From<ContainerConfig> for OciContainer {
             info: config.info,
             command: config.command,
             environment: config.environment,
+            templates: config.templates,
             account: config.account,
             sandbox: config.sandbox.path,
             parent_sandbox: config.parent_sandbox,
@@ -246,13 +249,32 @@ impl Containerizer {
         Ok(Some(networks.attach(id, &request).await?))
     }
 
+    fn fill_templates(&self, root: &mut OciContainer, provided: &Provided) -> Result<(), Error> {
+        let host_address = self.settings().environment.address();
+        let network = provided
+            .network
+            .as_ref()
+            .filter(|it| it.namespace.is_some());
+        let location = Location {
+            address: network.map_or(Some(host_address), first_address),
+            host_address,
+            sandbox: match provided.image {
+                Some(_) => &self.settings().tools.allowed.defaults.sandbox_directory,
+                None => &root.sandbox,
+            },
+        };
+        let templates = std::mem::take(&mut root.templates);
+        Ok(templates.fill(location, &mut root.environment, &mut root.info)?)
+    }
+
     /// Builds and records the container's bundle, and creates the directories of its volumes.
     pub(super) fn make_bundle(
         &self,
-        root: OciContainer,
+        mut root: OciContainer,
         provided: &Provided,
         run: &RunDir,
     ) -> Result<Bundle, Error> {
+        self.fill_templates(&mut root, provided)?;
         let tools = &self.settings().tools;
         let failed = |error| Error::io("write the bundle", error);
         let path = run.make_bundle_dir().map_err(failed)?;
@@ -369,6 +391,11 @@ fn is_loopback(endpoint: &str) -> bool {
     address.is_ok_and(|address| address.ip().is_loopback())
 }
 
+fn first_address(network: &Attached) -> Option<&str> {
+    let mut addresses = network.networks.iter().flat_map(|one| &one.ip_addresses);
+    addresses.find_map(|one| one.ip_address.as_deref())
+}
+
 /// Replaces the agent's address with the container's if the container is in a private network.
 fn in_network(
     mut environment: Vec<(String, String)>,
@@ -377,12 +404,10 @@ fn in_network(
     let Some(network) = network.filter(|network| network.namespace.is_some()) else {
         return environment;
     };
-    let addresses = network.networks.iter().flat_map(|one| &one.ip_addresses);
-    let address = addresses.filter_map(|one| one.ip_address.clone()).next();
     for (name, value) in &mut environment {
         match name.as_str() {
             "LIBPROCESS_IP" => *value = "0.0.0.0".into(),
-            "MESOS_CONTAINER_IP" => *value = address.clone().unwrap_or_default(),
+            "MESOS_CONTAINER_IP" => *value = first_address(network).unwrap_or_default().into(),
             _ => {}
         }
     }
@@ -422,6 +447,7 @@ mod tests {
             info: info.clone(),
             command: CommandInfo::default(),
             environment: Vec::new(),
+            templates: Templates::default(),
             account: None,
             sandbox: "/w/c1".into(),
             parent_sandbox: Some("/w".into()),

@@ -43,6 +43,10 @@ pub fn extract(file: &Path, directory: &Path) -> Result<(), Error> {
 
 fn gunzip(file: &Path, plain: &Path) -> io::Result<()> {
     let mut input = MultiGzDecoder::new(File::open(file)?);
+    // An earlier archive may have left a link that leads out of the sandbox.
+    if plain.is_symlink() {
+        std::fs::remove_file(plain)?;
+    }
     io::copy(&mut input, &mut File::create(plain)?).map(drop)
 }
 

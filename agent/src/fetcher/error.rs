@@ -36,6 +36,8 @@ pub enum Error {
     Scheme(String),
     #[error("the output file '{0}' is not inside the sandbox")]
     OutsideSandbox(String),
+    #[error("the destination '{0}' leads through a link: choose another path")]
+    ThroughLink(String),
     #[error("Local URI '{}' does not exist", .0.display())]
     Missing(PathBuf),
     #[error("'{}' is a directory", .0.display())]

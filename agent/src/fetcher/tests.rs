@@ -1,6 +1,7 @@
 //! Tests of the fetcher with local files, archives and servers.
 
 mod archives;
+mod destinations;
 mod downloads;
 
 use std::fs;
@@ -18,6 +19,7 @@ fn item(uri: impl Into<String>) -> Item {
         extract: true,
         output_file: None,
         cache: false,
+        has_destination: false,
     }
 }
 

@@ -105,6 +105,11 @@ impl Secrets for SecretService {
                 let text = format!("no task of this executor refers to the secret '{name}'");
                 return Err(Status::permission_denied(text));
             }
+            // An agent that knows templates does not ask for them.
+            if name == caprock_template::REFERENCE {
+                let text = "the task has templates, which this agent cannot fill in: upgrade it";
+                return Err(Status::not_found(text));
+            }
             let record = registry.secret(name).ok_or_else(|| {
                 let text =
                     format!("there is no secret '{name}': create it with 'caprock secret set'");
