@@ -1,17 +1,27 @@
 //! Job files in YAML or JSON. An error names the file, the line and a remedy.
 
+mod filling;
 mod foreign;
+mod schema;
+mod variables;
+#[cfg(test)]
+mod variables_tests;
 mod yaml;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::{anyhow, bail};
 use caprock_jobs::spec::{Service, say_unknown};
 use caprock_jobs::{Problem, Spec};
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
-use serde_saphyr::Spanned;
+
+pub use schema::json_schema;
+use variables::Declarations;
+pub use variables::Settings;
+use yaml::Mistake;
 
 /// A job and its unknown fields.
 struct Found {
@@ -26,53 +36,92 @@ impl<'de> Deserialize<'de> for Found {
     }
 }
 
-/// Reads the jobs of several files, in order.
-pub fn read_all(paths: &[PathBuf], user: &str) -> anyhow::Result<Vec<Spec>> {
-    let mut specs = Vec::new();
-    for path in paths {
-        specs.extend(read(path, user)?);
-    }
-    Ok(specs)
+/// Reads the jobs of several files, in order. A job without a `user` field runs as `user`, which
+/// may be empty.
+pub fn read_all(paths: &[PathBuf], user: &str, settings: &Settings) -> anyhow::Result<Vec<Spec>> {
+    let files = paths.iter().map(|path| read(path));
+    parse_all(&files.collect::<Result<Vec<_>, _>>()?, user, settings)
 }
 
-/// Reads the jobs of a file. A job without a `user` field runs as `user`, which may be empty.
-pub fn read(path: &Path, user: &str) -> anyhow::Result<Vec<Spec>> {
-    let (name, text) = source::read_argument(path).map_err(|error| match error.kind() {
+/// Returns the name and the text of a file.
+fn read(path: &Path) -> anyhow::Result<(String, String)> {
+    source::read_argument(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => {
             anyhow!("{error}; to submit a command instead of a file, use --command")
         }
         _ => error.into(),
-    })?;
-    parse(&text, user).map_err(|error| anyhow!("{name}{error}"))
-}
-
-/// Parses the jobs in a text. Errors begin with `:LINE: `.
-pub(crate) fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
-    parse_jobs(text, user).map_err(|error| match foreign::advice(text) {
-        Some(advice) => anyhow!(": {advice}"),
-        None => error,
     })
 }
 
-fn parse_jobs(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
-    let found = yaml::parse::<Found>(text)
-        .map_err(|mistake| anyhow!(":{}: {}", mistake.line, mistake.text))?;
-    if found.is_empty() {
-        bail!(": the file contains no job");
+/// Parses the jobs in a text, with the defaults of its variables. Errors begin with `:LINE: `.
+pub(crate) fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
+    let files = [(String::new(), text.to_owned())];
+    parse_all(&files, user, &Settings::default())
+}
+
+fn parse_all(
+    files: &[(String, String)],
+    user: &str,
+    settings: &Settings,
+) -> anyhow::Result<Vec<Spec>> {
+    let in_file =
+        |(name, text): &(String, String), error: anyhow::Error| match foreign::advice(text) {
+            Some(advice) => anyhow!("{name}: {advice}"),
+            None => anyhow!("{name}{error}"),
+        };
+    // A misspelled --var is reported first, because it also causes a missing value.
+    let mut declarations = Vec::new();
+    for file in files {
+        declarations.push(Declarations::find(&file.1).map_err(|it| in_file(file, it.into()))?);
     }
+    let names = declarations.iter().flatten().flat_map(Declarations::names);
+    settings.check_declared(&names.collect())?;
+    let mut specs = Vec::new();
+    for (file, declared) in files.iter().zip(&declarations) {
+        let jobs = parse_jobs(&file.1, user, declared.as_ref(), settings);
+        specs.extend(jobs.map_err(|error| in_file(file, error))?);
+    }
+    Ok(specs)
+}
+
+/// Returns the entries of a file with their first lines. One that has only `variables` is `None`.
+fn entries(
+    text: &str,
+    declared: Option<&Declarations>,
+    settings: &Settings,
+) -> Result<Vec<(usize, Option<Found>)>, Mistake> {
+    let Some(declared) = declared else {
+        let jobs = yaml::parse(text)?.into_iter();
+        return Ok(jobs.map(|(line, job)| (line, Some(job))).collect());
+    };
+    let values = Rc::new(declared.bind(settings)?);
+    let entries = filling::parse(text, &values)?.into_iter();
+    let entries: Vec<_> = entries.map(|(line, entry)| (line, entry.0)).collect();
+    // A placeholder in an unknown field is not counted, and that field is the better error.
+    let mut jobs = entries.iter().filter_map(|(_, job)| job.as_ref());
+    if jobs.all(|job| job.unknown.is_empty()) {
+        declared.check_used(&values)?;
+    }
+    Ok(entries)
+}
+
+fn parse_jobs(
+    text: &str,
+    user: &str,
+    declared: Option<&Declarations>,
+    settings: &Settings,
+) -> anyhow::Result<Vec<Spec>> {
     let mut specs = Vec::new();
     let mut bare = yaml::bare_fields(text).into_iter();
-    for Spanned {
-        value, referenced, ..
-    } in found
-    {
-        let Found { mut spec, unknown } = value;
-        let begins = usize::try_from(referenced.line()).unwrap_or(1);
+    for (begins, found) in entries(text, declared, settings)? {
+        let bare = bare.next().unwrap_or_default();
+        let Some(Found { mut spec, unknown }) = found else {
+            continue;
+        };
         if let Some(field) = unknown.first() {
             bail!(":{}: {}", line_of(text, begins, field), say_unknown(field));
         }
         // Otherwise these fields would silently make a batch job that runs once.
-        let bare = bare.next().unwrap_or_default();
         if bare.schedule {
             let line = line_of(text, begins, "schedule");
             bail!(":{line}: schedule: it is empty: write a cron expression, or remove the line");
@@ -87,6 +136,9 @@ fn parse_jobs(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
             bail!(":{}: {problem}", line_of(text, begins, problem.field));
         }
         specs.push(spec);
+    }
+    if specs.is_empty() {
+        bail!(": the file contains no job");
     }
     Ok(specs)
 }
@@ -276,6 +328,46 @@ mod tests {
             ),
             ("command: x\nservice:\n  replicas: 2", 4, "at the top level"),
             ("command: x\nresources: {cpu: 1}", 3, "'cpus' and 'mem'"),
+            (
+                "command: x\nvolumes:\n- path: a\n  readonly: true",
+                5,
+                "did you mean 'read_only'?",
+            ),
+            ("command: x\nfetch:\n- uri: /a\n  checksum: b", 5, "sha256"),
+            (
+                "command: x\nfiles:\n  a:\n    secrets: b",
+                5,
+                "did you mean 'secret'?",
+            ),
+            (
+                "command: x\nservice:\n  routes:\n  - stripPath: true",
+                5,
+                "'strip_path'?",
+            ),
+            (
+                "command: x\nsidecars:\n- name: b\n  imag: c",
+                5,
+                "did you mean 'image'?",
+            ),
+            (
+                "command: x\nsidecars:\n- {name: b, files: {a: {secrt: c}}}",
+                4,
+                "'secret'?",
+            ),
+            (
+                "command: x\nvolumes:\n- name: b",
+                4,
+                "this entry has no 'path'",
+            ),
+            (
+                "command: x\nservice:\n  routes:\n  - tcp: 70000",
+                5,
+                "up to 65535",
+            ),
+            ("command: x\ncontainer_ports: {a: http}", 3, "up to 65535"),
+            ("command: x\ncount: ${{ var.n }}", 3, "invalid number"),
+            ("command: x\ncpus: .inf", 3, "cpus: "),
+            ("command: x\nmem: .nan", 3, "invalid amount"),
             ("command: x\n\ncpus: 0", 4, "cpus: "),
             ("command: x\ntime_limit: 90", 3, "such as 90s"),
             ("command: x\ncount: many", 3, "write a whole number"),

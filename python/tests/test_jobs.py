@@ -43,6 +43,8 @@ def web(name: str) -> Job:
 
 def test_types_have_the_fields_of_the_schema() -> None:
     definitions = json.loads(SCHEMA.read_text())["definitions"]
+    # Only files have variables.
+    del definitions["Job"]["properties"]["variables"]
     for name, typed in [
         ("Job", job_types.Job),
         ("Service", job_types.ServiceSettings),

@@ -29,8 +29,12 @@ ACCEPTED = [
     JOB + "named_ports: {a: auto, b: 80, c: '81'}\nnetwork: bridge\ncontainer_ports: {a: 80}",
     JOB + "service: {health: {command: true, failures: '2'}, stop_delay: 0s, canaries: 1}",
     JOB + "service: {}\nvolumes: [{name: d, path: d, size: 1GB}, {host_path: /a, path: a}]",
+    JOB + "variables: {n: 2, b: on}\ncount: ${{ var.n }}\nmem: ${{var.n}}GB\ngang: ${{ var.b }}",
+    "variables: {c: x}\n---\nname: a\ncommand: ${{ var.c }}",
+    "- variables: {c: x}\n- {name: a, command: '${{ var.c }}'}",
 ]
 REJECTED = [
+    JOB + "variables: {a: [1]}",
     "command: x",
     "name: a",
     JOB + "memory: 1",

@@ -1,13 +1,18 @@
 //! `caprock job`: the built-in runner for batch jobs and services.
 
-use std::path::PathBuf;
+mod definition;
+mod sourced;
+
 use std::time::Duration;
 
 use caprock_jobs::Order;
-use caprock_jobs::spec::{Megabytes, Span};
-use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
+
+pub use definition::{DefinitionFlags, FieldFlags};
+use sourced::Sourced;
 
 use super::{QueryFlags, Target, duration};
+use crate::output::Format;
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -34,12 +39,16 @@ pub enum JobCommand {
     Submit(Box<SubmitFlags>),
     /// Convert Marathon app definitions to a job file
     Convert(super::ConvertFlags),
-    /// Show what submitting files would change, and where the tasks would run
+    /// Show what a submission would change, and where the tasks would run
     ///
     /// Changes nothing. Exits with 0 if all tasks can start now, and with 3 if some have to wait.
-    Plan(PlanFlags),
+    Plan(Box<PlanFlags>),
     /// Print the JSON Schema of job files, for editors and linters
-    Schema,
+    Schema {
+        /// Output format; the schema is always JSON
+        #[arg(short, long, value_enum, hide = true)]
+        output: Option<Format>,
+    },
     /// List unfinished jobs
     List {
         /// Include finished jobs
@@ -82,17 +91,15 @@ pub enum JobCommand {
         target: JobTarget,
         /// Number of instances; 0 stops the service and keeps its definition
         count: u32,
-        /// Wait until all instances are healthy
-        #[arg(long)]
-        wait: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Replace all instances of a service in a rolling update
     Restart {
         #[command(flatten)]
         target: JobTarget,
-        /// Wait until all instances are replaced
-        #[arg(long)]
-        wait: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// List the recent versions of a service
     History(JobTarget),
@@ -103,17 +110,15 @@ pub enum JobCommand {
         /// Version to return to; defaults to the last one that was fully deployed
         #[arg(long, value_name = "VERSION")]
         to: Option<u32>,
-        /// Wait until all instances are replaced
-        #[arg(long)]
-        wait: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Continue an update whose canaries are ready
     Promote {
         #[command(flatten)]
         target: JobTarget,
-        /// Wait until all instances are replaced
-        #[arg(long)]
-        wait: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Let an instance whose agent is unavailable start elsewhere with empty volumes
     ///
@@ -128,9 +133,8 @@ pub enum JobCommand {
     Run {
         #[command(flatten)]
         target: JobTarget,
-        /// Wait for the run to finish; exit with 0 if it succeeds
-        #[arg(long)]
-        wait: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Stop a scheduled job from starting runs
     Pause(JobTarget),
@@ -158,14 +162,35 @@ pub struct JobTarget {
     pub query: QueryFlags,
 }
 
+pub type Wait = Sourced<WaitFlags>;
+
+#[derive(Debug, Default, Args)]
+pub struct WaitFlags {
+    /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
+    #[arg(long)]
+    pub wait: bool,
+    /// With --wait, exit with status 124 after this time; the jobs keep running
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    pub deadline: Option<Duration>,
+}
+
+impl Wait {
+    /// Returns the flags if the command waits. Clap's `requires` would also reject the
+    /// `CAPROCK_DEADLINE` that is meant for `job wait`.
+    pub fn checked(&self) -> anyhow::Result<Option<&WaitFlags>> {
+        anyhow::ensure!(
+            self.all.wait || self.typed.deadline.is_none(),
+            "--deadline limits the time of --wait: add --wait. To limit the run time of a task, \
+             set the job's time limit"
+        );
+        Ok(self.all.wait.then_some(&self.all))
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct PlanFlags {
-    /// Files with jobs in YAML or JSON; - is standard input
-    #[arg(value_name = "FILE", required = true)]
-    pub files: Vec<PathBuf>,
-    /// User to run as; defaults to the team's first user, or else the current user
-    #[arg(long)]
-    pub user: Option<String>,
+    #[command(flatten)]
+    pub definition: DefinitionFlags,
     #[command(flatten)]
     pub query: QueryFlags,
 }
@@ -198,113 +223,14 @@ impl From<Policy> for Order {
 
 #[derive(Debug, Args)]
 #[command(after_help = SUBMIT_HELP)]
-#[command(group = ArgGroup::new("jobs").required(true).args(["files", "command"]))]
 pub struct SubmitFlags {
-    /// Files with jobs in YAML or JSON; - is standard input
-    #[arg(value_name = "FILE")]
-    pub files: Vec<PathBuf>,
-    /// Shell command to run
-    #[arg(long)]
-    pub command: Option<String>,
-    /// Job name; defaults to the first word of the command
-    #[arg(long, requires = "command")]
-    pub name: Option<String>,
-    /// Container image to run it in, such as debian:13
-    #[arg(long, requires = "command")]
-    pub image: Option<String>,
-    /// User to run as; defaults to the team's first user, or else the current user
-    #[arg(long)]
-    pub user: Option<String>,
-    /// CPUs per task, such as 2, 0.5 or 500m
-    #[arg(long, requires = "command", value_parser = caprock_jobs::spec::parse_cpus)]
-    pub cpus: Option<f64>,
-    /// Memory of each task, such as 512 (MB) or 2GB
-    #[arg(long, requires = "command", value_parser = Megabytes::parse)]
-    pub mem: Option<Megabytes>,
-    /// Disk space of each task
-    #[arg(long, requires = "command", value_parser = Megabytes::parse)]
-    pub disk: Option<Megabytes>,
-    /// GPUs of each task
-    #[arg(long, requires = "command")]
-    pub gpus: Option<u32>,
-    /// Number of ports for each task, available as $PORT0, $PORT1
-    #[arg(long, requires = "command")]
-    pub ports: Option<u32>,
-    /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
-    #[arg(long, requires = "command")]
-    pub count: Option<u32>,
-    /// Number of retries for a failed task
-    #[arg(long, requires = "command")]
-    pub retries: Option<u32>,
-    /// Delay before the first retry; doubles with each failure
-    #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
-    pub backoff: Option<Span>,
-    /// Maximum run time of a task
-    #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
-    pub time_limit: Option<Span>,
-    /// Expected run time of a task, used to order the queue
-    #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
-    pub duration: Option<Span>,
-    /// Job that must succeed first, or with JOB:any just finish; repeatable
-    #[arg(long, requires = "command", value_name = "JOB")]
-    pub after: Vec<String>,
-    /// Cron schedule: '0 3 * * *' is 03:00 every day
-    #[arg(long, requires = "command", value_name = "CRON")]
-    pub schedule: Option<String>,
-    /// Time zone of the schedule, such as Europe/Berlin
-    #[arg(long, requires = "schedule", value_name = "ZONE")]
-    pub time_zone: Option<String>,
-    /// Start scheduled runs even if the previous run has not finished
-    #[arg(long, requires = "schedule")]
-    pub overlap: bool,
-    /// Environment variable; repeatable
-    #[arg(long = "env", requires = "command", value_name = "NAME=VALUE")]
-    pub environment: Vec<String>,
-    /// Environment variable whose value is a secret; repeatable
-    #[arg(long = "secret-env", requires = "command", value_name = "NAME=SECRET")]
-    pub secret_variables: Vec<String>,
-    /// Role whose share, quota and reservations the tasks use [default: the team's first, or jobs]
-    #[arg(long, requires = "command")]
-    pub role: Option<String>,
-    /// File or archive to download into the sandbox; repeatable
-    #[arg(long, requires = "command", value_name = "URI")]
-    pub fetch: Vec<String>,
-    /// Priority; higher values go first
-    #[arg(long, requires = "command", allow_negative_numbers = true)]
-    pub priority: Option<i32>,
-    /// Start all tasks together or not at all, and retry them together
-    #[arg(long, requires = "command")]
-    pub gang: bool,
-    /// Let the tasks borrow idle resources, and be evicted for a higher priority or a guarantee
-    #[arg(long, requires = "command")]
-    pub preemptible: bool,
-    /// Maximum number of tasks that run concurrently
-    #[arg(long, requires = "command", value_name = "N")]
-    pub max_running: Option<u32>,
-    /// Condition on agents, such as 'rack == r1' or 'hostname != db-*'; repeatable
-    #[arg(long = "constraint", requires = "command", value_name = "CONDITION")]
-    pub constraints: Vec<String>,
-    /// Label; repeatable
-    #[arg(long = "label", requires = "command", value_name = "NAME=VALUE")]
-    pub labels: Vec<String>,
-    /// Run as a service; submitting the same name again starts a rolling update
-    #[arg(long, requires = "command")]
-    pub service: bool,
-    /// An instance is healthy if this path answers on its first port
-    #[arg(long, requires = "service", value_name = "PATH")]
-    pub health_http: Option<String>,
-    /// An instance is healthy if its first port accepts connections
-    #[arg(long, requires = "service")]
-    pub health_tcp: bool,
-    /// An instance is healthy if this command succeeds
-    #[arg(long, requires = "service", value_name = "COMMAND")]
-    pub health_command: Option<String>,
+    #[command(flatten)]
+    pub definition: DefinitionFlags,
     /// Print the parsed jobs as JSON instead of submitting them
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
-    #[arg(long)]
-    pub wait: bool,
+    #[command(flatten)]
+    pub wait: Wait,
     #[command(flatten)]
     pub query: QueryFlags,
 }
@@ -318,6 +244,10 @@ In a file the fields have the names of the flags, with underscores:
   retries: 3
   after: [download]
 Write several jobs as a list, or separate them with '---'. They are accepted or rejected together.
+Beside a file with one job, a flag replaces a field, or adds to a list or a map.
+
+A file can declare 'variables: {tag: latest}' and use them as in 'image: shop:${{ var.tag }}':
+  caprock job submit web.yaml --var tag=1.4
 docs/reference/jobs.md describes every field.";
 
 #[derive(Debug, Args)]

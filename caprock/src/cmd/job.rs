@@ -1,7 +1,9 @@
 //! `caprock job`: the client of the job runner in the leading master.
 
 mod action;
+mod cancel;
 mod convert;
+mod definition;
 mod history;
 mod list;
 mod logs;
@@ -23,27 +25,25 @@ use caprock_master::job_file as file;
 use caprock_model::team;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::OnceCell;
 
-use crate::block_on;
-use crate::cli::{JobCommand, JobFlags, JobTarget, QueryFlags, Target};
-use crate::output::{self, Format};
+use crate::cli::job::Wait;
+use crate::cli::{JobCommand, JobFlags, JobTarget, Target};
 use crate::teams::Selection;
 
 /// The timeout of commands that wait, which is long enough for a failover.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
-    let act = |target: &JobTarget, name, body, outcome: &str, wait| {
+    let act = |target: &JobTarget, name, body, outcome: &str, wait: Option<&Wait>| {
         let action = action::Action {
             job: &target.job,
             name,
             body,
             outcome: outcome.to_owned(),
-            wait,
+            wait: wait.map(Wait::checked).transpose()?.flatten(),
         };
         action::run(&action, &target.query)
     };
@@ -51,11 +51,11 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::Submit(flags) => submit::run(flags),
         JobCommand::Convert(flags) => convert::run(flags),
         JobCommand::Plan(flags) => plan::run(flags),
-        JobCommand::Schema => schema::run(),
+        JobCommand::Schema { .. } => schema::run(),
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
-        JobCommand::Cancel { jobs, query } => cancel(jobs, query),
+        JobCommand::Cancel { jobs, query } => cancel::run(jobs, query),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,
@@ -63,33 +63,39 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             wait,
         } => {
             let outcome = format!("scaling to {count}");
-            act(target, "scale", json!({ "count": count }), &outcome, *wait)
+            act(
+                target,
+                "scale",
+                json!({ "count": count }),
+                &outcome,
+                Some(wait),
+            )
         }
         JobCommand::Restart { target, wait } => {
-            act(target, "restart", json!({}), "restarting", *wait)
+            act(target, "restart", json!({}), "restarting", Some(wait))
         }
         JobCommand::Rollback { target, to, wait } => act(
             target,
             "rollback",
             json!({ "version": to }),
             "rolling back",
-            *wait,
+            Some(wait),
         ),
         JobCommand::Promote { target, wait } => {
-            act(target, "promote", json!({}), "promoted", *wait)
+            act(target, "promote", json!({}), "promoted", Some(wait))
         }
         JobCommand::Detach { target, index } => {
             let outcome = format!("instance {index} starts with empty volumes");
-            act(target, "detach", json!({ "index": index }), &outcome, false)
+            act(target, "detach", json!({ "index": index }), &outcome, None)
         }
         JobCommand::Run { target, .. } if target.job.contains(['.', '/']) => Err(anyhow!(
             "'caprock job run' starts a run of a schedule, and takes its name. To submit a file, \
              run 'caprock job submit {}'",
             target.job
         )),
-        JobCommand::Run { target, wait } => act(target, "run", json!({}), "submitted", *wait),
-        JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", false),
-        JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", false),
+        JobCommand::Run { target, wait } => act(target, "run", json!({}), "submitted", Some(wait)),
+        JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", None),
+        JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", None),
         JobCommand::Wait {
             jobs,
             deadline,
@@ -203,39 +209,4 @@ pub(super) fn name_of(job: &Summary) -> String {
 
 fn path_of(job: &str) -> String {
     format!("/jobs/{}", utf8_percent_encode(job, NON_ALPHANUMERIC))
-}
-
-fn cancel(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
-    #[derive(Deserialize)]
-    struct Cancelled {
-        id: u64,
-        #[serde(default)]
-        kept_volumes: usize,
-    }
-    let client = Client::new(&flags.target);
-    let cancelled = block_on(async {
-        let mut ids = Vec::new();
-        for job in jobs {
-            let path = path_of(job);
-            let sent = client.send(Method::DELETE, &path, String::new());
-            let Cancelled { id, kept_volumes } = sent.await?;
-            if kept_volumes > 0 {
-                eprintln!(
-                    "job {id} keeps its persistent volumes ({kept_volumes}): 'caprock job status \
-                     {id}' lists them, and 'caprock volume destroy' deletes one"
-                );
-            }
-            ids.push(id);
-        }
-        anyhow::Ok(ids)
-    })??;
-    match flags.output {
-        Format::Json => output::print_one(&cancelled)?,
-        Format::Table => {
-            let ids: Vec<String> = cancelled.iter().map(u64::to_string).collect();
-            let text = format!("cancelled: {}\n", ids.join(" "));
-            output::write_out(text.as_bytes())?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
 }

@@ -585,6 +585,11 @@ pub fn say_unknown(path: &str) -> String {
     if let Some(advice) = crate::synonyms::advice(name, &known) {
         return format!("there is no field '{name}': {advice}");
     }
+    say_unknown_among(name, &known)
+}
+
+/// Describes a field that is not one of `known`, and suggests the closest of them.
+pub fn say_unknown_among(name: &str, known: &[&str]) -> String {
     let close = known.iter().min_by_key(|field| distance(field, name));
     match close.filter(|field| distance(field, name) <= 2) {
         Some(field) => format!("there is no field '{name}': did you mean '{field}'?"),

@@ -2,25 +2,60 @@
 
 use std::collections::BTreeSet;
 
+use caprock_jobs::spec::say_unknown_among;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use serde_saphyr::{Error, Spanned};
+use serde_saphyr::{Error, NonFiniteFloatPolicy, Options, Spanned};
+
+use super::variables::OPENING;
 
 /// A mistake in a file.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(":{line}: {text}")]
 pub struct Mistake {
     pub line: usize,
     pub text: String,
 }
 
-/// Parses one job, a list of jobs, or documents separated by `---`.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<Spanned<T>>, Mistake> {
-    documents(&quote_literals(text)).map_err(|error| explain(text, &error))
+/// Parses one job, a list of jobs, or documents separated by `---`. Returns each job with its first
+/// line.
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<(usize, T)>, Mistake> {
+    let jobs: Vec<Spanned<T>> =
+        documents(&quote_literals(text)).map_err(|error| explain(text, &error))?;
+    Ok(jobs
+        .into_iter()
+        .map(|job| (line(&job), job.value))
+        .collect())
 }
 
-fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Box<Error>> {
-    let options = serde_saphyr::options! {
+/// Works like [`parse`] for a type that skips the fields of the jobs.
+pub fn parse_untyped<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Mistake> {
+    documents(text).map_err(|error| explain(text, &error))
+}
+
+/// Parses a file that holds one map.
+pub fn parse_map<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
+    serde_saphyr::from_str_with_options(text, options()).map_err(|error| {
+        let Mistake { line, text } = explain(text, &error);
+        let text = match error.original_error() {
+            Error::DuplicateMappingKey { .. } => "this name is set twice: remove one".to_owned(),
+            Error::MultipleDocuments { .. } => "remove the '---' lines".to_owned(),
+            _ => text,
+        };
+        Mistake { line, text }
+    })
+}
+
+/// Returns the line in which a value is written.
+pub fn line<T>(value: &Spanned<T>) -> usize {
+    usize::try_from(value.referenced.line()).unwrap_or(1)
+}
+
+fn options() -> Options {
+    serde_saphyr::options! {
+        // Skipping a value such as the commit ID `8e12345` must not fail.
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         // Empty values and `~` in `env` and in argument lists are text.
         null_as_string: true,
         // The defaults are lower than the limits of the job queue.
@@ -31,7 +66,11 @@ fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Box<Error>> {
             max_events: 10_000_000,
             enforce_alias_anchor_ratio: false,
         },
-    };
+    }
+}
+
+fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Box<Error>> {
+    let options = options();
     match is_list(text) {
         true => serde_saphyr::from_str_with_options(text, options),
         false => serde_saphyr::from_multiple_with_options(text, options),
@@ -130,7 +169,17 @@ fn explain(text: &str, error: &Error) -> Mistake {
     let message = message.split(" at line ").next().unwrap_or(message);
     let reason = match error {
         Error::SerdeMissingField { field, .. } => {
-            let text = format!("the job has no '{field}': add a line '{field}: ...'");
+            let owner = match *field {
+                "name" | "command" => "the job",
+                _ => "this entry",
+            };
+            let text = format!("{owner} has no '{field}': add a line '{field}: ...'");
+            return Mistake { line, text };
+        }
+        Error::SerdeUnknownField {
+            field, expected, ..
+        } => {
+            let text = say_unknown_among(field, expected);
             return Mistake { line, text };
         }
         Error::Budget { .. } => {
@@ -144,6 +193,11 @@ fn explain(text: &str, error: &Error) -> Mistake {
             "a list of jobs must be the only document: remove the '---' lines".to_owned()
         }
         Error::InvalidScalar { ty: "boolean", .. } => "write true or false".to_owned(),
+        Error::InvalidScalar { ty: "u16", .. } => "write a whole number up to 65535".to_owned(),
+        Error::SerdeUnknownVariant { expected, .. } => {
+            format!("write one of {}", expected.join(", "))
+        }
+        Error::SerdeInvalidValue { expected, .. } => format!("expected {expected}"),
         Error::Unexpected { expected, .. } => wrong_shape(expected).to_owned(),
         Error::Message { .. } | Error::SerdeInvalidType { .. } => {
             match message
@@ -177,6 +231,11 @@ fn syntax_remedy(line: &str) -> &'static str {
     let value = line.split_once(": ").map_or("", |(_, value)| value.trim());
     if indentation.contains('\t') {
         "write spaces instead of tabs to indent"
+    } else if line
+        .split_once(OPENING)
+        .is_some_and(|(before, _)| before.contains(['[', '{']))
+    {
+        "inside [ ] or { }, write a value that contains a variable in quotes"
     } else if value.starts_with(['*', '@', '`', '%', '&', '!']) {
         "write a value that starts with this character in quotes"
     } else if value.contains(": ") || value.ends_with(':') {

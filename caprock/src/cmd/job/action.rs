@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{Client, path_of, wait};
 use crate::block_on;
 use crate::cli::QueryFlags;
+use crate::cli::job::WaitFlags;
 use crate::output::{self, Format};
 
 #[derive(Deserialize, Serialize)]
@@ -30,7 +31,7 @@ pub struct Action<'a> {
     pub body: Value,
     /// The text that follows "job 7: " in the output.
     pub outcome: String,
-    pub wait: bool,
+    pub wait: Option<&'a WaitFlags>,
 }
 
 pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
@@ -50,7 +51,12 @@ pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> 
         }
     }
     match action.wait {
-        true => wait::until_finished(&[affected.id.to_string()], None, &flags.target, |_| Ok(())),
-        false => Ok(ExitCode::SUCCESS),
+        Some(wait) => wait::until_finished(
+            &[affected.id.to_string()],
+            wait.deadline,
+            &flags.target,
+            |_| Ok(()),
+        ),
+        None => Ok(ExitCode::SUCCESS),
     }
 }

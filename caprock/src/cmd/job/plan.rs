@@ -6,9 +6,10 @@ use caprock_jobs::plan::{AgentTasks, Change, Plan, PlannedAction};
 use caprock_model::team;
 use http::Method;
 
-use super::{Client, file, owner};
+use super::{Client, definition, owner};
 use crate::block_on;
 use crate::cli::PlanFlags;
+use crate::cli::job::DefinitionFlags;
 use crate::output::{self, Format};
 
 /// The exit status if some tasks cannot start now. Status 2 is taken by usage errors.
@@ -17,11 +18,15 @@ const HAS_TO_WAIT: u8 = 3;
 const AGENTS_SHOWN: usize = 10;
 
 pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
-    let mut specs = file::read_all(&flags.files, flags.user.as_deref().unwrap_or_default())?;
+    let mut specs = definition::read(&flags.definition)?;
     let client = Client::new(&flags.query.target);
     owner::fill_in_users(&mut specs, block_on(client.team())??);
     let json = serde_json::to_string(&specs)?;
-    let plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
+    let mut plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
+    for (plan, spec) in plans.iter_mut().zip(&specs) {
+        let note = |previous| count_note(previous, spec.count, &flags.definition);
+        plan.notes.extend(plan.previous_count.map(note));
+    }
     match flags.query.output {
         Format::Json => output::print_one(&plans)?,
         Format::Table => {
@@ -34,6 +39,15 @@ pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
         true => ExitCode::from(HAS_TO_WAIT),
         false => ExitCode::SUCCESS,
     })
+}
+
+/// Describes a change to the count of a running service, which may undo `caprock job scale`.
+pub fn count_note(previous: u32, count: u32, flags: &DefinitionFlags) -> String {
+    let advice = match flags.fields.typed.count {
+        Some(_) => "",
+        None => "; to keep the current count in an update, set 'service.keep_count: true'",
+    };
+    format!("the count changes from {previous} to {count}{advice}")
 }
 
 fn describe(plan: &Plan) -> Vec<String> {

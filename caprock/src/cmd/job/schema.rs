@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 
+use super::file;
 use crate::output;
 
 pub fn run() -> anyhow::Result<ExitCode> {
-    output::print_one(&caprock_jobs::json_schema())?;
+    output::print_one(&file::json_schema())?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -13,10 +14,12 @@ pub fn run() -> anyhow::Result<ExitCode> {
 mod tests {
     use std::path::Path;
 
+    use super::file;
+
     #[test]
     fn schema_reference_is_up_to_date() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/job.schema.json");
-        let schema = format!("{:#}\n", caprock_jobs::json_schema());
+        let schema = format!("{:#}\n", file::json_schema());
         if std::env::var_os("CAPROCK_WRITE_DOCS").is_some() {
             std::fs::write(&path, &schema).unwrap();
         }

@@ -24,10 +24,13 @@ impl Row for TaskRow {
         let Self(task) = self;
         let time = |time: Option<Millis>| time.map_or_else(String::new, |time| output::utc(time.0));
         let agent = task.agent.as_ref().map(|agent| agent.address.clone());
-        let health = match task.healthy {
-            Some(true) => " (healthy)",
-            Some(false) => " (unhealthy)",
-            None => "",
+        let health = match (task.ready, task.healthy) {
+            (Some(true), _) => " (ready)",
+            (Some(false), _) => " (not ready)",
+            // An older leader reports only the result of the health check.
+            (None, Some(true)) => " (healthy)",
+            (None, Some(false)) => " (unhealthy)",
+            (None, None) => "",
         };
         let port = |number: &u64| match task.named_ports.iter().find(|(_, n)| *n == number) {
             Some((name, _)) => format!("{name}={number}"),
@@ -101,7 +104,8 @@ fn promoted_version(detail: &Detail) -> Option<u32> {
         .filter(|_| !detail.summary.state.is_finished())
 }
 
-/// Returns one task for each row, with its part in an update as its message.
+/// Returns one task for each row, with its part in an update and why it is not ready as its
+/// message.
 fn instances(detail: &Detail) -> Vec<Task> {
     let mut tasks = Vec::new();
     for run in &detail.runs {
@@ -113,7 +117,12 @@ fn instances(detail: &Detail) -> Vec<Task> {
                 (Some(it), _) if is_replaced => format!("being replaced (version {it})"),
                 _ => String::new(),
             };
-            let parts = [part.as_str(), task.message.as_str()].into_iter();
+            let unready = task
+                .unready_message
+                .as_deref()
+                .filter(|it| *it != task.state);
+            let unready = first_paragraph(unready.unwrap_or_default());
+            let parts = [part.as_str(), unready, task.message.as_str()].into_iter();
             let parts: Vec<&str> = parts.filter(|it| !it.is_empty()).collect();
             tasks.push(Task {
                 message: parts.join("; "),

@@ -18,6 +18,9 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
+/// By position on the command line, each job as last seen and, once known, whether it succeeded.
+type Seen = BTreeMap<usize, (Summary, Option<bool>)>;
+
 pub fn run(
     jobs: &[String],
     deadline: Option<Duration>,
@@ -37,24 +40,36 @@ pub fn until_finished(
     show: impl FnOnce(Vec<Summary>) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
     let client = Client::with_failover_timeout(target);
-    let results = block_on(async {
+    let mut seen = Seen::new();
+    let followed = block_on(async {
+        let following = follow(&client, jobs, &mut seen);
         match deadline {
-            Some(deadline) => tokio::time::timeout(deadline, follow(&client, jobs))
-                .await
-                .ok(),
-            None => Some(follow(&client, jobs).await),
+            Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
+            None => Some(following.await),
         }
     })?;
-    let Some(results) = results.transpose()? else {
-        eprintln!("caprock: the --deadline has passed; the jobs keep running");
-        return Ok(ExitCode::from(TIMED_OUT));
+    let status = match followed.transpose()? {
+        Some(()) if seen.values().all(|(_, result)| *result == Some(true)) => ExitCode::SUCCESS,
+        Some(()) => ExitCode::FAILURE,
+        None => {
+            let is_open = |position| {
+                seen.get(&position)
+                    .is_none_or(|(_, result)| result.is_none())
+            };
+            let open = jobs
+                .iter()
+                .enumerate()
+                .filter(|(position, _)| is_open(*position));
+            let open: Vec<&str> = open.map(|(_, job)| job.as_str()).collect();
+            eprintln!(
+                "caprock: the --deadline has passed; the jobs keep running: {}",
+                output::visible(&open.join(", "))
+            );
+            ExitCode::from(TIMED_OUT)
+        }
     };
-    let succeeded = results.iter().all(|(_, succeeded)| *succeeded);
-    show(results.into_iter().map(|(job, _)| job).collect())?;
-    Ok(match succeeded {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    })
+    show(seen.into_values().map(|(job, _)| job).collect())?;
+    Ok(status)
 }
 
 /// Returns whether the job succeeded and a word for its result, or `None` if it has no result yet.
@@ -83,9 +98,8 @@ fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
     }
 }
 
-async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary, bool)>> {
+async fn follow(client: &Client, jobs: &[String], seen: &mut Seen) -> anyhow::Result<()> {
     let mut open: BTreeMap<usize, String> = jobs.iter().cloned().enumerate().collect();
-    let mut results = BTreeMap::new();
     let mut reported: BTreeMap<usize, String> = BTreeMap::new();
     let started = Instant::now();
     while !open.is_empty() {
@@ -97,9 +111,10 @@ async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary
                 let separator = if reason.is_empty() { "" } else { ": " };
                 eprintln!("job {id} ({name}) {word}{separator}{reason}");
                 open.remove(&position);
-                results.insert(position, (detail.summary, succeeded));
+                seen.insert(position, (detail.summary, Some(succeeded)));
                 continue;
             }
+            seen.insert(position, (detail.summary, None));
             // Use the ID from now on, because a newer job may take the name.
             open.insert(position, id.to_string());
             if !reason.is_empty() && reported.get(&position) != Some(&reason) {
@@ -112,5 +127,5 @@ async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary
             tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
-    Ok(results.into_values().collect())
+    Ok(())
 }

@@ -1,0 +1,131 @@
+//! The flags that describe jobs, which `caprock job submit` and `plan` share.
+
+use std::path::PathBuf;
+
+use caprock_jobs::spec::{Megabytes, Span};
+use clap::{ArgGroup, Args};
+
+use super::Sourced;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("jobs").required(true).args(["files", "command"]))]
+pub struct DefinitionFlags {
+    /// Files with jobs in YAML or JSON; - is standard input
+    #[arg(value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    /// Value for a variable of the files; repeatable
+    #[arg(long = "var", value_name = "NAME=VALUE", conflicts_with = "command")]
+    pub variables: Vec<String>,
+    /// YAML or JSON file with values for variables; repeatable. Later files and --var override it
+    #[arg(long = "var-file", value_name = "FILE", conflicts_with = "command")]
+    pub variable_files: Vec<PathBuf>,
+    /// Shell command to run
+    #[arg(long)]
+    pub command: Option<String>,
+    #[command(flatten)]
+    pub owner: Sourced<OwnerFlags>,
+    #[command(flatten)]
+    pub fields: Sourced<FieldFlags>,
+}
+
+#[derive(Debug, Default, Args)]
+pub struct OwnerFlags {
+    /// User for jobs that name none; defaults to the team's first user, or else the current user
+    #[arg(long)]
+    pub user: Option<String>,
+}
+
+// These describe the job of --command, or change the only job of a file.
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct FieldFlags {
+    /// Job name; defaults to the first word of the command
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Container image to run it in, such as debian:13
+    #[arg(long)]
+    pub image: Option<String>,
+    /// CPUs per task, such as 2, 0.5 or 500m
+    #[arg(long, value_parser = caprock_jobs::spec::parse_cpus)]
+    pub cpus: Option<f64>,
+    /// Memory of each task, such as 512 (MB) or 2GB
+    #[arg(long, value_parser = Megabytes::parse)]
+    pub mem: Option<Megabytes>,
+    /// Disk space of each task
+    #[arg(long, value_parser = Megabytes::parse)]
+    pub disk: Option<Megabytes>,
+    /// GPUs of each task
+    #[arg(long)]
+    pub gpus: Option<u32>,
+    /// Number of ports for each task, available as $PORT0, $PORT1
+    #[arg(long)]
+    pub ports: Option<u32>,
+    /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
+    #[arg(long)]
+    pub count: Option<u32>,
+    /// Number of retries for a failed task
+    #[arg(long)]
+    pub retries: Option<u32>,
+    /// Delay before the first retry; doubles with each failure
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub backoff: Option<Span>,
+    /// Maximum run time of a task
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub time_limit: Option<Span>,
+    /// Expected run time of a task, used to order the queue
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub duration: Option<Span>,
+    /// Job that must succeed first, or with JOB:any just finish; repeatable
+    #[arg(long, value_name = "JOB")]
+    pub after: Vec<String>,
+    /// Cron schedule: '0 3 * * *' is 03:00 every day
+    #[arg(long, value_name = "CRON")]
+    pub schedule: Option<String>,
+    /// Time zone of the schedule, such as Europe/Berlin
+    #[arg(long, value_name = "ZONE")]
+    pub time_zone: Option<String>,
+    /// Start scheduled runs even if the previous run has not finished
+    #[arg(long)]
+    pub overlap: bool,
+    /// Environment variable; repeatable
+    #[arg(long = "env", value_name = "NAME=VALUE")]
+    pub environment: Vec<String>,
+    /// Environment variable whose value is a secret; repeatable
+    #[arg(long = "secret-env", value_name = "NAME=SECRET")]
+    pub secret_variables: Vec<String>,
+    /// Role whose share, quota and reservations the tasks use [default: the team's first, or jobs]
+    #[arg(long)]
+    pub role: Option<String>,
+    /// File or archive to download into the sandbox; repeatable
+    #[arg(long, value_name = "URI")]
+    pub fetch: Vec<String>,
+    /// Priority; higher values go first
+    #[arg(long, allow_negative_numbers = true)]
+    pub priority: Option<i32>,
+    /// Start all tasks together or not at all, and retry them together
+    #[arg(long)]
+    pub gang: bool,
+    /// Let the tasks borrow idle resources, and be evicted for a higher priority or a guarantee
+    #[arg(long)]
+    pub preemptible: bool,
+    /// Maximum number of tasks that run concurrently
+    #[arg(long, value_name = "N")]
+    pub max_running: Option<u32>,
+    /// Condition on agents, such as 'rack == r1' or 'hostname != db-*'; repeatable
+    #[arg(long = "constraint", value_name = "CONDITION")]
+    pub constraints: Vec<String>,
+    /// Label; repeatable
+    #[arg(long = "label", value_name = "NAME=VALUE")]
+    pub labels: Vec<String>,
+    /// Run as a service; submitting the same name again starts a rolling update
+    #[arg(long)]
+    pub service: bool,
+    /// An instance is healthy if this path answers on its first port
+    #[arg(long, value_name = "PATH")]
+    pub health_http: Option<String>,
+    /// An instance is healthy if its first port accepts connections
+    #[arg(long)]
+    pub health_tcp: bool,
+    /// An instance is healthy if this command succeeds
+    #[arg(long, value_name = "COMMAND")]
+    pub health_command: Option<String>,
+}

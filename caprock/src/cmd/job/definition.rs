@@ -1,0 +1,163 @@
+//! The jobs that `caprock job submit` and `plan` send: files with their variables, and flags.
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use caprock_jobs::Spec;
+use caprock_jobs::spec::Health;
+
+use super::file::{self, Settings};
+use crate::cli::job::{DefinitionFlags, FieldFlags};
+
+/// Returns the jobs that the flags describe. Their users may still be empty.
+pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
+    let user = flags.owner.all.user.as_deref().unwrap_or_default();
+    if let Some(command) = &flags.command {
+        let mut spec = Spec::new(&name_of(command), command);
+        user.clone_into(&mut spec.user);
+        apply(&flags.fields.all, &mut spec)?;
+        return Ok(vec![spec]);
+    }
+    let paths = flags.files.iter().chain(&flags.variable_files);
+    ensure!(
+        paths.filter(|path| path.as_os_str() == "-").count() < 2,
+        "standard input can be read only once: pass the other file by its name"
+    );
+    let settings = Settings::read(&flags.variable_files, &flags.variables)?;
+    let mut specs = file::read_all(&flags.files, user, &settings)?;
+    ensure!(
+        flags.owner.typed.user.is_none() || specs.iter().any(|spec| spec.user == user),
+        "--user is the default for jobs without 'user', and every job here names another user: \
+         remove the flag or the field"
+    );
+    for flag in &flags.fields.inherited {
+        let variable = flag.replace('-', "_").to_uppercase();
+        eprintln!("warning: CAPROCK_{variable} does not apply to job files; pass --{flag} instead");
+    }
+    match &mut specs[..] {
+        _ if flags.fields.typed == FieldFlags::default() => {}
+        [only] => apply(&flags.fields.typed, only)?,
+        several => bail!(
+            "flags such as --name and --image change one job, and there are {}: submit the job \
+             alone, or use variables in the file and --var",
+            several.len()
+        ),
+    }
+    Ok(specs)
+}
+
+/// Applies flags to a job, and checks the result. A flag replaces a single value, and adds to a
+/// list or a map.
+fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
+    put(&mut spec.name, flags.name.clone());
+    put(&mut spec.image, flags.image.clone().map(Some));
+    put(&mut spec.cpus, flags.cpus);
+    put(&mut spec.mem, flags.mem);
+    put(&mut spec.disk, flags.disk);
+    put(&mut spec.gpus, flags.gpus);
+    put(&mut spec.ports, flags.ports);
+    put(&mut spec.count, flags.count);
+    put(&mut spec.retries, flags.retries);
+    put(&mut spec.priority, flags.priority);
+    put(&mut spec.max_running, flags.max_running);
+    put(&mut spec.backoff, flags.backoff.map(Some));
+    put(&mut spec.time_limit, flags.time_limit.map(Some));
+    put(&mut spec.duration, flags.duration.map(Some));
+    put(&mut spec.schedule, flags.schedule.clone().map(Some));
+    put(&mut spec.time_zone, flags.time_zone.clone().map(Some));
+    put(&mut spec.role, flags.role.clone().map(Some));
+    spec.overlap |= flags.overlap;
+    spec.preemptible |= flags.preemptible;
+    spec.gang |= flags.gang;
+    spec.after.extend_from_slice(&flags.after);
+    spec.constraints.extend_from_slice(&flags.constraints);
+    spec.fetch
+        .extend(flags.fetch.iter().cloned().map(Into::into));
+    add_pairs("--env", &flags.environment, &mut spec.env)?;
+    add_pairs("--secret-env", &flags.secret_variables, &mut spec.secrets)?;
+    add_pairs("--label", &flags.labels, &mut spec.labels)?;
+    apply_to_service(flags, spec)?;
+    if let Err(problem) = file::check(spec) {
+        match flag_of(problem.field) {
+            Some(flag) => bail!("--{flag}: {}", problem.text),
+            None => bail!("with these flags, the job is invalid: {problem}"),
+        }
+    }
+    Ok(())
+}
+
+fn apply_to_service(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
+    let (http, command) = (flags.health_http.clone(), flags.health_command.clone());
+    let is_checked = http.is_some() || flags.health_tcp || command.is_some();
+    if flags.service {
+        spec.service.get_or_insert_default();
+    }
+    let Some(service) = &mut spec.service else {
+        ensure!(
+            !is_checked,
+            "only a service has a health check: add --service"
+        );
+        return Ok(());
+    };
+    // Otherwise the leader would ignore the count that the user has just asked for.
+    service.keep_count &= flags.count.is_none();
+    if is_checked {
+        let old = service.health.take().unwrap_or_default();
+        service.health = Some(Health {
+            port: old.port.clone().filter(|_| command.is_none()),
+            http,
+            tcp: flags.health_tcp,
+            command,
+            ..old
+        });
+    }
+    Ok(())
+}
+
+fn put<T>(field: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *field = value;
+    }
+}
+
+fn add_pairs<V: From<String>>(
+    flag: &str,
+    texts: &[String],
+    map: &mut BTreeMap<String, V>,
+) -> anyhow::Result<()> {
+    for text in texts {
+        let Some((name, value)) = text.split_once('=') else {
+            bail!("{flag} '{text}' is not NAME=VALUE");
+        };
+        map.insert(name.to_owned(), value.to_owned().into());
+    }
+    Ok(())
+}
+
+/// Returns the flag that sets a field, if there is one.
+fn flag_of(field: &str) -> Option<String> {
+    let flag = match field {
+        "constraints" => "constraint".to_owned(),
+        "labels" => "label".to_owned(),
+        "secrets" => "secret-env".to_owned(),
+        _ => field.replace("service.", "").replace(['.', '_'], "-"),
+    };
+    let all = <DefinitionFlags as clap::Args>::augment_args(clap::Command::new("job"));
+    let mut known = all.get_arguments().filter_map(clap::Arg::get_long);
+    known.any(|long| long.starts_with(&flag)).then_some(flag)
+}
+
+/// Derives a job name from the first word of a command.
+fn name_of(command: &str) -> String {
+    let program = command.split_whitespace().next().unwrap_or_default();
+    let program = program.rsplit('/').next().unwrap_or_default();
+    let fits = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let name: String = program.chars().take_while(fits).take(64).collect();
+    match name.chars().any(|c| c.is_ascii_alphabetic()) {
+        true => name,
+        false => "job".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

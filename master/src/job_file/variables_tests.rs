@@ -1,0 +1,189 @@
+//! Tests of variables in job files.
+
+use serde_json::json;
+
+use super::*;
+
+fn jobs_with(text: &str, settings: &Settings) -> Result<Vec<Spec>, String> {
+    let files = [("f".to_owned(), text.to_owned())];
+    parse_all(&files, "me", settings).map_err(|error| error.to_string())
+}
+
+fn jobs(text: &str, pairs: &[&str]) -> Result<Vec<Spec>, String> {
+    let pairs: Vec<String> = pairs.iter().map(ToString::to_string).collect();
+    jobs_with(text, &Settings::read(&[], &pairs).unwrap())
+}
+
+#[test]
+fn file_with_variables_equals_the_file_with_their_values() {
+    let text = "name: web-${{var.stage}}\nimage: shop:${{ var.tag }}\ncount: ${{ var.n }}
+cpus: ${{ var.n }}\nmem: ${{ var.n }}GB\nstop_grace: '${{ var.n }}s'\nforce_pull: ${{ var.on }}
+named_ports: {web: auto, admin: '90${{ var.n }}', db: auto}\nnetwork: bridge
+container_ports: {web: '8${{ var.n }}', admin: 1, db: '2'}\nresource_pool: ${{ var.pool }}
+service: {stop_first: yes, health: {tcp: '${{ var.on }}'}, routes: [{tcp: '700${{ var.n }}'}]}
+env: {A: 1.10, B: , C: 8e12345}
+variables: {stage: null, tag: 1.10, n: 2, on: true, pool: reserved}";
+    let mut plain = text.rsplit_once('\n').unwrap().0.to_owned();
+    for (name, value) in [("tag", "1.10"), ("n", "3"), ("on", "true")] {
+        plain = plain.replace(&format!("${{{{ var.{name} }}}}"), value);
+    }
+    let plain = plain.replace("${{var.stage}}", "a");
+    let plain = plain.replace("${{ var.pool }}", "reserved");
+    let filled = jobs(text, &["stage=a", "n=3"]).unwrap();
+    let expected = jobs(&plain, &[]).unwrap();
+    assert_eq!(filled, expected);
+    let text = |specs| serde_json::to_string(&specs).unwrap();
+    assert_eq!(text(filled), text(expected));
+}
+
+#[test]
+fn value_stays_text() {
+    let text = "variables: {v: null, w: other}\nname: a\ncommand: [echo, '${{ var.v }}']
+env:\n  A: ${{ var.v }}\nlabels: ['A=${{ var.v }}']\nfiles:\n  a: |\n    <${{ var.v }}>\n";
+    for value in [
+        "007",
+        "1.10",
+        "null",
+        "~",
+        "no",
+        "",
+        " a=b # c ",
+        "x\nuser: root\n---\nname: b",
+        "\"'\\n",
+        "{secret: key}",
+        "[a, *b, &c]",
+        "${{ var.w }}",
+        "$${{ grün",
+    ] {
+        let [spec] = &jobs(text, &[&format!("v={value}")]).unwrap()[..] else {
+            panic!("{value:?} has added a job");
+        };
+        let json = json!(spec);
+        assert_eq!(json["env"], json!({"A": value}));
+        assert_eq!(json["labels"], json!({"A": value}));
+        assert_eq!(json["files"], json!({"a": format!("<{value}>\n")}));
+        assert_eq!(spec.user, "me");
+        let plain = json!({"name": "a", "command": ["echo", value]}).to_string();
+        assert_eq!(spec.command, jobs(&plain, &[]).unwrap()[0].command);
+    }
+}
+
+#[test]
+fn defaults_and_variable_files_stay_as_written() {
+    for (written, value) in [
+        ("007", "007"),
+        ("1.10", "1.10"),
+        ("8e12345", "8e12345"),
+        ("no", "no"),
+        ("''", ""),
+        ("'null'", "null"),
+        ("${{ var.v }}", "${{ var.v }}"),
+    ] {
+        let job = "name: a\ncommand: <${{ var.v }}>\nvariables:\n  v:";
+        let by_default = jobs(&format!("{job} {written}"), &[]).unwrap();
+        assert_eq!(by_default[0].command, format!("<{value}>"));
+        let mut settings = Settings::default();
+        settings.add_file("a", "v: earlier").unwrap();
+        settings.add_file("b", &format!("v: {written}")).unwrap();
+        settings.add_file("c", "# empty\n").unwrap();
+        assert_eq!(jobs_with(job, &settings).unwrap(), by_default);
+    }
+}
+
+#[test]
+fn variables_apply_to_every_job_of_their_file() {
+    let (a, b) = (
+        "name: a, command: '${{ var.v }}'",
+        "name: b, image: '${{ var.v }}'",
+    );
+    for text in [
+        format!("variables: {{v: x}}\n---\n{{{a}}}\n---\n{{{b}}}"),
+        format!("- variables: {{v: x}}\n- {{{a}}}\n- {{{b}}}"),
+        format!("[{{{a}}}, {{{b}, variables: {{v: x}}}}]"),
+        format!("- &a {{{a}, variables: {{v: x}}}}\n- {{<<: *a, {b}}}"),
+    ] {
+        let specs = parse(&text, "me").unwrap();
+        assert_eq!(specs.len(), 2, "{text}");
+        assert_eq!(specs[0].command, "x");
+        assert_eq!(specs[1].image.as_deref(), Some("x"));
+    }
+    let bare = "variables: {v: x}\n---\nname: a\ncommand: ${{ var.v }}\nservice:\n";
+    assert!(parse(bare, "me").unwrap()[0].service.is_some());
+    let files = [bare, "name: b\ncommand: ${{ var.v }}"].map(|it| (String::new(), it.to_owned()));
+    let settings = Settings::read(&[], &["v=y".to_owned()]).unwrap();
+    let specs = parse_all(&files, "me", &settings).unwrap();
+    assert_eq!(
+        [&specs[0].command, &specs[1].command],
+        ["y", "${{ var.v }}"]
+    );
+}
+
+#[test]
+fn other_text_with_dollars_and_braces_is_unchanged() {
+    let text = "echo $A ${B} $$ {{ port.http }} {{ var.v }}";
+    let job = format!("name: a\ncommand: {text} $${{{{ var.v }}}} ${{{{ var.v }}}}\n");
+    let with = parse(&format!("{job}variables: {{v: 1}}"), "me").unwrap();
+    assert_eq!(with[0].command, format!("{text} ${{{{ var.v }}}} 1"));
+    let without = parse(&format!("{job}env: {{variables: a}}"), "me").unwrap();
+    assert!(job.contains(&without[0].command));
+}
+
+#[test]
+fn repeated_values_are_bounded() {
+    let (value, uses) = ("x".repeat(200_000), "${{var.v}}".repeat(20_000));
+    let text = format!("variables: {{v: {value}}}\nname: a\ncommand: {uses}");
+    let error = parse(&text, "me").unwrap_err().to_string();
+    assert!(error.contains("too large"), "{error}");
+}
+
+#[test]
+fn errors_name_the_variable_and_its_line() {
+    let mut wrong = Vec::new();
+    let mut expect = |result: Result<Vec<Spec>, String>, start: &str, part: &str| match result {
+        Err(error) if error.starts_with(start) && error.contains(part) => {}
+        other => wrong.push(format!("{start} {part}: {other:?}")),
+    };
+    let job = "name: a\ncommand: ${{ var.v }}\nvariables:\n  v: many\n";
+    for (more, line, part) in [
+        ("  w:\n  u: null", 5, "--var w=VALUE"),
+        ("  w:\n  u: null", 5, "Also missing: u"),
+        ("  a b: 1", 5, "'a b' is not a valid name"),
+        ("  w: [1]", 5, "expected a single value"),
+        ("image: ${{ var.w }}", 5, "'w' is not declared"),
+        ("files:\n  a: |\n    b\n    ${{ var.w }}", 8, "one of v"),
+        ("image: ${{ vars.v }}", 5, "is not a variable"),
+        ("image: ${{ var.v", 5, "is not a variable"),
+        ("count: ${{ var.v }}", 5, "invalid number 'many'"),
+        ("gang: ${{ var.v }}", 5, "true or false"),
+        ("service: ${{ var.v }}", 5, "expected true, or fields"),
+        ("env:\n  ${{ var.v }}: 1", 6, "only in values"),
+        ("args: [${{ var.v }}]", 5, "variable in quotes"),
+        ("env: {A: ${{ var.v }}}", 5, "variable in quotes"),
+        ("cpu: 1", 5, "did you mean 'cpus'?"),
+        ("---\nvariables: {v: 2}", 6, "another default in line 4"),
+        ("---\nvariables: {}\ncommand: x", 6, "has no 'name'"),
+    ] {
+        let start = format!("f:{line}: ");
+        expect(jobs(&format!("{job}{more}\n"), &[]), &start, part);
+    }
+    expect(jobs(job, &["w=1"]), "--var: ", "'w' is not declared");
+    let required = job.replace("many", "");
+    expect(jobs(&required, &["w=1"]), "--var: ", "one of v");
+    let plain = "name: a\ncommand: x\n";
+    expect(jobs(plain, &["v=1"]), "--var: ", "'v' is not declared");
+    let unused = format!("{plain}variables:\n  A: b");
+    expect(jobs(&unused, &[]), "f:4: ", "'env'");
+    expect(jobs("variables:", &[]), "f: ", "contains no job");
+    for (text, start, part) in [
+        ("v: 1\nw: 2", "vars:2: ", "'w' is not declared"),
+        ("\nv:\n", "vars:2: ", "'v' has no value"),
+        ("v: 1\nv: 2", "vars:2: ", "set twice"),
+        ("v=1\nw=2", "vars:1: ", "'name: value'"),
+        ("v: 1\n---\nv: 2", "vars:", "'---'"),
+    ] {
+        let mut settings = Settings::default();
+        let added = settings.add_file("vars", text).map_err(|it| it.to_string());
+        expect(added.and_then(|()| jobs_with(job, &settings)), start, part);
+    }
+    assert_eq!(wrong, [""; 0]);
+}
