@@ -121,13 +121,14 @@ impl Cluster<'_> {
             _ => return None,
         };
         key.extend(key_of(&[task]));
+        // Without ready instances, the name does not exist. HAProxy takes an empty answer for a
+        // failure of the server, and would keep using ports that other tasks get later.
         let mut node = None;
         for entry in self.catalog.in_dns(key) {
             let found = endpoints(entry, on_agents, port.as_deref(), protocol);
-            if !found.is_empty() {
+            if entry.is_healthy() && !found.is_empty() {
                 let node: &mut Node = node.get_or_insert_default();
-                node.endpoints
-                    .extend(found.into_iter().filter(|_| entry.is_healthy()));
+                node.endpoints.extend(found);
             }
         }
         node

@@ -129,7 +129,6 @@ fn names_resolve_as_in_mesos_dns() {
         ("mesos.", RecordType::NS, "ns1.mesos."),
         // These names exist, but have no records of the requested type.
         ("my_db.jobs.caprock.", A, ""),
-        ("_my-db._tcp.jobs.caprock.", SRV, ""),
         ("pod.marathon.mesos.", AAAA, ""),
         ("web.jobs.caprock.", RecordType::Unknown(4711), ""),
         ("jobs.caprock.", A, ""),
@@ -139,6 +138,7 @@ fn names_resolve_as_in_mesos_dns() {
         ("caprock.", A, ""),
         ("we.jobs.caprock.", A, "NXDomain"),
         ("x.web.jobs.caprock.", A, "NXDomain"),
+        ("_my-db._tcp.jobs.caprock.", SRV, "NXDomain"),
         ("_web._udp.jobs.caprock.", SRV, "NXDomain"),
         ("_admin._web._tcp.jobs.caprock.", SRV, "NXDomain"),
         ("master2.mesos.", A, "NXDomain"),
