@@ -63,6 +63,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
                 if spec.schedule.is_some() {
                     report_next_runs(&client, *id)?;
                 }
+                if spec.routes().iter().any(|route| route.tcp.is_some()) {
+                    report_notes(&client, *id)?;
+                }
             }
         }
     }
@@ -79,6 +82,20 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     };
     let jobs: Vec<String> = ids.iter().map(u64::to_string).collect();
     wait::until_finished(&jobs, waiting.deadline, &flags.query.target, |_| Ok(()))
+}
+
+/// Shows the notes of a job, such as a TCP route on which no proxy listens.
+fn report_notes(client: &Client, id: u64) -> anyhow::Result<()> {
+    // The job is submitted at this point, so a failed query must not fail the command.
+    match block_on(client.detail(&id.to_string()))? {
+        Ok(detail) => {
+            for note in &detail.notes {
+                eprintln!("note: {}", output::visible(note));
+            }
+        }
+        Err(error) => eprintln!("cannot check the job's routes: {error}"),
+    }
+    Ok(())
 }
 
 /// Shows how the cron expression was understood. It goes to stderr because scripts parse stdout.
