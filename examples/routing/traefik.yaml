@@ -3,16 +3,24 @@
 name: traefik
 every_agent: true
 mem: 256
+# For HTTPS, add a port named https, and a secret file in certs/ for each certificate.
 named_ports: {http: 31980, masters: auto}
 stop_grace: 15s
 # Without a default certificate, Traefik generates an RSA key before it applies each change of the
-# routes. On a busy agent that can take longer than a stop_delay.
+# routes. On a busy agent that can take longer than a stop_delay. The default readTimeout of one
+# minute would end gRPC streams.
 command: >-
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=traefik
   -keyout default.key -out default.pem && export HAS_CERTIFICATE=1;
+  export CERTIFICATES="${PORT_HTTPS:+$(echo certs/*)}";
   exec traefik
   --entryPoints.web.address=:$PORT_HTTP
   --entryPoints.web.asDefault=true
+  --entryPoints.web.transport.respondingTimeouts.readTimeout=1h
+  ${PORT_HTTPS:+--entryPoints.https.address=:$PORT_HTTPS
+  --entryPoints.https.asDefault=true
+  --entryPoints.https.http.tls=true
+  --entryPoints.https.transport.respondingTimeouts.readTimeout=1h}
   --entryPoints.masters.address=127.0.0.1:$PORT_MASTERS
   --providers.file.filename=masters.yaml
   --providers.file.watch=false
@@ -20,24 +28,33 @@ command: >-
   --providers.http.pollInterval=500ms
   --providers.http.pollTimeout=2s
   --providers.providersThrottleDuration=100ms
+  --serversTransport.forwardingTimeouts.dialTimeout=1500ms
   --ping.manualRouting=true
   --global.checkNewVersion=false
   --global.sendAnonymousUsage=false
 files:
   # The HTTP provider takes one URL, so Traefik polls the masters through a local route of its own.
   masters.yaml: |
-    {{- if env "HAS_CERTIFICATE" }}
+    {{- if or (env "HAS_CERTIFICATE") (env "CERTIFICATES") }}
     tls:
+    {{- end }}
+      {{- if env "HAS_CERTIFICATE" }}
       stores:
         default:
           defaultCertificate: {certFile: default.pem, keyFile: default.key}
-    {{- end }}
+      {{- end }}
+      {{- if env "CERTIFICATES" }}
+      certificates:
+        {{- range splitList " " (env "CERTIFICATES") }}
+        - {certFile: {{ . }}, keyFile: {{ . }} }
+        {{- end }}
+      {{- end }}
     http:
       routers:
         masters:
           entryPoints: [masters]
-          rule: Path(`/services`)
-          middlewares: [next-master]
+          rule: Path(`/services`) && Query(`format`, `traefik`)
+          middlewares: [{{ if env "LOGIN" }}login, {{ end }}next-master]
           service: masters
         # The masters define this middleware, so the health check passes once the routes are loaded.
         loaded:
@@ -46,6 +63,12 @@ files:
           middlewares: [caprock-retry@http]
           service: ping@internal
       middlewares:
+        {{- if env "LOGIN" }}
+        # In a flag, every user of the agent could read the password.
+        login:
+          headers:
+            customRequestHeaders: {Authorization: "Basic {{ env "LOGIN" | nospace }}"}
+        {{- end }}
         next-master:
           retry: {attempts: 3}
       services:
@@ -53,9 +76,11 @@ files:
         # must also succeed while no master is ready, as during an election or with slow disks.
         masters:
           failover: {service: ready, fallback: running}
+        # Each change of the routes resets the health checks. They must run again before the next
+        # poll, or it could reach a master that is cut off and has outdated routes.
         ready:
           loadBalancer:
-            healthCheck: {path: /ready, interval: 1s, timeout: 900ms}
+            healthCheck: {path: /ready, interval: 250ms, timeout: 900ms}
             servers: &masters
             {{- range splitList " " (env "CAPROCK_DISCOVERY") }}
               - url: {{ splitList "/services" . | first }}
