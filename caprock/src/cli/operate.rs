@@ -87,21 +87,8 @@ pub enum TaskCommand {
     },
     /// Print the output of a running or terminal task
     Logs(TaskLogsFlags),
-    /// Kill a task and wait until it is terminal. Its framework may restart it
-    Kill {
-        #[command(flatten)]
-        task: OneTask,
-        /// Time between SIGTERM and SIGKILL [default: that of the task's kill policy]
-        #[arg(long, value_parser = duration, value_name = "DURATION")]
-        grace_period: Option<Duration>,
-        /// Stop waiting after this time, with exit status 124. The kill stays in effect
-        #[arg(long, default_value = "5mins", value_parser = duration, value_name = "DURATION")]
-        deadline: Duration,
-        #[command(flatten)]
-        confirmation: Confirmation,
-        #[command(flatten)]
-        query: QueryFlags,
-    },
+    /// Kill tasks and wait until they are terminal. Their frameworks may restart them
+    Kill(KillFlags),
     /// List a directory of a task's sandbox
     Files {
         #[command(flatten)]
@@ -122,6 +109,26 @@ pub enum TaskCommand {
         #[command(flatten)]
         target: Target,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct KillFlags {
+    /// IDs, names or unique ID prefixes of the tasks
+    #[arg(required = true, value_name = "TASK")]
+    pub tasks: Vec<String>,
+    /// ID or name of the framework, if several have a task with this name
+    #[arg(long)]
+    pub framework: Option<String>,
+    /// Time between SIGTERM and SIGKILL [default: that of the task's kill policy]
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    pub grace_period: Option<Duration>,
+    /// Stop waiting after this time, with exit status 124. The kill stays in effect
+    #[arg(long, default_value = "5mins", value_parser = duration, value_name = "DURATION")]
+    pub deadline: Duration,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    #[command(flatten)]
+    pub query: QueryFlags,
 }
 
 #[derive(Debug, Args)]

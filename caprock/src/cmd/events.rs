@@ -12,7 +12,7 @@ use caprock_client::retry_after::RetryAfter;
 use caprock_master::events::{Event, Incomplete, Page};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::lookup::{self, Named};
+use super::lookup::{self, Intent, Named};
 use super::retry::PAUSE;
 use crate::block_on;
 use crate::cli::Target;
@@ -71,7 +71,7 @@ async fn warn_about_unknown_agent(flags: &EventsFlags) {
     let Ok(agents) = lookup::agents(&lookup::operator(&flags.query.target)).await else {
         return;
     };
-    let warning = match lookup::find("reachable agent", word, &agents) {
+    let warning = match lookup::find(Intent::Read, "reachable agent", word, &agents) {
         Ok(agent) if agent.name() == word || agent.id().starts_with(word) => return,
         Ok(agent) => format!("events call this agent '{}'", agent.name()),
         Err(no_match) => no_match.to_string(),

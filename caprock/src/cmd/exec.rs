@@ -15,7 +15,7 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetat
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::lookup::{self, State};
+use super::lookup::{self, Intent, State};
 use crate::block_on;
 use crate::cli::ExecFlags;
 use crate::teams::Selection;
@@ -81,6 +81,7 @@ async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
     let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
     let framework = flags.framework.as_deref();
     let task = state.task(
+        Intent::Change,
         &selection,
         "running task",
         &flags.task,

@@ -12,7 +12,7 @@ use caprock_explain::answer::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::lookup::{self, Named, NoMatch, State};
+use super::lookup::{self, Intent, Named, NoMatch, State};
 use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
 use crate::output::{Format, number, visible_lines, write_out};
@@ -53,14 +53,20 @@ async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<byte
     let (cluster, word) = (State::fetch(operator).await?, &flags.name);
     let of_id = |id: &str| path(flags, id, None);
     let found = match flags.kind {
-        Kind::Framework => {
-            lookup::framework(&selection, word, &cluster.frameworks).map(|it| of_id(it.id()))
+        Kind::Framework => lookup::framework(Intent::Read, &selection, word, &cluster.frameworks)
+            .map(|it| of_id(it.id())),
+        Kind::Agent => {
+            lookup::find(Intent::Read, "agent", word, &cluster.agents).map(|it| of_id(it.id()))
         }
-        Kind::Agent => lookup::find("agent", word, &cluster.agents).map(|it| of_id(it.id())),
         Kind::Task => cluster
-            .task(&selection, "task", word, flags.framework.as_deref(), |_| {
-                true
-            })
+            .task(
+                Intent::Read,
+                &selection,
+                "task",
+                word,
+                flags.framework.as_deref(),
+                |_| true,
+            )
             .map(|it| path(flags, it.id(), Some(&it.framework_id.value))),
         Kind::Role => Ok(of_id(word)),
     };

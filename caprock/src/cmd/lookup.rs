@@ -2,6 +2,10 @@
 //! also found by their address, and by their host name without its domain. Frameworks and tasks are
 //! found in the selected team, or in another one as `NAME@TEAM`.
 
+mod prefix;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use caprock_client::http::Http;
@@ -21,6 +25,15 @@ const LISTED: usize = 5;
 pub type AgentState = get_agents::Agent;
 pub type FrameworkState = get_frameworks::Framework;
 
+/// What a command does with the object that it looks up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    /// Any unique prefix of the ID selects the object.
+    Read,
+    /// A prefix does not select the object if it could be the name or the ID of another one.
+    Change,
+}
+
 /// The reason why an argument does not identify exactly one object.
 #[derive(Debug)]
 pub enum NoMatch {
@@ -31,6 +44,12 @@ pub enum NoMatch {
     Ambiguous {
         word: String,
         matches: Vec<String>,
+    },
+    /// The word is only similar to this object, which the command must not change.
+    Similar {
+        kind: &'static str,
+        word: String,
+        similar: String,
     },
     InOtherTeam {
         kind: &'static str,
@@ -52,6 +71,14 @@ impl std::fmt::Display for NoMatch {
                 let count = matches.len();
                 write!(f, "'{word}' has {count} matches; name one by id: {listed}")
             }
+            Self::Similar {
+                kind,
+                word,
+                similar,
+            } => write!(
+                f,
+                "there is no {kind} '{word}'. If you mean {similar}, write its full name or ID"
+            ),
             Self::InOtherTeam {
                 kind,
                 word,
@@ -136,14 +163,13 @@ impl Named for Task {
 /// alias, and last by ID prefix.
 fn matching<'a, T: Named>(word: &str, all: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
     let rank = |item: &T| {
-        let is_prefix = !word.is_empty() && item.id().starts_with(word);
         let ways = [
             item.id() == word,
             item.name() == word,
             item.has_alias(word),
-            is_prefix,
+            item.id().starts_with(word),
         ];
-        ways.iter().position(|matches| *matches)
+        ways.iter().position(|matches| *matches && !word.is_empty())
     };
     let ranked: Vec<_> = all.filter_map(|item| Some((rank(item)?, item))).collect();
     let best = ranked.iter().map(|(rank, _)| *rank).min();
@@ -151,10 +177,29 @@ fn matching<'a, T: Named>(word: &str, all: impl Iterator<Item = &'a T>) -> Vec<&
     best.map(|(_, item)| item).collect()
 }
 
-fn only<'a, T: Named>(kind: &'static str, word: &str, found: &[&'a T]) -> Result<&'a T, NoMatch> {
+/// Returns whether `word`, which matches the object, is certain enough for the intent.
+fn is_meant(intent: Intent, word: &str, item: &impl Named) -> bool {
+    intent == Intent::Read
+        || word == item.id()
+        || word == item.name()
+        || item.has_alias(word)
+        || prefix::is_deliberate(word, item.id(), item.name())
+}
+
+fn only<'a, T: Named>(
+    intent: Intent,
+    kind: &'static str,
+    word: &str,
+    found: &[&'a T],
+) -> Result<&'a T, NoMatch> {
     let word = word.to_owned();
     match found {
-        [one] => Ok(one),
+        [one] if is_meant(intent, &word, *one) => Ok(one),
+        [one] => Err(NoMatch::Similar {
+            kind,
+            word,
+            similar: format!("{} ({})", one.id(), one.name()),
+        }),
         [] => Err(NoMatch::Unknown { kind, word }),
         several => Err(NoMatch::Ambiguous {
             word,
@@ -164,8 +209,13 @@ fn only<'a, T: Named>(kind: &'static str, word: &str, found: &[&'a T]) -> Result
 }
 
 /// Returns the single object that `word` identifies.
-pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Result<&'a T, NoMatch> {
-    only(kind, word, &matching(word, all.iter()))
+pub fn find<'a, T: Named>(
+    intent: Intent,
+    kind: &'static str,
+    word: &str,
+    all: &'a [T],
+) -> Result<&'a T, NoMatch> {
+    only(intent, kind, word, &matching(word, all.iter()))
 }
 
 /// Splits `NAME@TEAM`. Names of frameworks and their tasks may contain `@`, so the suffix counts
@@ -211,14 +261,21 @@ fn matching_in<'a, T: Named>(
 
 /// Returns the single framework that `word` identifies.
 pub fn framework<'a>(
+    intent: Intent,
     selection: &Selection,
     word: &str,
     all: &'a [FrameworkState],
 ) -> Result<&'a FrameworkState, NoMatch> {
     let with_team = |it: &'a FrameworkState| (it, team::of_framework(&it.framework_info));
     let all: Vec<_> = all.iter().map(with_team).collect();
-    let found = matching_in(selection, "framework", split(word, &all), &all)?;
-    only("framework", word, &found)
+    let (name, named) = split(word, &all);
+    let found = matching_in(selection, "framework", (name, named), &all)?;
+    only(
+        intent,
+        "framework",
+        if found.is_empty() { word } else { name },
+        &found,
+    )
 }
 
 /// Finds the teams of tasks, which depend on their frameworks.
@@ -301,13 +358,18 @@ impl State {
     /// terminal ones.
     pub fn task(
         &self,
+        intent: Intent,
         selection: &Selection,
         kind: &'static str,
         word: &str,
         framework: Option<&str>,
         is_eligible: impl Fn(&Task) -> bool,
     ) -> Result<&Task, NoMatch> {
-        let frameworks = framework.map(|word| matching(word, self.frameworks.iter()));
+        let frameworks = framework.map(|word| {
+            let mut found = matching(word, self.frameworks.iter());
+            found.retain(|it| is_meant(intent, word, *it));
+            found
+        });
         let is_of_framework = |task: &Task| {
             let is_its = |framework: &&FrameworkState| framework.id() == task.framework_id.value;
             frameworks.as_ref().is_none_or(|all| all.iter().any(is_its))
@@ -326,7 +388,12 @@ impl State {
         found.reverse();
         let mut seen = std::collections::BTreeSet::new();
         found.retain(|task| seen.insert(task.describe()));
-        only(kind, word, &found)
+        only(
+            intent,
+            kind,
+            if found.is_empty() { word } else { name },
+            &found,
+        )
     }
 
     /// Returns whether a task is a sidecar, and `word` is a prefix of its main task's ID. That ID
@@ -363,141 +430,5 @@ impl State {
         let agent = self.agents.iter().find(|agent| agent.id() == id);
         let direct = agent.and_then(address_of);
         Agent::new(Http::default(), target.masters.clone(), id, direct)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use caprock_proto::mesos::v1::TaskState;
-
-    use super::*;
-
-    #[test]
-    fn agent_is_found_by_its_short_name_and_its_address() {
-        let agent = |id: &str, hostname: &str, address: &str| {
-            let mut agent = AgentState::default();
-            agent.agent_info.id = Some(id.into());
-            agent.agent_info.hostname = hostname.to_owned();
-            agent.pid = Some(format!("slave(1)@{address}"));
-            agent
-        };
-        let agents = [
-            agent("S1", "db.east.example", "10.0.0.1:5051"),
-            agent("S2", "db.west.example", "[fd00::2]:5051"),
-            agent("S3", "Web.example", "10.0.0.3:5051"),
-            agent("S4", "10.0.0.4", "10.0.0.4:5051"),
-        ];
-        let id = |word| find("agent", word, &agents).map(Named::id);
-        for (word, expected) in [("web", "S3"), ("fd00::2", "S2"), ("10.0.0.1:5051", "S1")] {
-            assert_eq!(id(word).unwrap(), expected);
-        }
-        assert!(matches!(id("db"), Err(NoMatch::Ambiguous { .. })));
-        assert!(matches!(id("10"), Err(NoMatch::Unknown { .. })));
-    }
-
-    #[test]
-    fn prefix_selects_the_main_task_instead_of_its_sidecars() {
-        let task = |id: &str, name: &str, state: TaskState| Task {
-            task_id: id.into(),
-            executor_id: Some("web.0.abc".into()),
-            name: name.to_owned(),
-            state: state.into(),
-            ..Task::default()
-        };
-        for main in [TaskState::TaskRunning, TaskState::TaskFinished] {
-            let state = State {
-                agents: Vec::new(),
-                frameworks: Vec::new(),
-                tasks: vec![
-                    task("web.0.abc.proxy", "web.proxy", TaskState::TaskRunning),
-                    task("web.0.abc", "web", main),
-                ],
-            };
-            let selection = Selection::default();
-            let id = |word| {
-                state
-                    .task(&selection, "task", word, None, |_| true)
-                    .map(Named::id)
-            };
-            assert_eq!(id("web.0").unwrap(), "web.0.abc");
-            assert_eq!(id("web.0.abc.p").unwrap(), "web.0.abc.proxy");
-            assert_eq!(id("web.proxy").unwrap(), "web.0.abc.proxy");
-            let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
-            let running = state.task(&selection, "running task", "web.0.abc", None, is_running);
-            assert_eq!(running.is_ok(), main == TaskState::TaskRunning);
-        }
-    }
-
-    #[test]
-    fn name_means_the_task_of_the_selected_team() {
-        let mut runner = FrameworkState::default();
-        runner.framework_info.id = Some("caprock-jobs-1".into());
-        let task = |id: &str, name: &str, team| {
-            let mut task = Task {
-                task_id: id.into(),
-                framework_id: "caprock-jobs-1".into(),
-                name: name.to_owned(),
-                ..Task::default()
-            };
-            team::set_label(&mut task.labels, team);
-            task
-        };
-        let state = State {
-            agents: Vec::new(),
-            frameworks: vec![runner],
-            tasks: vec![
-                task("web.1", "web", None),
-                task("web.2", "web", Some("shop")),
-                task("db.3", "db", Some("shop")),
-                task("mail.4", "me@home", None),
-            ],
-        };
-        for (team, is_named, word, expected) in [
-            ("default", false, "web", Some("web.1")),
-            ("shop", false, "web", Some("web.2")),
-            ("default", true, "web@shop", Some("web.2")),
-            ("shop", true, "web@default", Some("web.1")),
-            ("default", false, "db.3", Some("db.3")),
-            ("default", false, "me@home", Some("mail.4")),
-            ("default", false, "db", None),
-            ("default", false, "db.3@default", None),
-            ("shop", true, "web.1", None),
-        ] {
-            let selection = Selection::of_name(team, is_named);
-            match state.task(&selection, "task", word, None, |_| true) {
-                Err(NoMatch::InOtherTeam { .. }) => assert_eq!(expected, None, "{word}"),
-                found => assert_eq!(Some(found.unwrap().id()), expected, "{word}"),
-            }
-        }
-    }
-
-    #[test]
-    fn an_id_wins_over_a_name_and_a_name_over_a_prefix() {
-        let task = |id: &str, name: &str, state: TaskState| Task {
-            task_id: id.into(),
-            name: name.to_owned(),
-            state: state.into(),
-            ..Task::default()
-        };
-        let state = State {
-            agents: Vec::new(),
-            frameworks: Vec::new(),
-            tasks: vec![
-                task("web.1", "web", TaskState::TaskFailed),
-                task("web.10", "web", TaskState::TaskRunning),
-                task("webhook.1", "hook", TaskState::TaskRunning),
-            ],
-        };
-        let selection = Selection::default();
-        let id = |word| {
-            state
-                .task(&selection, "task", word, None, |_| true)
-                .map(Named::id)
-        };
-        assert_eq!(id("web.1").unwrap(), "web.1");
-        assert_eq!(id("web").unwrap(), "web.10");
-        assert_eq!(id("webh").unwrap(), "webhook.1");
-        assert!(matches!(id("we"), Err(NoMatch::Ambiguous { .. })));
-        assert!(matches!(id(""), Err(NoMatch::Unknown { .. })));
     }
 }

@@ -13,7 +13,7 @@ use caprock_proto::mesos::v1::{DurationInfo, MachineId, TimeInfo, Unavailability
 use serde::Serialize;
 
 use super::interaction::confirm_effects;
-use super::lookup::{self, AgentState, Named, NoMatch};
+use super::lookup::{self, AgentState, Intent, Named, NoMatch};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::cli::operate::{Machines, MaintenanceCommand, MaintenanceFlags};
@@ -85,8 +85,7 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
                 }
                 Ok(scheduled(&schedule, name).unwrap_or_else(|| new_id(name)))
             };
-            let machine_ids = machines.machines.iter().map(id);
-            let machine_ids = machine_ids.collect::<Result<Vec<_>, NoMatch>>()?;
+            let machine_ids = resolve_all(machines, id)?;
             remove(&mut schedule, &machine_ids);
             schedule.windows.push(Window {
                 machine_ids,
@@ -188,7 +187,25 @@ fn all_scheduled(
             format!("machine '{word}' is not scheduled: see `caprock maintenance schedule`")
         })
     };
-    named.machines.iter().map(id).collect()
+    resolve_all(named, id)
+}
+
+/// Resolves every machine, or reports every one that is wrong. A single call changes them all.
+fn resolve_all(
+    named: &Machines,
+    resolve: impl Fn(&String) -> anyhow::Result<MachineId>,
+) -> anyhow::Result<Vec<MachineId>> {
+    let (mut ids, mut problems) = (Vec::new(), Vec::new());
+    for word in &named.machines {
+        match resolve(word) {
+            Ok(id) if ids.contains(&id) => {}
+            Ok(id) => ids.push(id),
+            Err(error) => problems.push(format!("{error:#}")),
+        }
+    }
+    let problems = problems.join("; ");
+    anyhow::ensure!(problems.is_empty(), "no machine was changed: {problems}");
+    Ok(ids)
 }
 
 fn remove(schedule: &mut Schedule, ids: &[MachineId]) {
@@ -210,7 +227,7 @@ fn machine_named<'a>(word: &'a str, agents: &'a [AgentState]) -> Result<&'a str,
     if agents.iter().any(|agent| is_on(agent, &new_id(word))) {
         return Ok(word);
     }
-    match lookup::find("agent", word, agents) {
+    match lookup::find(Intent::Change, "agent", word, agents) {
         // A mere prefix of an ID may well be the name of a machine that has no agent yet.
         Ok(agent) if agent.id() == word || agent.has_alias(word) => Ok(agent.name()),
         Err(ambiguous) if agents.iter().any(|agent| agent.has_alias(word)) => Err(ambiguous),

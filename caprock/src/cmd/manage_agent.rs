@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::agents::{software, state, summary};
 use super::interaction::{confirm_effects, report};
-use super::lookup::{self, AgentState, Named, NoMatch, State};
+use super::lookup::{self, AgentState, Intent, Named, NoMatch, State};
 use super::reservation::reserved_by_role;
 use crate::block_on;
 use crate::cli::operate::{AgentCommand, DrainFlags, OneAgent};
@@ -39,20 +39,25 @@ pub fn run(command: &AgentCommand) -> anyhow::Result<ExitCode> {
 pub async fn find(flags: &OneAgent) -> anyhow::Result<(Operator, AgentState)> {
     let operator = lookup::operator(&flags.query.target);
     let agents = lookup::agents(&operator).await?;
-    let agent = reachable(&operator, &flags.agent, &agents).await?.clone();
+    let agent = reachable(Intent::Change, &operator, &flags.agent, &agents)
+        .await?
+        .clone();
     Ok((operator, agent))
 }
 
 /// Finds a reachable agent, and tells an unreachable one from one that does not exist.
 async fn reachable<'a>(
+    intent: Intent,
     operator: &Operator,
     word: &str,
     agents: &'a [AgentState],
 ) -> anyhow::Result<&'a AgentState> {
-    let found = lookup::find("agent", word, agents);
-    if matches!(found, Err(NoMatch::Unknown { .. }))
-        && let Ok(all) = unreachable(operator).await
-        && let Ok(agent) = lookup::find("agent", word, &all)
+    let found = lookup::find(intent, "agent", word, agents);
+    if matches!(
+        found,
+        Err(NoMatch::Unknown { .. } | NoMatch::Similar { .. })
+    ) && let Ok(all) = unreachable(operator).await
+        && let Ok(agent) = lookup::find(intent, "agent", word, &all)
     {
         let name = agent.name();
         bail!(
@@ -100,7 +105,7 @@ async fn gone(flags: &OneAgent, yes: bool) -> anyhow::Result<ExitCode> {
     // A machine that was set up again has an unreachable agent and a healthy one with one name. The
     // name is then ambiguous, which protects the healthy one.
     agents.extend(unreachable(&operator).await?);
-    let (id, name) = match lookup::find("agent", &flags.agent, &agents) {
+    let (id, name) = match lookup::find(Intent::Change, "agent", &flags.agent, &agents) {
         Ok(agent) => (agent.id(), agent.name()),
         // Older masters do not list unreachable agents but still know their IDs, so treat the
         // argument as an ID.
@@ -134,7 +139,13 @@ async fn drain(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     let query = &flags.agent.query;
     let operator = lookup::operator(&query.target);
     let cluster = State::fetch(&operator).await?;
-    let agent = reachable(&operator, &flags.agent.agent, &cluster.agents).await?;
+    let agent = reachable(
+        Intent::Change,
+        &operator,
+        &flags.agent.agent,
+        &cluster.agents,
+    )
+    .await?;
     let (name, count) = (agent.name(), tasks_on(&cluster, agent).count());
     let action = format!("drain {name} and stop its {count} task(s)");
     let (kind, action) = match flags.mark_gone {
@@ -219,7 +230,7 @@ impl Row for TaskRow<'_> {
 async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
     let operator = lookup::operator(&flags.query.target);
     let cluster = State::fetch(&operator).await?;
-    let agent = reachable(&operator, &flags.agent, &cluster.agents).await?;
+    let agent = reachable(Intent::Read, &operator, &flags.agent, &cluster.agents).await?;
     let software = software(&operator).await?.remove(agent.id());
     let kind = software.as_ref().map_or("caprock", |it| &it.kind);
     let version = software.as_ref().and_then(|it| it.version.as_deref());

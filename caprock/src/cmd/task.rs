@@ -1,12 +1,11 @@
 //! `caprock task`: the status, output and files of one task, and killing it.
 
 mod files;
+mod kill;
 mod logs;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use caprock_client::{Agent, ClientError, Operator};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;
@@ -14,8 +13,7 @@ use caprock_proto::mesos::v1::{Task, TaskStatus};
 use serde::Serialize;
 
 use super::agents::summary;
-use super::interaction::{confirm, report};
-use super::lookup::{self, Named, Owners, State, container_of};
+use super::lookup::{self, Intent, Named, Owners, State, container_of};
 use super::run::output::is_not_found;
 use crate::block_on;
 use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
@@ -23,28 +21,11 @@ use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Fact, Format, Row};
 use crate::teams::Selection;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// If a kill takes longer than this, the command reports that it is waiting.
-const QUIET: Duration = Duration::from_secs(2);
-const DEADLINE_PASSED: u8 = 124;
-
 pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         TaskCommand::Status { task, query } => block_on(status(task, query))?,
         TaskCommand::Logs(flags) => block_on(logs::run(flags))?,
-        TaskCommand::Kill {
-            task,
-            grace_period,
-            deadline,
-            confirmation,
-            query,
-        } => block_on(kill(
-            task,
-            *grace_period,
-            *deadline,
-            confirmation.yes,
-            query,
-        ))?,
+        TaskCommand::Kill(flags) => block_on(kill::run(flags))?,
         TaskCommand::Files {
             task,
             directory,
@@ -73,7 +54,14 @@ impl Found {
         let selection = Selection::fetch(&operator).await?;
         let cluster = State::fetch(&operator).await?;
         let framework = named.framework.as_deref();
-        let task = cluster.task(&selection, "task", &named.task, framework, |_| true)?;
+        let task = cluster.task(
+            Intent::Read,
+            &selection,
+            "task",
+            &named.task,
+            framework,
+            |_| true,
+        )?;
         Ok(Box::new(Self {
             agent: cluster.agent_of(task, target),
             task: task.clone(),
@@ -112,66 +100,26 @@ impl Found {
 
     /// Returns whether the task is terminal by now.
     async fn has_ended(&self) -> anyhow::Result<bool> {
-        let response = self.operator.get(call::Type::GetTasks).await?;
-        let tasks = response.get_tasks.unwrap_or_default();
-        let container = container_of(&self.task);
-        let is_same = |task: &&Task| {
-            task.task_id == self.task.task_id
-                && task.framework_id == self.task.framework_id
-                && (container.is_none() || container_of(task) == container)
-        };
-        let mut live = tasks.tasks.iter().chain(&tasks.unreachable_tasks);
-        let live = live.find(is_same);
-        Ok(live.is_none_or(|task| is_terminal(task.state())))
+        Ok(!is_among(&self.task, &live_tasks(&self.operator).await?))
     }
 }
 
-async fn kill(
-    named: &OneTask,
-    grace_period: Option<Duration>,
-    deadline: Duration,
-    yes: bool,
-    query: &QueryFlags,
-) -> anyhow::Result<ExitCode> {
-    let found = Found::new(named, &query.target).await?;
-    let (task, id) = (&found.task, found.task.id().to_owned());
-    if is_terminal(task.state()) {
-        return report(query.output, &id, &id, "already terminal");
-    }
-    let host = found.cluster.hostname(&task.agent_id.value);
-    confirm(yes, &format!("kill task {id} on {host}"))?;
-    let grace_ms = grace_period.map(|it| u32::try_from(it.as_millis()));
-    let grace_ms = grace_ms
-        .transpose()
-        .ok()
-        .context("the grace period is limited to 49 days")?;
-    let request = serde_json::json!({
-        "framework_id": task.framework_id.value, "task_id": id, "grace_period_ms": grace_ms,
-    });
-    match found
-        .operator
-        .post_path("/kill-task", request.to_string())
-        .await
-    {
-        Ok(_) => {}
-        Err(ClientError::Status { status: 409, .. }) if found.has_ended().await? => {
-            return report(query.output, &id, &id, "already terminal");
-        }
-        Err(error) => return Err(error).context(format!("cannot kill task {id}")),
-    }
-    let (started, mut has_reported) = (Instant::now(), false);
-    while !found.has_ended().await? {
-        if started.elapsed() >= deadline {
-            let id = output::visible(&id);
-            eprintln!("caprock: task {id} is not terminal yet: see `caprock task status {id}`");
-            return Ok(ExitCode::from(DEADLINE_PASSED));
-        }
-        if started.elapsed() >= QUIET && !std::mem::replace(&mut has_reported, true) {
-            eprintln!("waiting for the task to exit within its grace period");
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    report(query.output, &id, &id, "killed")
+/// Returns the tasks that are not terminal.
+async fn live_tasks(operator: &Operator) -> Result<Vec<Task>, ClientError> {
+    let response = operator.get(call::Type::GetTasks).await?;
+    let tasks = response.get_tasks.unwrap_or_default();
+    let all = tasks.tasks.into_iter().chain(tasks.unreachable_tasks);
+    Ok(all.filter(|task| !is_terminal(task.state())).collect())
+}
+
+/// Returns whether a list has this task, and not just a later one with the same ID.
+fn is_among(task: &Task, all: &[Task]) -> bool {
+    let container = container_of(task);
+    all.iter().any(|other| {
+        other.task_id == task.task_id
+            && other.framework_id == task.framework_id
+            && (container.is_none() || container_of(other) == container)
+    })
 }
 
 #[derive(Serialize)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use caprock_proto::mesos::v1::master::{Call, call};
 
 use super::interaction::{confirm_effects, report};
-use super::lookup::{self, Named};
+use super::lookup::{self, Intent, Named};
 use crate::block_on;
 use crate::cli::operate::{FrameworkCommand, FrameworkFlags};
 use crate::teams::Selection;
@@ -21,7 +21,7 @@ pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
         let selection = Selection::fetch(&operator).await?;
         let response = operator.get(call::Type::GetFrameworks).await?;
         let frameworks = response.get_frameworks.unwrap_or_default().frameworks;
-        let framework = lookup::framework(&selection, framework, &frameworks)?;
+        let framework = lookup::framework(Intent::Change, &selection, framework, &frameworks)?;
         let action = format!("tear down framework {}", framework.describe());
         let subject = [("teardown", framework.id())];
         confirm_effects(confirmation.yes, &action, &operator, &subject).await?;

@@ -9,7 +9,7 @@ use caprock_client::{Agent, ClientError};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use super::lookup::{self, AgentState, Named, Owners, State};
+use super::lookup::{self, AgentState, Intent, Named, Owners, State};
 use crate::block_on;
 use crate::cli::operate::{TopFlags, Usage};
 use crate::output::{self, Row, number};
@@ -103,7 +103,7 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
         !agent.allocated_resources.is_empty() || with_tasks.contains(agent.id())
     };
     let mut waiting: Vec<&AgentState> = match &flags.agent {
-        Some(word) => vec![lookup::find("agent", word, &cluster.agents)?],
+        Some(word) => vec![lookup::find(Intent::Read, "agent", word, &cluster.agents)?],
         None => cluster.agents.iter().filter(is_busy).collect(),
     };
     let task_cpus = command_task_cpus(&cluster);
