@@ -1,26 +1,20 @@
-//! The utilization that fragmentation allows any scheduler with the same unfinished jobs.
+//! The least capacity in which any scheduler could do a given amount of work.
 //!
-//! No two tasks that need more than half of an agent can share one. At each moment, at most the
-//! largest of those tasks can therefore run, one on each agent, beside all smaller tasks. This
-//! assumes that running tasks can be moved at no cost, so no real placement can exceed it.
+//! This is the bound L2 of Martello and Toth for bin packing. For a size `s` of at most half an
+//! agent, a task that leaves less than `s` counts as a whole agent, and a task smaller than `s`
+//! counts as nothing. The tasks on one agent then never count as more than that agent, wherever and
+//! whenever they run.
 
 use std::collections::BTreeMap;
 
-use caprock_model::Millis;
-
-/// The changes in the number of unfinished jobs, by time and by their CPUs.
-pub type Arrivals = BTreeMap<Millis, BTreeMap<usize, isize>>;
-
-/// Returns the most CPUs that these numbers of tasks of each size can use.
-pub fn usable_cpus(tasks: &BTreeMap<usize, isize>, agents: usize, agent_cpus: usize) -> usize {
-    let (mut free_agents, mut used) = (agents, 0);
-    for (cpus, count) in tasks.iter().rev() {
-        let mut count = count.unsigned_abs();
-        if 2 * cpus > agent_cpus {
-            count = count.min(free_agents);
-            free_agents -= count;
-        }
-        used += cpus * count;
-    }
-    used.min(agents * agent_cpus)
+/// Returns the CPU seconds that agents must provide for these seconds of tasks of each size.
+pub fn least_capacity(seconds: &BTreeMap<usize, f64>, agent_cpus: usize) -> f64 {
+    let capacity = |smallest: usize| {
+        let counted = seconds.range(smallest..).map(|(cpus, seconds)| {
+            let is_alone = cpus + smallest > agent_cpus;
+            seconds * if is_alone { agent_cpus } else { *cpus } as f64
+        });
+        counted.sum()
+    };
+    (0..=agent_cpus / 2).map(capacity).fold(0.0, f64::max)
 }

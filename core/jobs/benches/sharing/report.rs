@@ -6,8 +6,8 @@ use std::error::Error;
 use caprock_core_testing::cluster::Process;
 use caprock_model::Millis;
 
-use crate::bound::{Arrivals, usable_cpus};
-use crate::{CPUS, GRACE, GUARANTEE, TASK_CPUS_MAX, TENANTS, Work};
+use crate::bound::least_capacity;
+use crate::{GRACE, GUARANTEE, TASK_CPUS_MAX, TENANTS, Work};
 
 /// The figures of one replay, each with its title.
 pub struct Report(Vec<(String, String)>);
@@ -20,6 +20,9 @@ struct Load {
 }
 
 type Changes = BTreeMap<Millis, [Load; 2]>;
+
+/// The changes in the number of running tasks, by time and by their CPUs.
+type Starts = BTreeMap<Millis, BTreeMap<usize, f64>>;
 
 impl Report {
     pub fn new(
@@ -34,7 +37,7 @@ impl Report {
             load.used += used * work.cpus;
             load.waiting += waiting * work.cpus;
         };
-        let mut arrivals = Arrivals::new();
+        let mut starts = Starts::new();
         let (mut lost, mut useful, mut evictions) = (0.0, 0.0, 0);
         // A job's wait lasts until the start of the attempt that completes.
         let mut waits: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
@@ -49,15 +52,15 @@ impl Report {
                 -1.0,
                 u8::from(process.is_stopped).into(),
             );
+            for (at, more) in [(process.started_at, 1.0), (process.ends_at, -1.0)] {
+                let sizes = starts.entry(at).or_default();
+                *sizes.entry(work.cpus as usize).or_default() += more;
+            }
             if process.is_stopped {
                 (lost, evictions) = (lost + seconds * work.cpus, evictions + 1);
             } else {
                 useful += seconds * work.cpus;
                 change(start + work.submitted, work, 0.0, 1.0);
-                for (at, more) in [(start + work.submitted, 1), (process.ends_at, -1)] {
-                    let sizes = arrivals.entry(at).or_default();
-                    *sizes.entry(work.cpus as usize).or_default() += more;
-                }
                 let wait = process.started_at - (start + work.submitted);
                 waits
                     .entry((work.tenant(), work.user))
@@ -72,8 +75,8 @@ impl Report {
                 format!("{:.1} %", 100.0 * utilization(&changes)),
             ),
             (
-                "The most that fragmentation allows with the same jobs",
-                format!("{:.1} %", 100.0 * bound(&changes, &arrivals, agent_cpus)),
+                "The most that fragmentation allows for the same work",
+                format!("{:.1} %", 100.0 * bound(&changes, &starts, agent_cpus)),
             ),
             (
                 "Makespan",
@@ -155,20 +158,21 @@ fn utilization(changes: &Changes) -> f64 {
     used / capacity
 }
 
-/// Returns the upper bound of [`utilization`] over the same periods.
-fn bound(changes: &Changes, arrivals: &Arrivals, agent_cpus: usize) -> f64 {
-    let (mut usable, mut capacity) = (0.0, 0.0);
-    let mut unfinished = BTreeMap::new();
+/// Returns the utilization if the work that ran while jobs were waiting were packed perfectly.
+fn bound(changes: &Changes, starts: &Starts, agent_cpus: usize) -> f64 {
+    let (mut running, mut work) = (BTreeMap::<usize, f64>::new(), BTreeMap::new());
     for (at, (seconds, [one, other])) in changes.keys().zip(periods(changes)) {
-        for (cpus, more) in arrivals.get(at).into_iter().flatten() {
-            *unfinished.entry(*cpus).or_default() += more;
+        for (cpus, more) in starts.get(at).into_iter().flatten() {
+            *running.entry(*cpus).or_default() += more;
         }
         if one.waiting + other.waiting > 0.0 {
-            usable += seconds * usable_cpus(&unfinished, CPUS / agent_cpus, agent_cpus) as f64;
-            capacity += seconds * CPUS as f64;
+            for (cpus, tasks) in &running {
+                *work.entry(*cpus).or_default() += seconds * tasks;
+            }
         }
     }
-    usable / capacity
+    let used = work.iter().map(|(cpus, seconds)| *cpus as f64 * seconds);
+    used.sum::<f64>() / least_capacity(&work, agent_cpus)
 }
 
 /// Returns for how many seconds a tenant lacked CPUs that were due to it, each time that this was
