@@ -15,7 +15,7 @@ use caprock_leader::{
 };
 use caprock_model::lending::Lending;
 use caprock_model::{ContainerId, DurationMs, Millis, Quantities, Resources};
-use caprock_proto::caprock::session::from_agent;
+use caprock_proto::caprock::session::{from_agent, from_master};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::Event;
 use caprock_proto::mesos::v1::{master, value};
@@ -53,6 +53,8 @@ pub struct ClusterRig {
     pub events: Vec<Arc<Event>>,
     /// When a process last started, was signalled or exited.
     pub changed_at: Millis,
+    /// The agents that do not receive pings.
+    pub deaf: BTreeSet<usize>,
     term: u64,
     stream: Option<SessionId>,
     records: BTreeMap<String, Vec<u8>>,
@@ -109,6 +111,7 @@ impl ClusterRig {
             agents: agents.collect(),
             processes: Vec::new(),
             events: Vec::new(),
+            deaf: BTreeSet::new(),
             term: 1,
             stream: None,
             records: BTreeMap::new(),
@@ -186,6 +189,12 @@ impl ClusterRig {
         id
     }
 
+    /// Returns the keys of the job runner's stored records.
+    pub fn record_keys(&self) -> impl Iterator<Item = &str> {
+        let stored = self.records.iter().filter(|(_, value)| !value.is_empty());
+        stored.map(|(key, _)| key.as_str())
+    }
+
     /// Returns the processes that are running.
     pub fn running(&self) -> impl Iterator<Item = &Process> {
         self.running.values().map(|at| &self.processes[*at])
@@ -242,6 +251,9 @@ impl ClusterRig {
             let (mut events, term) = (Vec::new(), self.term);
             for effect in self.leader.take() {
                 match effect {
+                    Effect::ToAgent { session, message }
+                        if self.deaf.contains(&(session.0 as usize))
+                            && matches!(*message, from_master::Message::Ping(_)) => {}
                     Effect::ToAgent { session, message } => {
                         self.on_agent(session.0 as usize, |it| it.master(LINK, term, *message));
                     }

@@ -56,6 +56,32 @@ fn too_many_failures_kill_the_task() {
 }
 
 #[test]
+fn failure_in_the_grace_period_after_a_restart_makes_a_task_unhealthy_but_does_not_count() {
+    let mut rig = AgentRig::attached();
+    let container = rig.run(TaskInfo {
+        health_check: Some(HealthCheck {
+            consecutive_failures: Some(1),
+            ..HealthCheck::default()
+        }),
+        ..task("t")
+    });
+    let fail = |rig: &mut AgentRig| {
+        let status = TaskStatus {
+            reason: Some(Reason::TaskHealthCheckStatusUpdated as i32),
+            ..TaskStatus::default()
+        };
+        let container = container.clone();
+        let effects = rig.step(Input::CheckResult { container, status });
+        assert_eq!(signals(&effects), []);
+        rig.acknowledge_all(&effects)[0].healthy
+    };
+    assert_eq!(fail(&mut rig), None);
+    let effects = healthy(&mut rig, &container, true);
+    rig.acknowledge_all(&effects);
+    assert_eq!(fail(&mut rig), Some(false));
+}
+
+#[test]
 fn every_status_of_a_checked_task_has_the_last_result() {
     let mut rig = AgentRig::attached();
     let info = TaskInfo {

@@ -1,11 +1,13 @@
 //! Tests for task groups under the default executor.
 
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, DurationMs};
 use caprock_proto::caprock::session::{ShutdownExecutor, from_agent, order::Order};
 use caprock_proto::mesos::v1::{TaskState, executor_info};
 
 use caprock_agent_core::{Effects, Input, Signal};
 use caprock_core_testing::agent::*;
+
+const TIME_LIMIT_MS: i64 = 10_000;
 
 fn default_executor() -> caprock_proto::mesos::v1::ExecutorInfo {
     executor_info("pod", executor_info::Type::Default)
@@ -145,7 +147,9 @@ fn launch_with_init(rig: &mut AgentRig, is_init: bool) -> Effects {
     let (mut executor, mut setup) = (default_executor(), task("setup"));
     executor.labels = labels(START_ORDER_LABEL, "setup,proxy,main");
     setup.labels = labels(INIT_LABEL, "true").filter(|_| is_init);
-    rig.launch_group(executor, vec![setup, task("proxy"), task("main")])
+    let mut main = task("main");
+    main.max_completion_time = Some(DurationMs(TIME_LIMIT_MS).to_proto());
+    rig.launch_group(executor, vec![setup, task("proxy"), main])
 }
 
 /// Checks that only this task is launched, and returns its container.
@@ -230,6 +234,24 @@ fn failed_sidecar_fails_the_main_task() {
             .unwrap();
         assert_eq!(main.state(), TaskState::TaskFailed);
         assert!(main.message().contains("exited with status 1"), "{main:?}");
+    }
+}
+
+#[test]
+fn time_limit_runs_from_the_start_of_the_first_lasting_sidecar() {
+    for has_started in [false, true] {
+        let mut rig = AgentRig::attached();
+        let setup = launched(&launch_in_order(&mut rig), "setup");
+        rig.started(&setup);
+        assert_eq!(signals(&rig.advance(TIME_LIMIT_MS)), []);
+        let mut last = launched(&rig.exited(&setup, 0), "proxy");
+        let main = launched(&rig.started(&last), "main");
+        assert_eq!(signals(&rig.advance(TIME_LIMIT_MS - 1)), []);
+        if has_started {
+            rig.started(&main);
+            last = main;
+        }
+        assert_eq!(signals(&rig.advance(1)), [(last, Signal::Kill)]);
     }
 }
 
