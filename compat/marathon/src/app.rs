@@ -8,7 +8,7 @@ use crate::ports::Ports;
 use crate::routes::Routes;
 use crate::source::{Source, text_of};
 use crate::variables::Variables;
-use crate::{Job, container, health, placement, ports};
+use crate::{Job, Service, container, health, placement, ports};
 
 pub(crate) const DEPENDENCIES: &str =
     "a service cannot wait for another one; deploy them in order with 'caprock job submit --wait'";
@@ -50,7 +50,7 @@ pub(crate) fn seconds(seconds: f64) -> String {
     format!("{seconds}s")
 }
 
-pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Job {
+pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Service {
     let mut job = Job::new();
     set(&mut job, "name", name);
     set(&mut job, "user", app.text("user"));
@@ -68,7 +68,7 @@ pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Job {
     let mut service = rollout(&mut app, count);
     let check = health::read(&mut app, &ports);
     let needs_names = check.as_ref().is_some_and(health::Check::needs_port_name);
-    let needs_names = needs_names || routes.needs_port_names();
+    let needs_names = needs_names || routes.needs_names;
     let mut variables = Variables::new(id, &ports, ports.write(needs_names, &mut job), &job);
     routes.write(&ports, variables.has_port_names, &mut service);
     if let Some(check) = check {
@@ -81,7 +81,10 @@ pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Job {
     for field in STATUS {
         app.take(field);
     }
-    job
+    Service {
+        fields: job,
+        port_order: ports.all.into_iter().map(|port| port.name).collect(),
+    }
 }
 
 /// Converts the app's resources, and returns its number of instances.
@@ -166,18 +169,27 @@ fn fetch(app: &mut Source<'_>, job: &mut Job) {
             continue;
         };
         let is_executable = artifact.flag("executable") == Some(true);
-        let is_archive = !is_executable && ARCHIVES.iter().any(|end| uri.ends_with(end));
+        let mut destination = artifact.text("destPath");
+        let leaves_sandbox =
+            |path: &mut String| path.starts_with('/') || path.split('/').any(|it| it == "..");
+        if destination.take_if(leaves_sandbox).is_some() {
+            let text = "not translated: a 'destination' must be a relative path in the sandbox";
+            artifact.note("destPath", text);
+        }
+        let file = destination.as_ref().unwrap_or(&uri);
+        let is_archive = !is_executable && ARCHIVES.iter().any(|end| file.ends_with(end));
         if artifact.flag("extract") == Some(false) && is_archive {
             artifact.note("extract", "not translated: the archive is also extracted");
         }
         artifact.unsupported("cache", "each task downloads the file");
-        artifact.unsupported(
-            "destPath",
-            "the file keeps its name; move it in the command",
-        );
-        fetched.push(match is_executable {
-            true => json!({"uri": uri, "executable": true}),
-            false => json!(uri),
+        let mut options = Job::new();
+        set(&mut options, "executable", is_executable.then_some(true));
+        set(&mut options, "destination", destination);
+        fetched.push(if options.is_empty() {
+            json!(uri)
+        } else {
+            set(&mut options, "uri", uri.as_str());
+            options.into()
         });
         uris.push(uri);
     }
@@ -236,10 +248,6 @@ fn lifecycle(app: &mut Source<'_>, job: &mut Job) {
     app.unsupported("killSelection", "scaling down stops the highest indexes");
     app.ignore_default("executor", &[json!("//cmd")]);
     app.unsupported("dependencies", DEPENDENCIES);
-    app.unsupported(
-        "readinessChecks",
-        "use the health check and 'min_healthy_time'",
-    );
 
     let volumes = job.get("volumes").and_then(Value::as_array);
     let is_resident = volumes.is_some_and(|all| all.iter().any(|it| it.get("name").is_some()));

@@ -31,8 +31,16 @@ pub(crate) fn convert(
             ("env" | "e", Some((name, value))) => set_in(job, "env", name, value),
             ("label", Some((name, value))) => set_in(job, "labels", name, value),
             ("stop-signal", _) => set(job, "stop_signal", value),
-            ("user", _) if !value.contains(':') => set(job, "user", value),
-            _ => parameter.reject(&format!("jobs have no Docker parameter '{key}'")),
+            ("user" | "u", _) => {
+                let (user, group) = value.split_once(':').unwrap_or((&value, ""));
+                set(job, "user", user);
+                if !group.is_empty() {
+                    parameter.note("", "the group is not translated: a job sets only the user");
+                }
+            }
+            _ => parameter.reject(&format!(
+                "the converter has no rule for this use of '{key}'"
+            )),
         }
     }
     // Docker runs a container as the user of its image.
@@ -40,6 +48,9 @@ pub(crate) fn convert(
     set(job, "image_user", keeps_user.then_some(true));
     volumes(&mut container, is_docker && !keeps_user, secrets, job);
 }
+
+pub(crate) const WRITABLE: &str =
+    "not translated: only a directory of the host can be read-only, so this volume is writable";
 
 /// `created_paths` is set if Docker created missing host paths, and the job will not.
 fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, job: &mut Job) {
@@ -52,7 +63,9 @@ fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, j
             volume.reject("it has no 'containerPath'");
             continue;
         };
-        let is_read_only = volume.text("mode").is_some_and(|mode| mode == "RO");
+        let is_read_only = volume
+            .text("mode")
+            .is_some_and(|mode| !mode.eq_ignore_ascii_case("RW"));
         if volume.has("persistent") {
             let mut persistent = volume.object("persistent");
             persistent.ignore_default("type", &[json!("root")]);
@@ -61,6 +74,9 @@ fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, j
             let name = path.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
             let name = name.trim_matches('-');
             volumes.push(json!({"name": name, "path": path, "size": size}));
+            if is_read_only {
+                volume.note("mode", WRITABLE);
+            }
         } else if volume.has("secret") {
             if let Some(secret) = secret(&mut volume, secrets) {
                 set_in(job, "files", &path, json!({ "secret": secret }));
@@ -80,6 +96,9 @@ fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, j
                 }
             } else if let Some(persistent) = volumes.iter_mut().find(is_target) {
                 persistent["path"] = path.into();
+                if is_read_only {
+                    volume.note("mode", WRITABLE);
+                }
             } else {
                 volume.reject("a host path must be absolute; for a fetched file, use 'files'");
             }

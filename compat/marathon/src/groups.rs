@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use crate::source::{Notes, Source};
-use crate::{Converted, Error, Job, app, pod};
+use crate::{Converted, Error, Service, app, pod};
 
 /// Leaves room for a suffix within a DNS label.
 const NAME_MAX: usize = 58;
@@ -78,11 +78,13 @@ impl Walk {
         &mut self,
         id: &str,
         fields: Map<String, Value>,
-        convert: impl FnOnce(Source<'_>) -> Option<Job>,
+        convert: impl FnOnce(Source<'_>) -> Option<Service>,
     ) {
         let notes = Notes::default();
         let job = convert(Source::new(fields, &notes));
-        let notes = notes.into_inner();
+        // The containers of a pod share some fields, and each reports them.
+        let (mut notes, mut seen) = (notes.into_inner(), BTreeSet::new());
+        notes.retain(|note| seen.insert(note.line()));
         if job.is_some() || !notes.is_empty() {
             self.results.push(Converted {
                 id: if id.is_empty() { "/" } else { id }.to_owned(),
@@ -126,8 +128,8 @@ fn absolute(parent: &str, id: &str) -> String {
 }
 
 /// Applies the checks of `caprock job submit`.
-fn problem(job: &Job) -> Option<String> {
-    match caprock_jobs::read(Value::Object(job.clone())) {
+fn problem(job: &Service) -> Option<String> {
+    match caprock_jobs::read(Value::Object(job.fields.clone())) {
         Err(error) => Some(error.to_string()),
         Ok((_, unknown)) if !unknown.is_empty() => Some(format!("unknown field {}", unknown[0])),
         Ok((mut spec, _)) => {

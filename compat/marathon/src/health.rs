@@ -8,9 +8,6 @@ use crate::ports::Ports;
 use crate::source::Source;
 use crate::variables::Variables;
 
-/// The failure count that replaces Marathon's value 0, which means that an unhealthy task is never
-/// killed.
-const NEVER: u32 = 1_000_000_000;
 /// Marathon's default, in seconds. It is half the default `progress_deadline`.
 const GRACE: f64 = 300.0;
 
@@ -35,7 +32,7 @@ enum Unusable {
     Port,
 }
 
-/// Reads the first of the app's health checks that a job can support.
+/// Reads the first of the app's health and readiness checks that a job can support.
 pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
     let mut found = None;
     for mut source in app.objects("healthChecks") {
@@ -48,7 +45,68 @@ pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
             Err(reason) => source.reject(&reason.to_string()),
         }
     }
+    for mut source in app.objects("readinessChecks") {
+        if found.is_some() {
+            source.reject("a service has one check; use 'min_healthy_time' to slow down an update");
+            continue;
+        }
+        match readiness(&mut source, ports) {
+            Ok(check) => found = Some(check),
+            Err(reason) => source.reject(&reason.to_string()),
+        }
+    }
     found
+}
+
+/// Converts a readiness check to a health check that never replaces an instance.
+fn readiness(source: &mut Source<'_>, ports: &Ports) -> Result<Check, Unusable> {
+    let name = source
+        .text("portName")
+        .unwrap_or_else(|| "http-api".to_owned());
+    let name = name.replace('.', "-");
+    let index = ports.all.iter().position(|port| port.name == name);
+    let port = Some((index.ok_or(Unusable::Port)?, name));
+    let mut fields = Job::new();
+    set(
+        &mut fields,
+        "http",
+        absolute(&source.text("path").unwrap_or_default()),
+    );
+    let is_https = source
+        .text("protocol")
+        .is_some_and(|it| it.eq_ignore_ascii_case("HTTPS"));
+    set(&mut fields, "tls", is_https.then_some(true));
+    timers(source, [30.0, 10.0], &mut fields);
+    set(&mut fields, "restart", false);
+    source.take("name");
+    source.take("httpStatusCodesForReady");
+    let text = "it now accepts any status from 200 to 399, and continues after the deployment: an \
+                instance that fails it gets no traffic";
+    source.note("", text);
+    Ok(Check {
+        fields,
+        command: None,
+        port,
+        grace: 0.0,
+    })
+}
+
+fn absolute(path: &str) -> String {
+    format!("/{}", path.trim_start_matches('/'))
+}
+
+/// Converts the interval and the timeout, which have these defaults in seconds.
+fn timers(source: &mut Source<'_>, [interval, timeout]: [f64; 2], fields: &mut Job) {
+    for (field, name, default) in [
+        ("interval", "intervalSeconds", interval),
+        ("timeout", "timeoutSeconds", timeout),
+    ] {
+        set(
+            fields,
+            field,
+            seconds(source.number(name).unwrap_or(default)),
+        );
+    }
 }
 
 fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, Unusable> {
@@ -57,16 +115,11 @@ fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, Unusable> {
     let (index, number) = (source.integer("portIndex"), source.integer::<u16>("port"));
     let (mut fields, mut command, mut port) = (Job::new(), None, None);
     match protocol.to_ascii_uppercase().trim_start_matches("MESOS_") {
-        "HTTP" => set(
-            &mut fields,
-            "http",
-            format!("/{}", path.trim_start_matches('/')),
-        ),
-        "TCP" => set(&mut fields, "tcp", true),
-        "HTTPS" => {
-            source.note("protocol", "HTTPS is replaced by a TCP check");
-            set(&mut fields, "tcp", true);
+        scheme @ ("HTTP" | "HTTPS") => {
+            set(&mut fields, "http", absolute(&path));
+            set(&mut fields, "tls", (scheme == "HTTPS").then_some(true));
         }
+        "TCP" => set(&mut fields, "tcp", true),
         "COMMAND" => {
             let value = source.object("command").text("value");
             command = Some(value.ok_or(Unusable::NoCommand)?);
@@ -84,22 +137,11 @@ fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, Unusable> {
     }
     let grace = source.number("gracePeriodSeconds").unwrap_or(GRACE);
     set(&mut fields, "grace", seconds(grace));
-    for (field, name, default) in [
-        ("interval", "intervalSeconds", 60.0),
-        ("timeout", "timeoutSeconds", 20.0),
-    ] {
-        set(
-            &mut fields,
-            field,
-            seconds(source.number(name).unwrap_or(default)),
-        );
+    timers(source, [60.0, 20.0], &mut fields);
+    match source.integer::<u32>("maxConsecutiveFailures").unwrap_or(3) {
+        0 => set(&mut fields, "restart", false),
+        failures => set(&mut fields, "failures", failures),
     }
-    let failures = source.integer("maxConsecutiveFailures").unwrap_or(3);
-    set(
-        &mut fields,
-        "failures",
-        if failures == 0 { NEVER } else { failures },
-    );
     source.ignore_default("delaySeconds", &[json!(0), json!(15)]);
     source.unsupported("delaySeconds", "checks start immediately; use 'grace'");
     source.ignore_default("ipProtocol", &[json!("IPv4")]);

@@ -6,7 +6,7 @@
 //!
 //! Reading order: `source` (reading fields), `groups` (finding the apps), `app` (one app), then
 //! `container`, `ports`, `routes`, `variables`, `health` and `placement`; `pod` rewrites a pod
-//! as apps, and `yaml` writes the job file.
+//! as apps, `pod_volumes` converts its volumes, and `yaml` writes the job file.
 
 mod app;
 mod container;
@@ -14,13 +14,15 @@ mod groups;
 mod health;
 mod placement;
 mod pod;
+mod pod_volumes;
 mod ports;
 mod routes;
 mod source;
 mod variables;
 mod yaml;
 
-use serde::Serialize;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 pub use groups::convert;
@@ -29,12 +31,54 @@ pub use yaml::job_file;
 /// The fields of a job, as in a job file.
 type Job = Map<String, Value>;
 
+const NAMED_PORTS: &str = "named_ports";
+
+/// A converted service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Service {
+    pub fields: Job,
+    /// The names of the ports in Marathon's order, which a JSON map does not keep.
+    port_order: Vec<String>,
+}
+
+impl Service {
+    /// Returns the entries of `named_ports` in Marathon's order. It decides which port is the first.
+    fn named_ports(&self) -> impl Iterator<Item = (&String, &Value)> {
+        let port = |name| {
+            self.fields
+                .get(NAMED_PORTS)?
+                .as_object()?
+                .get_key_value(name)
+        };
+        self.port_order.iter().filter_map(port)
+    }
+}
+
+impl Serialize for Service {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        struct Ports<'a>(&'a Service);
+        impl Serialize for Ports<'_> {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_map(self.0.named_ports())
+            }
+        }
+        let mut map = serializer.serialize_map(Some(self.fields.len()))?;
+        for (name, value) in &self.fields {
+            match name.as_str() {
+                NAMED_PORTS => map.serialize_entry(name, &Ports(self))?,
+                _ => map.serialize_entry(name, value)?,
+            }
+        }
+        map.end()
+    }
+}
+
 /// The result for one app, or for a group or pod that only has notes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Converted {
     /// The absolute ID in Marathon.
     pub id: String,
-    pub job: Option<Job>,
+    pub job: Option<Service>,
     pub notes: Vec<Note>,
     /// Why `caprock job submit` would reject the job.
     pub problem: Option<String>,

@@ -67,9 +67,9 @@ fn one(words: &[&str], conditions: &mut Vec<Value>, job: &mut Job) -> Result<(),
             set(job, "one_per_agent", true);
             return Ok(());
         }
-        ("GROUP_BY", _) => return spread(field, job),
+        ("GROUP_BY", _) => return spread(field, conditions, job),
         ("UNIQUE" | "MAX_PER", _) => {
-            spread(field, job)?;
+            spread(field, conditions, job)?;
             return Err("is weakened: instances are spread evenly, without a limit");
         }
         ("CLUSTER" | "IS", Some(value)) => ("==", is_plain(value).then(|| vec![value.into()])),
@@ -83,9 +83,14 @@ fn one(words: &[&str], conditions: &mut Vec<Value>, job: &mut Job) -> Result<(),
     Ok(())
 }
 
-fn spread(field: &str, job: &mut Job) -> Result<(), &'static str> {
+fn spread(field: &str, conditions: &mut Vec<Value>, job: &mut Job) -> Result<(), &'static str> {
     // Services are always spread over the agents.
-    match field == "hostname" || *job.entry("spread").or_insert(field.into()) == field {
+    if field == "hostname" {
+        return Ok(());
+    }
+    // Marathon rejects an agent without the attribute, but `spread` alone accepts it.
+    conditions.push(format!("{field} == *").into());
+    match *job.entry("spread").or_insert(field.into()) == field {
         true => Ok(()),
         false => Err("is not translated: a job is spread over one attribute"),
     }

@@ -7,6 +7,9 @@ use crate::Job;
 use crate::app::{set, set_in};
 use crate::source::{Source, integer_of};
 
+pub(crate) const PUBLISHED: &str =
+    "it had no port on the agent, and now has one: remove it from 'named_ports' to keep it private";
+
 /// One port of an app.
 #[derive(Debug, Default)]
 pub(crate) struct Port {
@@ -50,8 +53,16 @@ pub(crate) fn read(
         // Marathon derives these from the mappings.
         app.take("portDefinitions");
         app.take("ports");
-        all.extend(mappings.iter_mut().map(mapped));
+        // Only the bridge gives a mapping a port on the agent by default.
+        let is_bridge = network.as_deref() == Some("bridge");
+        for mapping in &mut mappings {
+            if !is_bridge && !mapping.has("hostPort") {
+                mapping.note("", PUBLISHED);
+            }
+            all.push(mapped(mapping));
+        }
         for mut port in address.object("discovery").objects("ports") {
+            port.note("", PUBLISHED);
             let number = port.integer("number");
             all.push(Port {
                 container: number,
@@ -132,7 +143,10 @@ fn network(
 
 fn common(port: &mut Source<'_>) -> Port {
     port.ignore_default("protocol", &[json!("tcp")]);
-    port.unsupported("protocol", "ports are mapped and published as TCP");
+    port.unsupported(
+        "protocol",
+        "the port is open for TCP and UDP, and discovery lists it as TCP",
+    );
     port.unsupported(
         "labels",
         "ports have no labels or virtual IPs; use discovery",

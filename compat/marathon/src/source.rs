@@ -141,6 +141,17 @@ impl<'a> Source<'a> {
         self.child("", fields.into())
     }
 
+    /// Moves the notes on a rewritten field of this object to the field's real path.
+    pub fn move_notes(&self, name: &str, real_path: &str) {
+        let path = self.path_of(name);
+        for note in self.notes.borrow_mut().iter_mut() {
+            let rest = note.field.strip_prefix(&path);
+            if let Some(rest) = rest.filter(|it| it.is_empty() || it.starts_with(['.', '['])) {
+                note.field = format!("{real_path}{rest}");
+            }
+        }
+    }
+
     fn typed<T>(&mut self, name: &str, kind: &str, read: fn(&Value) -> Option<T>) -> Option<T> {
         let read = read(&self.take(name)?);
         if read.is_none() {
@@ -149,7 +160,7 @@ impl<'a> Source<'a> {
         read
     }
 
-    fn path_of(&self, name: &str) -> String {
+    pub fn path_of(&self, name: &str) -> String {
         match self.path.is_empty() || name.is_empty() {
             true => format!("{}{name}", self.path),
             false => format!("{}.{name}", self.path),
@@ -161,7 +172,7 @@ impl Drop for Source<'_> {
     fn drop(&mut self) {
         // The values may be credentials, so notes only name the fields.
         for name in self.names() {
-            self.unsupported(&name, "jobs have no equivalent");
+            self.unsupported(&name, "the converter has no rule for this field");
         }
     }
 }

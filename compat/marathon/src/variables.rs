@@ -54,13 +54,6 @@ impl Variables {
                 port.requested.iter().map(|n| format!("PORT_{n}")).collect();
             if port.container.is_some() {
                 names.extend([by_index, by_name]);
-            } else if ports.all.iter().filter(|it| it.name < port.name).count() != index
-                && has_port_names
-            {
-                // A job numbers its named ports in alphabetical order, so `PORT<index>` may differ
-                // from Marathon's.
-                implicit.insert(by_index.clone());
-                names.push(by_index);
             }
             if index == 0 {
                 let is_used = port.container.is_none() && !ports.is_default;

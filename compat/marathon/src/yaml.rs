@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::Converted;
+use crate::{Converted, NAMED_PORTS};
 
 /// Fields in the order in which people read them. Others follow alphabetically, then `service`.
 const FIRST: [&str; 9] = [
@@ -26,13 +26,23 @@ pub fn job_file(results: &[Converted]) -> String {
         for comment in [title].into_iter().chain(notes).chain(problem) {
             lines.push(format!("# {}", comment.replace(is_special, " ")));
         }
-        let mut fields: Vec<_> = result.job.iter().flatten().collect();
+        let Some(job) = &result.job else {
+            continue;
+        };
+        let mut fields: Vec<_> = job.fields.iter().collect();
         fields.sort_by_key(|(name, _)| {
             let position = FIRST.iter().position(|first| first == name);
             (*name == "service", position.unwrap_or(FIRST.len()))
         });
         for (name, value) in fields {
-            write_field(&mut lines, "", name, value);
+            if name == NAMED_PORTS {
+                lines.push(format!("{name}:"));
+                for (name, port) in job.named_ports() {
+                    write_field(&mut lines, "  ", name, port);
+                }
+            } else {
+                write_field(&mut lines, "", name, value);
+            }
         }
     }
     lines.join("\n") + "\n"

@@ -13,7 +13,7 @@ fn all(definition: &Value) -> Vec<Converted> {
     let spec = |job: Value| caprock_jobs::read(job).unwrap();
     let jobs = results.iter().filter_map(|it| it.job.clone());
     assert!(
-        jobs.map(Value::from)
+        jobs.map(|job| Value::from(job.fields))
             .map(spec)
             .eq(read.into_iter().map(spec)),
         "{text}"
@@ -27,7 +27,7 @@ fn one(definition: &Value) -> (Value, Vec<String>) {
     let result = all(definition).remove(0);
     let mut fields: Vec<String> = result.notes.into_iter().map(|it| it.field).collect();
     fields.sort();
-    (result.job.unwrap().into(), fields)
+    (result.job.unwrap().fields.into(), fields)
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn commands_see_marathons_variables() {
     );
     assert_eq!(
         command(json!({"portDefinitions": [{"name": "web"}, {"name": "admin"}]})),
-        "export PORT=$PORT_WEB PORT0=$PORT_WEB PORT1=$PORT_ADMIN; run"
+        "export PORT=$PORT_WEB; run"
     );
     assert_eq!(
         command(json!({"cmd": "x ${PORT_80} $MARATHON_APP_ID $HOSTNAME",
@@ -126,7 +126,7 @@ fn volumes_secrets_constraints_and_update_settings_are_translated() {
         ("secrets", json!({"PASSWORD": "db/password"})),
         ("files", json!({"key": {"secret": "db/password"}})),
         ("named_ports", json!({"port0": 5432})),
-        ("constraints", json!(["zone != a, b"])),
+        ("constraints", json!(["rack == *", "zone != a, b"])),
         ("spread", json!("rack")),
         ("one_per_agent", json!(true)),
         ("stop_grace", json!("30s")),
@@ -147,7 +147,7 @@ fn everything_that_is_not_translated_is_named_without_its_value() {
                 "parameters": [{"key": "log-opt", "value": "token=hunter2"}]}}});
     let expected = "colour constraints[0] constraints[1] container.docker.credential \
         container.docker.parameters[0] container.docker.privileged container.volumes[0] \
-        dependencies healthChecks[0] healthChecks[1].protocol healthChecks[2] mem \
+        dependencies healthChecks[0] healthChecks[2] mem \
         portDefinitions[0].labels portDefinitions[0].port portDefinitions[0].protocol";
     assert_eq!(one(&app).1.join(" "), expected);
     assert!(!job_file(&all(&app)).contains("hunter2"));
@@ -201,7 +201,7 @@ fn pod_becomes_a_service_with_sidecars() {
                 "endpoints": [{"name": "http", "containerPort": 80, "hostPort": 0}],
                 "healthCheck": {"http": {"endpoint": "http", "path": "/up"}}}]}),
     );
-    assert_eq!(notes, ["containers"]);
+    assert_eq!(notes, ["containers"; 2]);
     let sidecar = json!({"name": "sync", "command": "./sync", "cpus": 0.1, "mem": 32.0,
         "env": {"A": "1", "B": "2"}});
     for (field, expected) in [
@@ -223,7 +223,7 @@ fn groups_and_lists_give_jobs_with_unique_names() {
         "pods": [{"id": "pod", "containers": [{}]}]});
     let group = json!({"id": "/prod", "apps": [app("/prod/api-v1")], "groups": [inner]});
     let results = all(&json!([group, {"apps": [app("42"), app(&"long/".repeat(30))]}]));
-    let name = |it: &Converted| Some(it.job.as_ref()?["name"].as_str()?.to_owned());
+    let name = |it: &Converted| Some(it.job.as_ref()?.fields["name"].as_str()?.to_owned());
     let names: Vec<String> = results.iter().filter_map(name).collect();
     assert_eq!(
         names[..4],
@@ -250,4 +250,158 @@ fn other_input_is_rejected_or_marked_invalid() {
     }
     let problem = convert(r#"{"id": "a"}"#).unwrap().remove(0).problem;
     assert!(problem.unwrap().contains("command"));
+}
+
+#[test]
+fn port_gets_routes_only_if_marathon_lb_served_it_to_everybody() {
+    let external = |name: &str, value: &str| json!({"HAPROXY_GROUP": "external", name: value});
+    for (labels, is_published, noted) in [
+        (json!({}), false, None),
+        (
+            json!({"HAPROXY_0_VHOST": "a.example"}),
+            false,
+            Some("GROUP"),
+        ),
+        (json!({"HAPROXY_GROUP": "internal"}), false, Some("GROUP")),
+        (json!({"HAPROXY_GROUP": "internal,external"}), true, None),
+        (json!({"HAPROXY_0_GROUP": "external"}), true, None),
+        (
+            external("HAPROXY_0_GROUP", "internal"),
+            false,
+            Some("0_GROUP"),
+        ),
+        (external("HAPROXY_0_ENABLED", "no"), false, None),
+        (
+            external("HAPROXY_0_AUTH", "realm:ann:x"),
+            false,
+            Some("0_AUTH"),
+        ),
+        (
+            external("HAPROXY_0_BIND_ADDR", "127.0.0.1"),
+            false,
+            Some("0_BIND_ADDR"),
+        ),
+        (
+            external("HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL", "10.0.0.0/8"),
+            false,
+            Some("0_BACKEND_NETWORK_ALLOWED_ACL"),
+        ),
+    ] {
+        let app = json!({"id": "a", "cmd": "x", "ports": [10007], "labels": labels});
+        let (job, mut notes) = one(&app);
+        assert_eq!(
+            job["service"].get("routes").is_some(),
+            is_published,
+            "{labels}"
+        );
+        notes.dedup();
+        let expected = Vec::from_iter(noted.map(|name| format!("labels.HAPROXY_{name}")));
+        assert_eq!(notes, expected, "{labels}");
+    }
+}
+
+#[test]
+fn named_ports_keep_marathons_order_in_both_formats() {
+    let ports = json!([{"name": "web"}, {"name": "admin"}]);
+    let results = all(&json!({"id": "a", "cmd": "x", "portDefinitions": ports}));
+    assert!(job_file(&results).contains("named_ports:\n  web: auto\n  admin: auto\n"));
+    let json = serde_json::to_string(&results).unwrap();
+    assert!(
+        json.contains(r#""named_ports":{"web":"auto","admin":"auto"}"#),
+        "{json}"
+    );
+}
+
+#[test]
+fn checks_that_never_kill_and_download_paths_are_translated() {
+    let mut app = json!({"id": "a", "cmd": "x", "portDefinitions": [{"name": "a"}, {"name": "b"}],
+        "fetch": [{"uri": "/x/1.tgz", "destPath": "conf/app", "extract": false}],
+        "healthChecks": [{"protocol": "MESOS_HTTPS", "maxConsecutiveFailures": 0}],
+        "readinessChecks": [{"path": "/ready", "portName": "b"}]});
+    let (job, notes) = one(&app);
+    assert_eq!(notes, ["readinessChecks[0]"]);
+    assert_eq!(
+        job["fetch"],
+        json!([{"uri": "/x/1.tgz", "destination": "conf/app"}])
+    );
+    let health = json!({"http": "/", "tls": true, "port": "a", "restart": false, "grace": "300s",
+        "interval": "60s", "timeout": "20s"});
+    assert_eq!(job["service"]["health"], health);
+    app["healthChecks"] = json!([]);
+    let health = json!({"http": "/ready", "port": "b", "restart": false, "interval": "30s",
+        "timeout": "10s"});
+    assert_eq!(one(&app).0["service"]["health"], health);
+}
+
+#[test]
+fn restrictions_of_an_app_that_a_job_cannot_keep_have_notes() {
+    let (job, notes) = one(&json!({"id": "a", "networks": [{"name": "overlay"}],
+        "container": {"docker": {"image": "i", "parameters": [{"key": "user", "value": "7:8"}]},
+            "portMappings": [{"containerPort": 80}, {"containerPort": 81, "hostPort": 0}],
+            "volumes": [{"containerPath": "d", "persistent": {"size": 1}},
+                {"containerPath": "/d", "hostPath": "d", "mode": "RO"}]}}));
+    assert!(
+        job["user"] == "7" && job.get("image_user").is_none(),
+        "{job}"
+    );
+    let expected = "container.docker.parameters[0] container.portMappings[0] \
+        container.volumes[0].persistent container.volumes[1].mode";
+    assert_eq!(notes.join(" "), expected);
+}
+
+fn container(name: &str, user: &str, mounts: &Value) -> Value {
+    json!({"name": name, "exec": {"command": {"shell": "x"}}, "user": user, "volumeMounts": mounts,
+        "resources": {"cpus": 0.1, "mem": 32, "disk": 10}})
+}
+
+#[test]
+fn pod_with_one_container_is_converted_exactly() {
+    let mounts = json!([{"name": "etc", "mountPath": "/config", "readOnly": true},
+        {"name": "key", "mountPath": "key.pem"}]);
+    let mut web = container("web", "nobody", &mounts);
+    web["lifecycle"] = json!({"killGracePeriodSeconds": 60});
+    web["image"] = json!({"id": "i", "pullConfig": {"secret": "s"}});
+    web["healthCheck"] = json!({"exec": {"command": {"argv": ["test", "it's"]}}});
+    let (job, notes) = one(&json!({"id": "pod", "user": "root", "containers": [web],
+        "secrets": {"s": {"source": "k"}},
+        "scheduling": {"backoff": {"backoff": 5, "backoffFactor": 1.15, "maxLaunchDelay": 3600}},
+        "volumes": [{"name": "etc", "host": "/etc"}, {"name": "key", "secret": "s"}]}));
+    assert_eq!(notes, ["secrets.s"]);
+    for (field, expected) in [
+        ("user", json!("nobody")),
+        ("stop_grace", json!("60s")),
+        ("backoff", json!("5s")),
+        ("image_secret", json!("k")),
+        ("files", json!({"key.pem": {"secret": "k"}})),
+        (
+            "volumes",
+            json!([{"host_path": "/etc", "path": "/config", "read_only": true}]),
+        ),
+    ] {
+        assert_eq!(job[field], expected, "{field}");
+    }
+    assert_eq!(job["service"]["health"]["command"], r"'test' 'it'\''s'");
+}
+
+#[test]
+fn differences_between_the_containers_of_a_pod_have_notes() {
+    let mount = |name: &str, ro: bool| json!({"name": name, "mountPath": name, "readOnly": ro});
+    let mut web = container("web", "www", &json!([mount("a", false), mount("b", true)]));
+    web["endpoints"] = json!([{"name": "dns", "containerPort": 53, "protocol": ["tcp", "udp"]}]);
+    let mut side = container(
+        "side",
+        "nobody",
+        &json!([mount("a", true), mount("c", false)]),
+    );
+    side["resources"]["gpus"] = 1.into();
+    let (job, notes) = one(&json!({"id": "pod", "containers": [web, side],
+        "networks": [{"mode": "container/bridge"}], "scheduling": {"killSelection": "OLDEST_FIRST"},
+        "volumes": [{"name": "a", "host": "/a"}, {"name": "b"}]}));
+    assert_eq!(job["volumes"][0]["read_only"], true);
+    assert_eq!(job["disk"], 20.0);
+    let expected = "containers containers containers[0].endpoints[0] \
+        containers[0].endpoints[0].protocol containers[0].volumeMounts[0] \
+        containers[0].volumeMounts[1].readOnly containers[1].resources.gpus containers[1].user \
+        containers[1].volumeMounts[1] scheduling.killSelection volumes[1]";
+    assert_eq!(notes.join(" "), expected);
 }
