@@ -42,7 +42,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Returns the entries of `named_ports` in Marathon's order. It decides which port is the first.
+    /// Returns the entries of `named_ports` in Marathon's order, which decides the first port.
     fn named_ports(&self) -> impl Iterator<Item = (&String, &Value)> {
         let port = |name| {
             self.fields
