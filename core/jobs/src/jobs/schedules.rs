@@ -6,8 +6,9 @@ use caprock_model::Millis;
 
 use super::{Jobs, Refusal, linked};
 use crate::cron::Timetable;
-use crate::job::{Job, JobId, Phase};
+use crate::job::{Job, JobId, Outcome, Phase};
 use crate::record::Key;
+use crate::spec::Spec;
 
 /// The reason why a run of a schedule cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -50,10 +51,41 @@ impl Jobs {
             };
             let due = timetable(job).and_then(|times| times.last_until(wall));
             job.scheduled_to = Some(due.unwrap_or(at).max(at));
-            job.schedule.skipped += u64::from(started.is_err());
-            job.schedule.skip_reason = started.err().map(|why| why.to_string()).unwrap_or_default();
+            job.note_start(&started);
             self.changed.insert(Key::Job(id));
             self.plan_start(id);
+        }
+    }
+
+    /// Replaces the runs of a changed schedule that have achieved nothing and only wait, with one run
+    /// of the new definition. They may never be able to start, and would then block it permanently.
+    pub(super) fn replace_waiting_runs(&mut self, now: Millis, id: JobId) {
+        // Before the runner knows its tasks, every run appears to wait.
+        let parent = self.jobs.get(&id).filter(|_| self.hosts.are_known);
+        let Some(spec) = parent.filter(|it| it.is_scheduled()).map(Job::spec_of_runs) else {
+            return;
+        };
+        let is_waiting = |run: &&Job| {
+            run.phase == Phase::Active
+                && *run.spec != spec
+                && run.live().next().is_none()
+                && run
+                    .runs
+                    .iter()
+                    .all(|it| it.outcome != Some(Outcome::Succeeded))
+        };
+        let runs = linked(&self.children, id).filter_map(|run| self.jobs.get(&run));
+        let waiting: Vec<JobId> = runs.filter(is_waiting).map(|run| run.id).collect();
+        if waiting.is_empty() {
+            return;
+        }
+        for run in waiting {
+            self.cancel_id(now, run, false);
+        }
+        let started = self.start_run(now, id);
+        if let Some(job) = self.jobs.get_mut(&id) {
+            job.note_start(&started);
+            self.changed.insert(Key::Job(id));
         }
     }
 
@@ -65,12 +97,10 @@ impl Jobs {
         {
             return Err(NotStarted::Overlap(running));
         }
-        let mut spec = (*parent.spec).clone();
-        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, false);
         let child = Job {
             principal: parent.principal.clone(),
             started_by: Some(id),
-            ..Job::new(Arc::new(spec), now)
+            ..Job::new(Arc::new(parent.spec_of_runs()), now)
         };
         if self.check_limits(&child.owner(), 1, child.width()).is_err() {
             return Err(NotStarted::QueueFull);
@@ -100,6 +130,18 @@ impl Jobs {
 }
 
 impl Job {
+    fn spec_of_runs(&self) -> Spec {
+        let mut spec = Spec::clone(&self.spec);
+        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, false);
+        spec
+    }
+
+    fn note_start(&mut self, started: &Result<JobId, NotStarted>) {
+        let reason = started.as_ref().err().map(ToString::to_string);
+        self.schedule.skipped += u64::from(reason.is_some());
+        self.schedule.skip_reason = reason.unwrap_or_default();
+    }
+
     /// Returns the next start times of a schedule.
     pub(crate) fn next_starts(&self, count: usize) -> Vec<Millis> {
         let times = timetable(self);

@@ -116,6 +116,7 @@ impl Jobs {
         // A dependency may come later in the submission, so all jobs are added first.
         for id in &ids {
             self.link_dependencies(*id);
+            self.replace_waiting_runs(now, *id);
         }
         Ok(ids)
     }

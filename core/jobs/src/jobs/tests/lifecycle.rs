@@ -85,6 +85,31 @@ fn cancelling_a_schedule_by_name_stops_it_and_its_run() {
 }
 
 #[test]
+fn corrected_schedule_replaces_its_waiting_run_but_not_a_running_one() {
+    let mut world = World::new(&[4]);
+    let too_large = |spec: &mut crate::Spec| {
+        every_minute(spec);
+        spec.cpus = 100.0;
+    };
+    let id = world.submit("report", "ok 900", too_large);
+    world.run(130);
+    world.submit("report", "ok 900", too_large);
+    assert_eq!(world.jobs.list(true).len(), 2, "an unchanged run stays");
+    world.submit("report", "ok 900", every_minute);
+    world.run(2);
+    assert_eq!(
+        (world.starts("report"), world.reason(id)),
+        (1, String::new())
+    );
+    world.restore();
+    world.submit("report", "ok 901", every_minute);
+    world.elect();
+    world.submit("report", "ok 902", every_minute);
+    world.run(70);
+    assert_eq!(world.commands("report"), ["ok 900"]);
+}
+
+#[test]
 fn schedules_report_skipped_and_failed_runs() {
     let mut world = World::new(&[4]);
     let hangs = world.submit("hangs", "ok 900", every_minute);
