@@ -9,7 +9,7 @@
 
 mod live;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::Millis;
@@ -141,7 +141,7 @@ pub struct Job {
     /// Why the job failed.
     pub reason: String,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
-    /// [`Job::width`] are stand-ins, or surplus instances that have not exited yet.
+    /// [`Job::width`] are surplus instances that have not exited yet.
     pub runs: Vec<Run>,
     /// The most recent versions of a service.
     pub history: BTreeMap<u32, Version>,
@@ -150,8 +150,6 @@ pub struct Job {
     pub blockers: BTreeMap<JobId, bool>,
     pub next_start: Option<Millis>,
     pub progress: Progress,
-    /// The runs that keep the promoted version running at the index of a canary.
-    pub stand_ins: BTreeSet<Index>,
 }
 
 impl Job {
@@ -184,7 +182,6 @@ impl Job {
             blockers: BTreeMap::new(),
             next_start: None,
             progress: Progress::default(),
-            stand_ins: BTreeSet::new(),
             spec,
         }
     }
@@ -230,22 +227,14 @@ impl Job {
         })
     }
 
-    /// Returns the used runs and the stand-ins.
-    pub fn wanted_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        let run = |index: &Index| Some((*index, self.runs.get(index.position())?));
-        self.used_runs()
-            .chain(self.stand_ins.iter().filter_map(run))
-    }
-
     /// Returns the runs that start no further task.
     pub fn surplus_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        let runs = Index::all().zip(&self.runs).skip(self.width());
-        runs.filter(|(index, _)| self.is_surplus(*index))
+        Index::all().zip(&self.runs).skip(self.width())
     }
 
     /// Returns whether a run starts no further task.
     pub fn is_surplus(&self, index: Index) -> bool {
-        index.position() >= self.width() && !self.stand_ins.contains(&index)
+        index.position() >= self.width()
     }
 
     /// Returns whether an update may replace only its canaries.
@@ -268,39 +257,38 @@ impl Job {
         canaries.filter(|run| run.is_ready(self.version)).count()
     }
 
-    /// Returns the specification and the version that a run should have. Until an update is
-    /// promoted, all runs except the canaries stay on the previous version.
+    /// Returns whether an update is in progress that may give a run the new version.
+    pub fn may_join(&self, index: Index) -> bool {
+        self.fallback.is_some() && (!self.awaits_promotion() || index.position() < self.canaries())
+    }
+
+    /// Returns whether a run is in the new set of an update. All other runs are in the old set.
+    pub fn has_joined(&self, index: Index) -> bool {
+        let run = self.runs.get(index.position());
+        self.may_join(index) && run.is_some_and(|run| run.joined == self.version)
+    }
+
+    /// Returns the specification and the version that replace lost instances: those from before the
+    /// update, until it is complete.
+    pub fn proven(&self) -> (&Arc<Spec>, u32) {
+        let old = self.fallback.as_ref();
+        old.map_or((&self.spec, self.version), |old| (&old.spec, old.version))
+    }
+
+    /// Returns the specification and the version that a run should have.
+    pub fn goal(&self, index: Index) -> (&Arc<Spec>, u32) {
+        match self.has_joined(index) {
+            true => (&self.spec, self.version),
+            false => self.proven(),
+        }
+    }
+
+    /// Returns the specification and the version of a run's next task.
     pub fn target(&self, index: Index) -> (&Arc<Spec>, u32) {
-        match &self.fallback {
-            Some(old) if self.awaits_promotion() && index.position() >= self.canaries() => {
-                (&old.spec, old.version)
-            }
-            _ => (&self.spec, self.version),
+        match self.runs.get(index.position()) {
+            Some(run) if run.cover.is_next => self.proven(),
+            _ => self.goal(index),
         }
-    }
-
-    /// Returns the `$CAPROCK_JOB_INDEX` of a run's tasks.
-    pub fn instance_index(&self, index: Index) -> Index {
-        match self.stand_ins.contains(&index) {
-            true => Index::at(index.position().saturating_sub(self.width())),
-            false => index,
-        }
-    }
-
-    /// Returns the index of the run that stands in for the old instance beside a canary.
-    pub fn stand_in_index(&self, canary: Index) -> Index {
-        Index::at(self.width().saturating_add(canary.position()))
-    }
-
-    /// Returns the stand-in at the index of a canary, if there is one.
-    pub fn stand_in(&self, canary: Index) -> Option<&Run> {
-        let index = self.stand_ins.get(&self.stand_in_index(canary))?;
-        self.runs.get(index.position())
-    }
-
-    /// Returns whether a task differs from the one that its run would start now.
-    pub fn is_outdated(&self, index: Index, task: &Live) -> bool {
-        task.version != self.target(index).1 || task.index != self.instance_index(index)
     }
 
     /// Returns whether a version is the promoted current one, or the one that an update falls back
@@ -313,28 +301,16 @@ impl Job {
         is_fallback || (version == self.version && !self.awaits_promotion())
     }
 
+    /// Returns whether a task may stay where it is, whatever its version.
+    pub fn can_stay(&self, index: Index, task: &Live) -> bool {
+        let waits_for_agent = task.has_volumes && self.goal(index).0.is_stateful();
+        let is_lost = task.overdue && !waits_for_agent;
+        !is_lost && !task.draining && !task.misplaced && task.index == index
+    }
+
     /// Returns whether a task has to be replaced.
     pub fn is_obsolete(&self, index: Index, task: &Live) -> bool {
-        self.is_outdated(index, task) || task.draining || task.misplaced
-    }
-
-    /// Returns whether a run keeps its old instance beside a canary, so that a rollback is
-    /// immediate. An old instance that has to go is kept until its stand-in is ready.
-    pub fn keeps_previous(&self, index: Index) -> bool {
-        let run = self.runs.get(index.position());
-        let old = run.and_then(|run| run.previous.as_ref());
-        let old = old.filter(|old| old.version != self.version);
-        index.position() < self.canaries()
-            && old.is_some_and(|old| match self.stand_in(index) {
-                Some(_) => !self.has_ready_stand_in(index),
-                None => !old.draining && !old.overdue,
-            })
-    }
-
-    /// Returns whether a ready stand-in runs at the index of a canary.
-    pub fn has_ready_stand_in(&self, canary: Index) -> bool {
-        let live = self.stand_in(canary).and_then(|run| run.live.as_ref());
-        live.is_some_and(|live| live.stable && live.index == canary)
+        task.version != self.goal(index).1 || !self.can_stay(index, task)
     }
 
     /// Returns whether the service must not run an instance beside its successor.
@@ -381,12 +357,26 @@ pub struct Run {
     pub failed_on: Vec<String>,
     /// The latest decision to take a task away from this run.
     pub eviction: Option<Eviction>,
+    /// The version of the last update whose new set this run has joined, or 0.
+    pub joined: u32,
 
+    /// The run's main task. It is absent while the run waits to start a task.
     pub live: Option<Live>,
-    /// The instance that keeps serving until its replacement is healthy.
-    pub previous: Option<Live>,
+    /// The instances that keep running beside `live`, or until it starts.
+    pub previous: Vec<Live>,
+    pub cover: Cover,
     /// Tasks that were killed and are not terminal yet.
     pub stopping: Vec<Live>,
+}
+
+/// The attempts of a run in the new set to start the proven version beside the new one. They have a
+/// backoff of their own, so that neither version can keep the other from starting.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cover {
+    /// Whether the run's next task has the proven version.
+    pub is_next: bool,
+    pub failures: u32,
+    pub not_before: Option<Millis>,
 }
 
 impl Run {
@@ -426,8 +416,9 @@ impl Run {
 
     /// Returns whether the run is on this version and has been healthy for the minimum time.
     pub fn is_ready(&self, version: u32) -> bool {
-        let live = self.live.as_ref();
-        live.is_some_and(|live| live.stable && live.version == version)
+        let staying = (self.previous.iter()).filter(|task| !task.draining && !task.misplaced);
+        let mut tasks = self.live.iter().chain(staying);
+        tasks.any(|task| task.stable && task.version == version)
     }
 }
 

@@ -498,6 +498,9 @@ pub(crate) struct RunRecord {
     /// Added in log revision 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     eviction: Option<EvictionRecord>,
+    /// Added in log revision 7. Older leaders drop it, and it then follows from the run's tasks.
+    #[serde(skip_serializing_if = "is_default")]
+    joined: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -537,6 +540,7 @@ impl Stored for Run {
             last: self.last.as_ref().map(Ended::to_record),
             earlier: self.earlier.iter().map(Ended::to_record).collect(),
             failed_on: self.failed_on.clone(),
+            joined: self.joined,
             eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
                 number: eviction.number,
                 reason: eviction.reason.clone(),
@@ -560,6 +564,7 @@ impl Stored for Run {
             last: record.last.map(Ended::from_record),
             earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
             failed_on: record.failed_on,
+            joined: record.joined,
             eviction: record.eviction.map(|eviction| Eviction {
                 number: eviction.number,
                 reason: eviction.reason,

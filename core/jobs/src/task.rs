@@ -25,7 +25,7 @@ pub(crate) use resources::{demand, divisible, fixed_ports, take};
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.
 pub(crate) const VERSION: &str = "caprock_job_version";
-/// The label with the index that a stand-in runs with.
+/// The label of a task that an earlier release started in the run of another index.
 const INDEX: &str = "caprock_job_index";
 /// The labels that a job cannot set, because the runner relies on them.
 const RESERVED_LABELS: [&str; 5] = [
@@ -180,10 +180,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     if job.is_service() {
         labels.push(label((&VERSION.to_owned(), &version.to_string())));
     }
-    let index = job.instance_index(place.index);
-    if index != place.index {
-        labels.push(label((&INDEX.to_owned(), &index.to_string())));
-    }
+    let index = place.index;
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
     }

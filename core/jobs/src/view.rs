@@ -513,7 +513,20 @@ fn kept_surplus(job: &Job) -> impl Iterator<Item = (Index, &Run)> {
 }
 
 fn tasks(job: &Job) -> Vec<Task> {
-    let runs = job.wanted_runs().chain(kept_surplus(job));
-    runs.map(|(index, run)| task(job.instance_index(index), run))
-        .collect()
+    let mut tasks = Vec::new();
+    for (index, run) in job.used_runs().chain(kept_surplus(job)) {
+        tasks.push(task(index, run));
+        // The entry of a run has room for its live task and for one other.
+        tasks.extend(run.previous.iter().skip(1).map(|other| {
+            let live = Some(other.clone());
+            task(
+                index,
+                &Run {
+                    live,
+                    ..Run::default()
+                },
+            )
+        }));
+    }
+    tasks
 }

@@ -66,7 +66,7 @@ pub struct Live {
     pub drains_last: bool,
     /// It is being moved to restore the spread.
     pub misplaced: bool,
-    /// Its `$CAPROCK_JOB_INDEX`. It differs from the index of its run only for a stand-in.
+    /// Its `$CAPROCK_JOB_INDEX`. Only a task of an earlier release may have that of another run.
     pub index: Index,
     pub killed: Option<Killed>,
     /// The version of the service that it runs.

@@ -80,13 +80,14 @@ impl Jobs {
             None => lost_after(job),
         };
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
-        let waits_for_agent = keeps_lost && job.target(index).0.is_stateful();
+        let waits_for_agent = keeps_lost && job.goal(index).0.is_stateful();
         let Some(run) = job.runs.get_mut(index.position()) else {
             return;
         };
         for task in run.tasks_mut() {
             let host = self.hosts.get(&task.agent.id);
-            task.silent_since = host.and_then(|host| host.silent_since);
+            // A removed agent leaves the supply before its tasks are reported as lost.
+            task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
             task.is_withdrawn = self.services.silent.contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
             let deadline = task.lost_since().map(|since| since + timeout + self.paused);
@@ -108,9 +109,8 @@ impl Jobs {
         let Some(is_killed) = lost.filter(|it| it.overdue).map(|it| it.killed.is_some()) else {
             return;
         };
-        if keeps_lost && run.previous.is_none() && !is_killed {
-            self.start_replacement(now, id, index);
-        } else if let Some(live) = run.live.take() {
+        // The rollout replaces a lost instance, and keeps it in case its agent returns first.
+        if let Some(live) = run.live.take_if(|_| is_killed || !keeps_lost) {
             self.live.remove(&(id, index));
             self.kill(&live.task, &live.agent.id);
             let end = End {
@@ -196,7 +196,7 @@ impl Jobs {
             self.stop_live(id, index);
             self.stop_previous(id, index);
             if let Some(run) = self.run_mut(id, index) {
-                (run.failures, run.not_before) = (0, None);
+                (run.failures, run.not_before, run.joined) = (0, None, 0);
                 run.outcome = new.is_empty().then_some(Outcome::Cancelled);
                 self.changed.insert(Key::Run(id, index));
             }

@@ -1,15 +1,11 @@
 //! Canaries: an update that replaces its first instances and then waits to be promoted.
 //!
-//! [`crate::job::Job::target`] keeps the other instances on the previous version, and `rollout`
-//! treats both versions alike. A canary shares its run with the old instance of the same index. If
-//! that instance is lost, a *stand-in* replaces it: an extra run of the previous version, whose
-//! tasks have the canary's `$CAPROCK_JOB_INDEX`.
-
-use std::collections::BTreeSet;
+//! Until then, [`crate::job::Job::may_join`] keeps the other runs in the old set.
 
 use super::{Jobs, Refusal};
-use crate::job::{Index, Job, JobId, Live};
+use crate::job::{Job, JobId};
 use crate::record::Key;
+use crate::spec::Service;
 
 impl Jobs {
     /// Lets an update replace all instances, provided that its canaries are ready.
@@ -42,48 +38,11 @@ impl Jobs {
         }
     }
 
-    /// Starts a stand-in for each canary that has no old instance beside it.
-    pub(super) fn assign_stand_ins(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
-        let canaries = Index::first(job.canaries());
-        let wanted = canaries.filter(|canary| self.needs_stand_in(job, *canary));
-        let wanted: BTreeSet<Index> = wanted.map(|canary| job.stand_in_index(canary)).collect();
-        if wanted == job.stand_ins {
-            return;
+    /// Applies `auto_promote`. A service that is scaled to zero has no canary that proves anything.
+    pub(super) fn promote_automatically(&mut self, id: JobId, service: &Service) {
+        let is_ready = |job: &Job| job.canaries() > 0 && job.ready_canaries() == job.canaries();
+        if service.auto_promote && self.jobs.get(&id).is_some_and(is_ready) {
+            self.skip_canaries(id);
         }
-        let ended: Vec<Index> = job.stand_ins.difference(&wanted).copied().collect();
-        for index in ended {
-            self.dequeue(id, index);
-        }
-        if let Some(last) = wanted.last() {
-            self.add_surplus_run(id, *last);
-        }
-        if let Some(job) = self.jobs.get_mut(&id) {
-            job.stand_ins = wanted;
-        }
-        self.enqueue(id);
-    }
-
-    fn needs_stand_in(&self, job: &Job, canary: Index) -> bool {
-        let index = job.stand_in_index(canary);
-        let (promoted, version) = job.target(index);
-        let kept = |index: Index| {
-            job.runs
-                .get(index.position())
-                .into_iter()
-                .flat_map(|it| it.kept())
-        };
-        let can_stay = |task: &Live| {
-            (task.version, task.index) == (version, canary) && !task.draining && !task.overdue
-        };
-        // Where two instances of one index cannot run together, the canary takes the old one's
-        // place.
-        if job.stops_first() || promoted.is_stateful() || kept(canary).any(can_stay) {
-            return false;
-        }
-        kept(index).any(|task| task.index == canary)
-            || self.has_agents_for(promoted, index.position() + 1)
     }
 }

@@ -1,6 +1,6 @@
 //! Tells services whether another instance could start, before they stop or move one.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use caprock_allocator::{Accounts, Holder};
 use caprock_model::Resources;
@@ -46,31 +46,47 @@ impl<'a> Capacity<'a> {
     }
 }
 
-impl Jobs {
-    /// Returns whether the rules of a job allow this many instances on the active agents.
-    pub(super) fn has_agents_for(&self, spec: &Spec, instances: usize) -> bool {
-        let is_shared = !spec.one_per_agent && task::fixed_ports(spec).is_empty();
-        is_shared || self.agents_for(spec).take(instances).count() == instances
-    }
+/// Whether a waiting run of a service can start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Room {
+    Free,
+    /// Tasks of the service are exiting, and may free enough.
+    Pending,
+    /// The task of this run has to stop first.
+    Behind(Index),
+    Missing,
+}
 
-    /// Returns whether the rules of a service let a new instance start before an old one stops.
-    pub(super) fn can_overlap(&self, job: &Job) -> bool {
-        if job.spec.every_agent {
-            return false;
+impl Jobs {
+    /// Looks for room for a waiting run, if necessary in the place of one of these tasks.
+    pub(super) fn room_for(
+        &self,
+        job: &Job,
+        waiting: Index,
+        tasks: &BTreeMap<Index, &Live>,
+    ) -> Room {
+        let capacity = Capacity::new(self, job, waiting);
+        if self.hosts.iter().any(|host| capacity.has_room(host, &[])) {
+            return Room::Free;
         }
-        if !job.spec.one_per_agent && task::fixed_ports(&job.spec).is_empty() {
-            return true;
+        if job.live().any(Live::is_exiting) {
+            return Room::Pending;
         }
-        // An agent whose instance is about to exit will be free for the next replacement.
-        let runs = job.runs.iter();
-        let staying = runs.flat_map(|run| run.live.iter().chain(&run.previous));
-        let staying: BTreeSet<&str> = staying.map(|live| live.agent.id.as_str()).collect();
-        let mut agents = self.agents_for(&job.spec);
-        agents.any(|host| !staying.contains(host.id.as_str()))
+        let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
+        for (index, task) in tasks {
+            let (highest, tasks) = by_agent.entry(&task.agent.id).or_default();
+            *highest = *index;
+            tasks.push(task);
+        }
+        let obstacle = by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
+            let host = self.hosts.get(agent)?;
+            capacity.has_room(host, &tasks).then_some(highest)
+        });
+        obstacle.map_or(Room::Missing, Room::Behind)
     }
 
     /// Returns the active agents that match a job, and on which no framework uses its fixed ports.
-    fn agents_for<'a>(&'a self, spec: &'a Spec) -> impl Iterator<Item = Host<'a>> {
+    pub(super) fn agents_for<'a>(&'a self, spec: &'a Spec) -> impl Iterator<Item = Host<'a>> {
         let (constraints, ports) = (Constraints::of(&spec.constraints), task::fixed_ports(spec));
         self.hosts.iter().filter(move |host| {
             let mut vacancy = match host.stock.is_shared && host.stock.is_offerable {

@@ -1,5 +1,7 @@
 //! Decides what follows when the task of a run is terminal: success, a retry, or failure.
 
+use std::sync::Arc;
+
 use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
@@ -7,6 +9,7 @@ use caprock_proto::mesos::v1::TaskState;
 use super::{Jobs, LEARNT_MAX, Learnt, gangs};
 use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase};
 use crate::record::Key;
+use crate::spec::Spec;
 use crate::task::Place;
 
 /// The default and the maximum delay before a batch task is retried.
@@ -18,7 +21,7 @@ const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
 /// The retry delay for a task that was lost without having failed itself.
 const PAUSE: DurationMs = DurationMs::from_secs(1);
 /// The failure count of an instance is reset after it has run this long.
-const STEADY: DurationMs = DurationMs::from_secs(60);
+pub(super) const STEADY: DurationMs = DurationMs::from_secs(60);
 /// The window of the moving average of durations.
 const RUNS_LEARNT: u32 = 10;
 /// The number of earlier attempts that a run remembers, and also the number of agents on which its
@@ -63,12 +66,8 @@ impl Jobs {
             return;
         };
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
-        let is_outdated = is_service && task.version != job.target(index).1;
-        let usual = match is_service {
-            true => SERVICE_BACKOFF,
-            false => BACKOFF,
-        };
-        let backoff = job.spec.backoff.map_or(usual, |backoff| backoff.0);
+        let is_outdated = is_service && task.version != job.goal(index).1;
+        let spec = Arc::clone(&job.spec);
         // The tasks of a gang share their retries.
         let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);
         let of_peers: u32 = match job.spec.gang {
@@ -132,13 +131,13 @@ impl Jobs {
             }
             return self.settle(now, id);
         }
-        let longest = match is_service {
-            true => SERVICE_BACKOFF_MAX,
-            false => BACKOFF_MAX,
+        let backoff = match is_service {
+            true => service_backoff(&spec, failures),
+            false => grown(spec.backoff.map_or(BACKOFF, |it| it.0), failures).min(BACKOFF_MAX),
         };
         let pause = match (failed, task.killed) {
             (_, Some(Killed::Replaced)) => DurationMs::ZERO,
-            (true, None | Some(Killed::Cancelled)) => grown(backoff, failures).min(longest),
+            (true, None | Some(Killed::Cancelled)) => backoff,
             (false, None | Some(Killed::Cancelled)) => PAUSE,
         };
         self.wait_until(id, index, now + pause, now);
@@ -177,7 +176,7 @@ impl Jobs {
         if let Some(earlier) = std::mem::replace(&mut run.not_before, (at > now).then_some(at)) {
             self.queue.delayed.remove(&(earlier, id, index));
         }
-        if at > now {
+        if at > now && run.live.is_none() {
             self.queue.delayed.insert((at, id, index));
         }
         if at <= now || self.jobs.get(&id).is_some_and(|job| job.spec.gang) {
@@ -241,6 +240,12 @@ fn push_bounded<T>(list: &mut Vec<T>, item: T) {
         list.remove(0);
     }
     list.push(item);
+}
+
+/// Returns how long an instance waits after this many failures.
+pub(super) fn service_backoff(spec: &Spec, failures: u32) -> DurationMs {
+    let backoff = spec.backoff.map_or(SERVICE_BACKOFF, |it| it.0);
+    grown(backoff, failures).min(SERVICE_BACKOFF_MAX)
 }
 
 /// Doubles the backoff with each failure.

@@ -215,11 +215,12 @@ impl Jobs {
             let Some(Place { job, index, .. }) = task::place(id) else {
                 continue;
             };
-            let run = self.run_mut(job, index);
-            if run
-                .and_then(|run| run.live.take_if(|it| it.task == *id))
-                .is_some()
-            {
+            self.wake_service(job);
+            let Some(run) = self.run_mut(job, index) else {
+                continue;
+            };
+            run.previous.retain(|it| it.task != *id);
+            if run.live.take_if(|it| it.task == *id).is_some() {
                 self.live.remove(&(job, index));
                 self.make_ready(job, index);
             }

@@ -108,7 +108,7 @@ impl<'a> Need<'a> {
         };
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
-            for (index, run) in job.wanted_runs() {
+            for (index, run) in job.used_runs() {
                 let agent = match (&run.live, jobs.binding_claim(spec, index)) {
                     (Some(live), _) => &live.agent.id,
                     (None, Some(claim)) => {

@@ -190,8 +190,10 @@ impl Jobs {
             }
             self.wake_service(id);
         }
-        let canaries = self.jobs.get(&id).map_or(0, |job| job.canaries());
-        if canaries > 0 {
+        let job = self.jobs.get(&id);
+        let service = job.and_then(|job| job.spec.service.as_ref());
+        let canaries = job.map_or(0, |job| job.canaries());
+        if canaries > 0 && service.is_some_and(|it| !it.auto_promote) {
             notes.push(format!(
                 "the update waits for promotion after its canaries ({canaries})"
             ));

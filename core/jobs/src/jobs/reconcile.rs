@@ -84,7 +84,7 @@ impl Jobs {
             .into_iter()
             .filter_map(|task| Some((task::place(&task.info.task_id.value)?, task)))
             .collect();
-        // The newest task of a run is its live task. Any older task is one that is being replaced.
+        // The newest task of a run is its live task, until a service has sorted its tasks.
         placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
         for (place, task) in placed {
             self.reserve_number(&place);
@@ -198,8 +198,8 @@ impl Jobs {
             run.live = Some(live);
             self.dequeue(id, index);
             self.live.insert((id, index));
-        } else if is_service && run.previous.is_none() && live.killed.is_none() {
-            run.previous = Some(live);
+        } else if is_service && live.killed.is_none() {
+            run.previous.push(live);
         } else if is_service {
             self.stop(id, index, live);
         } else {
@@ -237,7 +237,7 @@ impl Jobs {
         let live = task.live(place, &Resources::new(), running);
         self.dequeue(id, index);
         self.task_ended(now, id, index, &live, &task.end());
-        self.instance_ended(id, index, live.version);
+        self.instance_ended(now, id, index, &live);
     }
 
     /// Repeats the kills that have had no effect yet, because the calls may have been lost.

@@ -1,14 +1,24 @@
-//! Replaces the instances of a service that are outdated or on a draining agent.
+//! Replaces the instances of a service that are outdated, lost or on a draining agent.
 //!
-//! An instance keeps serving until its replacement has been healthy for `min_healthy_time`. An
-//! update is rolled back if its instances keep failing or if it misses its `progress_deadline`.
-//! Every decision follows from the current tasks, so a new leader simply continues.
+//! An update divides the runs into an old set and a new set (`sets`). The old set behaves like the
+//! service before the update. A run of the new set starts the new version, and also keeps the old
+//! one running, its *cover*, until the new one has been healthy for `min_healthy_time` (`lineup`).
+//! Canaries are a new set that cannot grow, and that keeps its covers, until it is promoted.
+//!
+//! An update is rolled back if its instances keep failing or if it misses its `progress_deadline`.
+//! Every decision follows from the sets and the current tasks, so a new leader simply continues.
+
+mod lineup;
+mod overlap;
+mod replace;
+mod sets;
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 
+use super::end::{End, STEADY, service_backoff};
 use super::{Explainer, Jobs};
-use crate::job::{Index, JobId, Killed, Live, Phase, Run};
+use crate::job::{Index, JobId, Live, Phase, Run};
 use crate::record::Key;
 use crate::spec::Service;
 
@@ -56,13 +66,13 @@ impl Jobs {
             {
                 self.pin_to_agents(id);
                 self.update_stability(now, id, &service);
-                self.assign_stand_ins(id);
+                self.promote_automatically(id, &service);
                 self.restore_spread(now, id);
                 let was_settled = self.is_settled(id);
-                for index in self.indexes(id) {
-                    self.resolve_replacement(now, id, index);
+                if self.hosts.are_known {
+                    self.extend_new_set(id, service.parallel as usize);
+                    self.replace_instances(now, id, service.parallel as usize);
                 }
-                self.start_replacements(now, id, &service);
                 self.stop_surplus(id);
                 self.track_progress(now, id, &service);
                 // A change can end without a task exiting, and then nothing else checks the spread.
@@ -96,136 +106,6 @@ impl Jobs {
         }
         if let Some(next) = next {
             self.wake_service_at(id, next);
-        }
-    }
-
-    /// Decides whether to keep an instance or its replacement.
-    fn resolve_replacement(&mut self, now: Millis, id: JobId, index: Index) {
-        let Some(job) = self.jobs.get(&id).filter(|job| !job.is_surplus(index)) else {
-            return;
-        };
-        let Some(run) = self.run(id, index) else {
-            return;
-        };
-        let Some(previous) = &run.previous else {
-            return;
-        };
-        let live = run.live.as_ref();
-        let is_obsolete = |task: &Live| job.is_obsolete(index, task);
-        // A canary that was rolled back or superseded takes the place of no other instance.
-        let is_abandoned =
-            |task: &Live| job.is_outdated(index, task) && !job.is_promoted(task.version);
-        let is_replaced = live.is_some_and(|live| live.stable && !is_abandoned(live))
-            || (previous.version != job.version && job.has_ready_stand_in(index))
-            // A lost instance must not keep running beside its successor if its agent returns.
-            || (job.stops_first() && previous.overdue && live.is_some());
-        let is_reversed = !job.is_outdated(index, previous)
-            && !job.is_promoted(previous.version)
-            && live.is_some_and(|live| job.is_promoted(live.version) && live.killed.is_none());
-        if is_reversed && !job.stops_first() {
-            // Scaling has made this a canary's run again, after a promoted task was started in it.
-            // That task is now the old instance beside the canary.
-            if let Some(run) = self.run_mut(id, index) {
-                std::mem::swap(&mut run.live, &mut run.previous);
-            }
-            self.wake_service(id);
-        } else if !is_obsolete(previous) && previous.is_healthy() && live.is_none_or(is_obsolete) {
-            // The update was rolled back, or the agent returned, so the instance can stay.
-            self.stop_live(id, index);
-            self.dequeue(id, index);
-            if let Some(run) = self.run_mut(id, index) {
-                (run.live, run.not_before) = (run.previous.take(), None);
-                self.live.insert((id, index));
-            }
-        } else if is_replaced && !job.keeps_previous(index) {
-            self.stop_previous(id, index);
-            self.wake_service(id);
-        } else if let Some(live) = live.filter(|live| is_obsolete(live)) {
-            // After a failover, the health of a running task may be unknown. Keeping that task is
-            // still better than keeping an instance that never started.
-            let is_only_one = live.running_since.is_some() && previous.running_since.is_none();
-            let is_better = live.is_healthy()
-                && job.is_promoted(live.version)
-                && !job.is_promoted(previous.version);
-            // A promoted instance may still serve although its agent has not reconnected yet.
-            let may_serve = previous.running_since.is_some()
-                && previous.healthy != Some(false)
-                && !previous.overdue
-                && job.is_promoted(previous.version)
-                && !job.is_promoted(live.version);
-            if ((live.is_healthy() || is_only_one) && !previous.is_healthy() && !may_serve)
-                || (is_better && live.stable)
-            {
-                self.stop_previous(id, index);
-                self.wake_service(id);
-            } else if !is_better {
-                // A better task that is not stable yet may still fail, so then both stay for now.
-                self.stop_live(id, index);
-                self.wait_until(id, index, now, now);
-            }
-        }
-    }
-
-    fn start_replacements(&mut self, now: Millis, id: JobId, service: &Service) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
-        let mut candidates = Vec::new();
-        let mut in_flight = 0;
-        for (index, run) in job.wanted_runs() {
-            let live = run.live.as_ref();
-            // Nothing could start in the place of an instance that serves its draining agent.
-            let is_leaving = job.spec.every_agent && live.is_some_and(|live| live.draining);
-            if is_leaving || (job.keeps_previous(index) && run.is_ready(job.version)) {
-                continue;
-            }
-            let live = live.filter(|live| live.killed.is_none() && run.previous.is_none());
-            let obsolete = live.filter(|live| job.is_obsolete(index, live));
-            let is_settled = live.is_some_and(|live| live.stable) || obsolete.is_some();
-            let is_serving = is_settled && live.is_some_and(Live::is_healthy);
-            in_flight += usize::from(!is_serving);
-            candidates.extend(obsolete.map(|live| (index, live)));
-        }
-        if candidates.is_empty() {
-            return;
-        }
-        let mut slots = (service.parallel as usize).saturating_sub(in_flight);
-        let cannot_overlap = !self.can_overlap(job);
-        let mut replacements = Vec::new();
-        for (index, live) in candidates {
-            // On a draining agent, stopping the old instance first frees nothing that its
-            // replacement could use.
-            let stop_first = service.stop_first
-                || faults::is(Fault::StopBeforeReplacing)
-                || (cannot_overlap && !live.draining)
-                || (live.has_volumes && job.target(index).0.is_stateful());
-            // Replacing an instance that is down, or starting a replacement before a draining
-            // instance stops, does not reduce availability and so needs no slot. A drain also has a
-            // deadline. However, an instance whose agent has not reconnected after a failover may
-            // still be serving.
-            let may_return = stop_first && live.lost_since().is_some();
-            let is_down = !live.is_healthy() && !may_return;
-            let is_free =
-                is_down || (live.draining && !stop_first) || faults::is(Fault::IgnoreParallel);
-            if is_free || slots > 0 {
-                slots -= usize::from(!is_free);
-                replacements.push((index, stop_first));
-            }
-        }
-        for (index, stop_first) in replacements {
-            match stop_first {
-                true => self.kill_live(id, index, Killed::Replaced),
-                false => self.start_replacement(now, id, index),
-            }
-        }
-    }
-
-    /// Queues a new task for a run and keeps its current one until the new one is stable.
-    pub(super) fn start_replacement(&mut self, now: Millis, id: JobId, index: Index) {
-        if let Some(run) = self.run_mut(id, index) {
-            run.previous = run.live.take();
-            self.live.remove(&(id, index));
-            self.wait_until(id, index, now, now);
         }
     }
 
@@ -277,14 +157,52 @@ impl Jobs {
         }
     }
 
-    /// Rolls an update back if the instance that has just exited keeps failing.
-    pub(super) fn instance_ended(&mut self, id: JobId, index: Index, version: u32) {
+    /// Handles the termination of a task that is not the live task of its run.
+    pub(super) fn other_task_ended(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        task: &Live,
+        end: &End,
+    ) {
+        let Some(job) = self.jobs.get(&id) else {
+            return;
+        };
+        if task.killed.is_none() && job.has_joined(index) && !job.is_obsolete(index, task) {
+            // The new instance had only made way for the launch of its cover.
+            self.task_ended(now, id, index, task, end);
+        } else if let Some(run) = self.run_mut(id, index) {
+            run.ended = run.ended.max(task.number);
+            self.changed.insert(Key::Run(id, index));
+            self.settle(now, id);
+        }
+        self.instance_ended(now, id, index, task);
+    }
+
+    /// Delays a cover that keeps failing, and rolls an update back if its new instance does.
+    pub(super) fn instance_ended(&mut self, now: Millis, id: JobId, index: Index, task: &Live) {
         self.wake_service(id);
-        let job = self.jobs.get(&id);
-        let job = job.filter(|job| job.phase == Phase::Active && job.version == version);
-        let run = job.and_then(|job| job.runs.get(index.position()));
-        let run = run.filter(|run| run.failures >= FAILURES_MAX);
-        if let Some(last) = run.and_then(|run| run.last.as_ref()) {
+        let job = self.jobs.get_mut(&id);
+        let Some(job) = job.filter(|job| job.phase == Phase::Active && job.has_joined(index))
+        else {
+            return;
+        };
+        let is_cover = task.version == job.proven().1 && job.can_stay(index, task);
+        let Some(run) = job.runs.get_mut(index.position()) else {
+            return;
+        };
+        if is_cover && task.killed.is_none() {
+            let earlier = if task.ran_for(now) < STEADY {
+                run.cover.failures
+            } else {
+                0
+            };
+            run.cover.failures = earlier.saturating_add(1);
+            run.cover.not_before = (earlier > 0).then(|| now + service_backoff(&job.spec, earlier));
+        } else if task.version == job.version
+            && run.failures >= FAILURES_MAX
+            && let Some(last) = &run.last
+        {
             let cause = format!("new instances keep failing: {}", last.message);
             self.fail_update(id, &cause);
         }

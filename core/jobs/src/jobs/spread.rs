@@ -52,7 +52,7 @@ impl Jobs {
         if job.live().any(|task| task.draining) {
             job.progress.spread_before_move.clear();
         }
-        let is_moving = |run: &&mut Run| run.previous.as_ref().is_some_and(|it| it.misplaced);
+        let is_moving = |run: &&mut Run| run.previous.iter().any(|it| it.misplaced);
         let Some(run) = job
             .runs
             .iter_mut()
@@ -64,8 +64,8 @@ impl Jobs {
         let deadline = job.progress.since.map_or(now, |since| since + self.paused) + MOVE_TIMEOUT;
         if now < deadline && run.not_before.is_none() {
             self.wake_service_at(id, deadline);
-        } else if let Some(previous) = &mut run.previous {
-            previous.misplaced = false;
+        } else {
+            run.previous.iter_mut().for_each(|it| it.misplaced = false);
             // A single crash does not justify an uneven spread.
             if run.not_before.is_some() && run.failures <= 1 {
                 job.progress.spread_before_move.clear();
@@ -101,7 +101,7 @@ impl Jobs {
 /// Returns whether a service has a spread, can move its instances, and has no change in progress.
 fn is_settled(job: &Job) -> bool {
     let is_ready = |(index, run): (Index, &Run)| {
-        let live = run.live.as_ref().filter(|_| run.previous.is_none());
+        let live = run.live.as_ref().filter(|_| run.previous.is_empty());
         live.is_some_and(|live| live.stable && !job.is_obsolete(index, live))
     };
     job.spec.spread.is_some()

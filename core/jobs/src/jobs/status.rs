@@ -10,7 +10,6 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use super::Jobs;
 use super::end::End;
 use crate::job::{Index, JobId, Killed, Live, Run};
-use crate::record::Key;
 use crate::task;
 
 impl Jobs {
@@ -113,15 +112,12 @@ impl Jobs {
         if let Some(live) = run.live.take_if(is_this) {
             self.live.remove(&(job, index));
             self.task_ended(now, job, index, &live, end);
-            return self.instance_ended(job, index, live.version);
+            return self.instance_ended(now, job, index, &live);
         }
-        let previous = run.previous.take_if(is_this);
+        let previous = run.previous.extract_if(.., is_this).next();
         let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
         if let Some(replaced) = replaced {
-            run.ended = run.ended.max(replaced.number);
-            self.changed.insert(Key::Run(job, index));
-            self.wake_service(job);
-            self.settle(now, job);
+            self.other_task_ended(now, (job, index), &replaced, end);
         }
     }
 
@@ -143,7 +139,8 @@ impl Jobs {
     }
 
     pub(super) fn stop_previous(&mut self, id: JobId, index: Index) {
-        if let Some(previous) = self.run_mut(id, index).and_then(|run| run.previous.take()) {
+        let run = self.run_mut(id, index);
+        for previous in run.map_or_else(Vec::new, |run| std::mem::take(&mut run.previous)) {
             self.stop(id, index, previous);
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use caprock_model::faults::{self, Fault};
 
 use super::Jobs;
-use super::capacity::Capacity;
+use super::capacity::Room;
 use super::runs_of;
 use crate::check::COUNT_MAX;
 use crate::job::{Index, Job, JobId, Killed, Live, Phase, Run};
@@ -22,7 +22,7 @@ impl Jobs {
             .jobs
             .get(&id)
             .filter(|_| self.services.unfinished.contains(&id));
-        // Every instance may be a canary with a stand-in.
+        // Earlier releases give the old instance beside a canary a run beyond the count.
         if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * COUNT_MAX {
             self.extend_runs(id, index.position() + 1);
         }
@@ -70,7 +70,10 @@ impl Jobs {
             return;
         };
         let mut needed = needed_surplus(job);
-        if let Some(obstacle) = self.obstacle(job, &needed) {
+        if !needed.is_empty()
+            && let Some((_, waiting)) = self.queue.ready.range(runs_of(id)).next()
+            && let Room::Behind(obstacle) = self.room_for(job, *waiting, &needed)
+        {
             needed.remove(&obstacle);
         }
         let kept = needed.iter().map(|(index, task)| (*index, task.number));
@@ -87,53 +90,15 @@ impl Jobs {
             let live = run.and_then(|run| run.live.as_ref());
             let is_exclusive = self.jobs.get(&id).is_some_and(Job::stops_first)
                 || live.is_some_and(|live| live.has_volumes);
-            match is_exclusive {
+            match is_exclusive && live.is_some_and(|live| !live.overdue) {
                 true => self.kill_live(id, index, Killed::Replaced),
                 false => self.stop_live(id, index),
             }
         }
         for (index, number) in kept {
-            self.keep_only(id, index, number);
+            self.arrange(id, index, &[number], false);
         }
         self.trim_runs(id);
-    }
-
-    /// Ends the replacement that a surplus run was in the middle of, and keeps one of its tasks.
-    fn keep_only(&mut self, id: JobId, index: Index, number: u32) {
-        let previous = self.run(id, index).and_then(|run| run.previous.as_ref());
-        if previous.is_none_or(|previous| previous.number != number) {
-            return self.stop_previous(id, index);
-        }
-        self.stop_live(id, index);
-        self.dequeue(id, index);
-        if let Some(run) = self.run_mut(id, index) {
-            (run.live, run.not_before) = (run.previous.take(), None);
-            self.live.insert((id, index));
-        }
-    }
-
-    /// Returns a surplus run whose resources a waiting run needs.
-    fn obstacle(&self, job: &Job, surplus: &BTreeMap<Index, &Live>) -> Option<Index> {
-        if surplus.is_empty() || job.live().any(Live::is_exiting) {
-            return None;
-        }
-        let (_, waiting) = self.queue.ready.range(runs_of(job.id)).next()?;
-        let capacity = Capacity::new(self, job, *waiting);
-        let mut hosts = self.hosts.iter();
-        if hosts.any(|host| capacity.has_room(host, &[])) {
-            return None;
-        }
-        let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
-        for (index, task) in surplus {
-            let (highest, tasks) = by_agent.entry(&task.agent.id).or_default();
-            *highest = *index;
-            tasks.push(task);
-        }
-        by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
-            capacity
-                .has_room(self.hosts.get(agent)?, &tasks)
-                .then_some(highest)
-        })
     }
 
     /// Returns whether a service with `stop_first` has to wait for surplus instances, or for those
@@ -169,9 +134,6 @@ impl Job {
 
 /// Returns the surplus runs that keep serving for now, each with its task.
 fn needed_surplus(job: &Job) -> BTreeMap<Index, &Live> {
-    // The health of a task is unknown until its agent has reconnected after a failover.
-    let may_serve =
-        |task: &&Live| task.running_since.is_some() && task.healthy != Some(false) && !task.overdue;
     let rank = |task: &Live| {
         let is_promoted = job.is_promoted(task.version);
         (
@@ -182,25 +144,25 @@ fn needed_surplus(job: &Job) -> BTreeMap<Index, &Live> {
         )
     };
     let surplus = job.surplus_runs().filter_map(|(index, run)| {
-        let best = run.kept().filter(may_serve).min_by_key(|task| rank(task));
+        let best = run
+            .kept()
+            .filter(|it| it.may_serve())
+            .min_by_key(|task| rank(task));
         Some((index, best?))
     });
     let mut surplus: Vec<(Index, &Live)> = surplus.collect();
     if surplus.is_empty() || job.stops_first() {
         return BTreeMap::new();
     }
-    // Scaling shifts the stand-ins, so a run may still have a task with another index.
     let serves = |index: Index, run: &Run| {
         run.tasks().any(|task| {
             task.is_healthy()
                 && (task.stable || run.failures == 0)
                 && job.is_promoted(task.version)
-                && task.index == job.instance_index(index)
+                && task.index == index
         })
     };
-    let gaps = job
-        .wanted_runs()
-        .filter(|(index, run)| job.stand_in(*index).is_none() && !serves(*index, run));
+    let gaps = job.used_runs().filter(|(index, run)| !serves(*index, run));
     // An instance with its own data cannot serve in the place of another one.
     let gaps = if job.spec.is_stateful() {
         0

@@ -10,6 +10,7 @@ mod gangs;
 mod lifecycle;
 mod limits;
 mod long_queues;
+mod losses;
 mod placement;
 mod plans;
 mod preemption;

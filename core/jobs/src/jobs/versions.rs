@@ -7,7 +7,7 @@ use caprock_model::faults::{self, Fault};
 
 use super::sizes::Change;
 use super::{Jobs, Refusal};
-use crate::job::{Fallback, Job, JobId, Phase, Version};
+use crate::job::{Cover, Fallback, Job, JobId, Phase, Version};
 use crate::record::Key;
 use crate::routes::Route;
 use crate::spec::Spec;
@@ -201,6 +201,7 @@ impl Jobs {
             if let Some(run) = self.run_mut(id, index) {
                 (run.failures, run.not_before) = (0, None);
                 run.failed_on.clear();
+                run.cover = Cover::default();
                 self.changed.insert(Key::Run(id, index));
             }
         }
@@ -219,7 +220,6 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        job.stand_ins.clear();
         job.progress.spread_before_move.clear();
         if width != job.runs.len() {
             (job.progress.since, job.progress.stalled) = (None, false);

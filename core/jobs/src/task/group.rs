@@ -71,7 +71,7 @@ pub(crate) fn launch(
     let mut tasks = Vec::new();
     for sidecar in &spec.sidecars {
         let alone = spec.of_sidecar(sidecar);
-        let instance = (place.job, job.instance_index(place.index));
+        let instance = (place.job, place.index);
         let labels = [
             (INIT_LABEL, sidecar.init),
             (DRAIN_LAST_LABEL, spec.every_agent),

@@ -109,7 +109,7 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         }
     };
     if let Some(live) = run.tasks().next() {
-        let replaced = run.previous.as_ref().filter(|_| run.live.is_some());
+        let replaced = run.previous.first().filter(|_| run.live.is_some());
         return Task {
             message: last_message(run, live),
             replaces: replaced.map(|previous| Box::new(show(previous))),

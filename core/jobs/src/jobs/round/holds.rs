@@ -112,7 +112,7 @@ impl<'a> Round<'a> {
         let (need, backfill) = (&search.need, self.jobs.rules().backfill);
         let (job, is_service) = (need.job, need.job.is_service());
         let run = job.runs.get(need.index.position());
-        let is_replacement = run.is_some_and(|run| run.previous.is_some());
+        let is_replacement = run.is_some_and(|run| !run.previous.is_empty());
         let is_second = backfill && line.has_hold && !is_service && from.is_none();
         if is_replacement || is_second || self.holds.len() >= HOLDS_MAX {
             return Vec::new();

@@ -5,6 +5,7 @@ use super::world::World;
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
 use caprock_leader::AgentState;
+use caprock_proto::mesos::v1::Label;
 
 const OLD: &str = "ok 90000";
 const NEW: &str = "ok 90001";
@@ -103,4 +104,62 @@ fn canary_that_fits_nowhere_does_not_block_other_instances() {
     world.crash("web.1.2.1");
     world.run(10);
     assert_eq!(versions(&world), [3, 0]);
+}
+
+#[test]
+fn ready_canaries_are_promoted_automatically_also_after_a_failover() {
+    for (command, expected) in [(NEW, [0, 3]), ("sick 90000", [3, 0])] {
+        let mut world = World::new(&[8]);
+        let id = deploy(&mut world, with_canary(OLD));
+        let mut spec = with_canary(command);
+        spec.service.as_mut().unwrap().auto_promote = true;
+        world.submit_all(vec![spec]).unwrap();
+        world.act(id, Action::Scale(0)).unwrap();
+        world.run(5);
+        world.act(id, Action::Scale(3)).unwrap();
+        world.run(8);
+        world.elect();
+        assert_eq!((versions(&world)[0], world.lives().len()), (3, 4));
+        for _ in 0..70 {
+            world.run(1);
+            assert_ne!(state(&world, id), RolloutState::Canary);
+        }
+        assert_eq!(versions(&world), expected);
+    }
+}
+
+#[test]
+fn update_of_a_leader_that_stores_no_sets_continues() {
+    let (mut world, id) = awaiting_promotion();
+    // That leader has replaced the old instance beside the canary in a run beyond the count.
+    world.rewrite_task("web.1.0.1", |task| {
+        task.task_id = "web.1.3.1".into();
+        let labels = &mut task.labels.as_mut().unwrap().labels;
+        labels.push(Label {
+            key: "caprock_job_index".to_owned(),
+            value: Some("0".to_owned()),
+        });
+    });
+    for value in world.records.values_mut() {
+        let mut record: serde_json::Value = serde_json::from_slice(value).unwrap();
+        if record
+            .as_object_mut()
+            .and_then(|it| it.remove("joined"))
+            .is_some()
+        {
+            *value = record.to_string().into_bytes();
+        }
+    }
+    world.elect();
+    for _ in 0..30 {
+        world.run(1);
+        assert!(matches!(versions(&world), [3 | 4, 1]));
+    }
+    assert_eq!(
+        world.lives(),
+        ["web.1.0.2", "web.1.0.3", "web.1.1.1", "web.1.2.1"]
+    );
+    world.act(id, Action::Promote).unwrap();
+    world.run(40);
+    assert_eq!(versions(&world), [0, 3]);
 }

@@ -1,9 +1,9 @@
 //! Checks the rules of a service after every second of random sequences of changes and faults. The
 //! expectations follow from the requests and from the tasks on the agents.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::DurationMs;
+use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskInfo;
 use proptest::prelude::*;
 
@@ -13,6 +13,11 @@ use super::world::World;
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
 use caprock_leader::AgentState;
+
+/// How long a lost or added instance may take to be ready, without its backoff.
+const START_TIME: DurationMs = DurationMs::from_secs(10);
+/// How long a draining agent lets a task run before it kills it.
+const DRAIN_TIME: DurationMs = DurationMs::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -44,15 +49,19 @@ struct Model {
     unpromoted: BTreeSet<String>,
     /// Whether a drain or a crash may have added replacements since then.
     is_disturbed: bool,
+    /// The number of instances that have to be ready, if `works` is set.
+    wanted: u32,
+    /// Whether the last version that was deployed completely works.
+    works: bool,
+    /// Until when each instance that has crashed or was added may be missing.
+    excused: Vec<Millis>,
+    crashes: u32,
+    /// Since when each task has been on a draining agent.
+    draining: BTreeMap<String, Millis>,
 }
 
 fn command(task: &TaskInfo) -> &str {
     task.command.as_ref().unwrap().value()
-}
-
-/// Returns the index in a task's ID.
-fn run_of(task: &TaskInfo) -> u32 {
-    crate::task::place(&task.task_id.value).unwrap().index.0
 }
 
 fn version(settings: Settings, command: &str, count: u32) -> Spec {
@@ -75,6 +84,11 @@ impl Model {
             counts: (settings.count, settings.count),
             unpromoted: BTreeSet::new(),
             is_disturbed: false,
+            wanted: settings.count,
+            works: true,
+            excused: Vec::new(),
+            crashes: 0,
+            draining: BTreeMap::new(),
         }
     }
 
@@ -89,6 +103,7 @@ impl Model {
                     .submit_all(vec![version(self.settings, &command, count)])
                     .unwrap();
                 *most = count.max(*most);
+                self.wanted = self.wanted.min(count);
                 match self.settings.canaries {
                     0 => *least = count.min(*least),
                     _ => drop(self.unpromoted.insert(command)),
@@ -97,6 +112,12 @@ impl Model {
             Step::Act(action) if world.act(self.id, action).is_ok() => {
                 let spec = world.detail(self.id).spec;
                 (*least, *most) = (spec.count.min(*least), spec.count.max(*most));
+                if let Action::Scale(count) = action {
+                    let added = self.wanted..count;
+                    self.excused.extend(added.map(|_| world.now + START_TIME));
+                    self.wanted = count;
+                }
+                self.wanted = self.wanted.min(spec.count);
                 if action == Action::Promote {
                     self.unpromoted.remove(&spec.command);
                 }
@@ -107,6 +128,9 @@ impl Model {
                 if let Some(task) = choice.checked_rem(tasks.len()).map(|at| tasks[at]) {
                     let id = task.task_id.value.clone();
                     world.crash(&id);
+                    let backoff = DurationMs::from_secs(1 << self.crashes);
+                    self.excused.push(world.now + START_TIME + backoff);
+                    self.crashes += 1;
                     self.is_disturbed = true;
                 }
             }
@@ -123,9 +147,58 @@ impl Model {
         }
     }
 
+    /// Kills the tasks that have not left a draining agent in time.
+    fn enforce_drains(&mut self) {
+        let world = &mut self.world;
+        for (task, _) in world.processes() {
+            let id = &task.task_id.value;
+            if world.agents[&task.agent_id.value].state != AgentState::Draining {
+                self.draining.remove(id);
+            } else if *self.draining.entry(id.clone()).or_insert(world.now) + DRAIN_TIME
+                == world.now
+            {
+                world.crash(id);
+                // With `stop_first`, an instance may still have been waiting for its turn to move.
+                let excuse = world.now + START_TIME + DurationMs::from_secs(1 << self.crashes);
+                self.excused
+                    .extend(self.settings.stop_first.then_some(excuse));
+                self.crashes += u32::from(self.settings.stop_first && self.crashes < 8);
+            }
+        }
+    }
+
+    /// Checks that no drain, and no version that fails or never becomes ready, costs an instance.
+    fn check_ready_instances(&mut self) -> Result<(), TestCaseError> {
+        let (world, settings) = (&self.world, self.settings);
+        let job = &world.jobs.jobs[&self.id];
+        if job.fallback.is_none() {
+            self.works = job.spec.command.starts_with("ok");
+        }
+        let is_ready = |task: &&TaskInfo| {
+            command(task).starts_with("ok") && !self.unpromoted.contains(command(task))
+        };
+        let ready = world.serving("web").into_iter().filter(is_ready);
+        let ready: BTreeSet<u32> = ready.map(index_of).collect();
+        self.excused.retain(|until| *until > world.now);
+        let stopped = u32::from(settings.stop_first) * (settings.parallel + settings.canaries);
+        prop_assert!(
+            !self.works || (ready.len() + self.excused.len()) as u32 + stopped >= self.wanted,
+            "only {:?} of {} instances are ready: {:?}",
+            ready,
+            self.wanted,
+            world.lives()
+        );
+        if state(world, self.id) == RolloutState::Complete {
+            self.wanted = job.spec.count;
+        }
+        Ok(())
+    }
+
     fn run_one_second(&mut self) -> Result<(), TestCaseError> {
+        self.enforce_drains();
         let before: Vec<TaskInfo> = self.world.serving("web").into_iter().cloned().collect();
         self.world.run(1);
+        self.check_ready_instances()?;
         let (processes, serving) = (self.world.processes(), self.world.serving("web"));
         let Settings {
             parallel,
@@ -138,15 +211,14 @@ impl Model {
         // A promoted instance may be stopped if it has a successor, or if enough others remain.
         let is_promoted = |task: &&TaskInfo| !self.unpromoted.contains(command(task));
         let remaining: Vec<&TaskInfo> = serving.iter().copied().filter(is_promoted).collect();
-        let runs: BTreeSet<u32> = remaining.iter().map(|task| run_of(task)).collect();
+        let runs: BTreeSet<u32> = remaining.iter().map(|task| index_of(task)).collect();
         let spare = if stop_first { parallel + canaries } else { 0 };
         for task in before.iter().filter(is_promoted) {
             let mut killed = processes.iter().filter(|(_, killed)| *killed);
             let is_killed = killed.any(|(info, _)| info.task_id == task.task_id);
-            let has_successor = runs.contains(&run_of(task))
-                || remaining.iter().any(|it| index_of(it) == index_of(task));
+            let has_successor = runs.contains(&index_of(task));
             // With `stop_first`, surplus instances do not wait for the others.
-            let is_surplus = stop_first && run_of(task) >= least;
+            let is_surplus = stop_first && index_of(task) >= least;
             let has_enough = runs.len() as u32 + spare >= least;
             let is_allowed = has_successor || is_surplus || has_enough;
             prop_assert!(!is_killed || is_allowed, "too few instances: {:?}", ids);
@@ -273,16 +345,17 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn step_before_promotion() -> impl Strategy<Value = Step> {
+fn step_during_update() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (1u32..5).prop_map(|count| Step::Act(Action::Scale(count))),
         3 => (0usize..8).prop_map(Step::Crash),
+        3 => (0usize..3).prop_map(Step::Drain),
         2 => step(),
     ]
 }
 
 #[test]
-fn stand_in_keeps_serving_when_scaling_returns_its_run_to_a_canary() {
+fn old_instance_keeps_serving_when_scaling_returns_its_run_to_a_canary() {
     let model = Model::new(Settings {
         count: 1,
         parallel: 1,
@@ -327,13 +400,14 @@ proptest! {
         Model::new(Settings { count, parallel, canaries, stop_first }).play(steps)?;
     }
 
-    /// Scaling moves the runs of stand-ins, which few of the general sequences reach.
+    /// Few of the general sequences stay for long in an update that is stuck or not promoted.
     #[test]
-    fn every_sequence_of_changes_before_a_promotion_keeps_the_rules(
-        (count, parallel, canaries, new_count) in (1u32..4, 1u32..3, 1u32..4, 1u32..5),
-        steps in prop::collection::vec((step_before_promotion(), 0usize..15), 2..10),
+    fn every_sequence_of_changes_during_an_update_keeps_the_rules(
+        (count, parallel, canaries, new_count) in (1u32..4, 1u32..3, 0u32..4, 1u32..5),
+        how in prop::sample::select(vec!["ok", "sick"]),
+        steps in prop::collection::vec((step_during_update(), 0usize..40), 2..10),
     ) {
         let model = Model::new(Settings { count, parallel, canaries, stop_first: false });
-        model.play([(Step::Submit("ok", new_count), 2)].into_iter().chain(steps))?;
+        model.play([(Step::Submit(how, new_count), 2)].into_iter().chain(steps))?;
     }
 }

@@ -404,6 +404,13 @@ impl World {
         host
     }
 
+    /// Changes a task as if another release had launched it.
+    pub fn rewrite_task(&mut self, id: &str, change: impl FnOnce(&mut TaskInfo)) {
+        let mut task = self.tasks.remove(id).unwrap();
+        change(Arc::make_mut(&mut task.info));
+        self.tasks.insert(task.info.task_id.value.clone(), task);
+    }
+
     /// Makes a task fail.
     pub fn crash(&mut self, task: &str) {
         self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFailed));
