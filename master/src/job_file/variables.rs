@@ -52,6 +52,10 @@ impl Settings {
     }
 
     pub(super) fn add_file(&mut self, file: &str, text: &str) -> anyhow::Result<()> {
+        // A failed export must not deploy the defaults, which may be those of another environment.
+        if text.trim().is_empty() {
+            bail!("{file} is empty: write lines such as 'name: value', or {{}} to set no variable");
+        }
         let entries: Option<Entries> =
             yaml::parse_map(text).map_err(|it| anyhow!("{file}:{}: {}", it.line, it.text))?;
         for (name, entry) in entries.unwrap_or_default() {

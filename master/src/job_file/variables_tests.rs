@@ -19,8 +19,8 @@ fn file_with_variables_equals_the_file_with_their_values() {
     let text = "name: web-${{var.stage}}\nimage: shop:${{ var.tag }}\ncount: ${{ var.n }}
 cpus: ${{ var.n }}\nmem: ${{ var.n }}GB\nstop_grace: '${{ var.n }}s'\nforce_pull: ${{ var.on }}
 named_ports: {web: auto, admin: '90${{ var.n }}', db: auto}\nnetwork: bridge
-container_ports: {web: '8${{ var.n }}', admin: 1, db: '2'}\nresource_pool: ${{ var.pool }}
-service: {stop_first: yes, health: {tcp: '${{ var.on }}'}, routes: [{tcp: '700${{ var.n }}'}]}
+container_ports:\n  web: 8${{ var.n }}\n  admin: 1\n  db: 2\nresource_pool: ${{ var.pool }}
+service:\n  stop_first: yes\n  health:\n    tcp: ${{ var.on }}\n  routes:\n  - tcp: 700${{ var.n }}
 env: {A: 1.10, B: , C: 8e12345}
 variables: {stage: null, tag: 1.10, n: 2, on: true, pool: reserved}";
     let mut plain = text.rsplit_once('\n').unwrap().0.to_owned();
@@ -178,6 +178,9 @@ fn errors_name_the_variable_and_its_line() {
         ("v: 1\nw: 2", "vars:2: ", "'w' is not declared"),
         ("\nv:\n", "vars:2: ", "'v' has no value"),
         ("v: 1\nv: 2", "vars:2: ", "set twice"),
+        ("\n", "vars ", "is empty"),
+        ("v:\u{a0}1", "vars:1: ", "no-break space"),
+        ("```yaml\nv: 1\n```", "vars:1: ", "Markdown"),
         ("v=1\nw=2", "vars:1: ", "'name: value'"),
         ("v: 1\n---\nv: 2", "vars:", "'---'"),
     ] {

@@ -192,6 +192,10 @@ fn explain(text: &str, error: &Error) -> Mistake {
         Error::MultipleDocuments { .. } => {
             "a list of jobs must be the only document: remove the '---' lines".to_owned()
         }
+        _ if source.starts_with("```") => "remove the Markdown fence around the file".to_owned(),
+        _ if source.contains(":\u{a0}") => {
+            "replace the no-break space after ':' with a space".to_owned()
+        }
         Error::InvalidScalar { ty: "boolean", .. } => "write true or false".to_owned(),
         Error::InvalidScalar { ty: "u16", .. } => "write a whole number up to 65535".to_owned(),
         Error::SerdeUnknownVariant { expected, .. } => {
