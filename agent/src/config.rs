@@ -16,7 +16,6 @@ pub use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::sizes::RelayFlags;
 use caprock_model::{DurationMs, format_duration, parse_duration};
-use caprock_process::source;
 use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -184,6 +183,10 @@ pub struct AgentConfig {
     pub launcher_program: PathBuf,
     #[arg(skip = vec!["launch".to_owned()])]
     pub launcher_arguments: Vec<String>,
+    /// The flags that the process was started with, including defaults, for `/flags`. It holds no
+    /// secrets.
+    #[arg(skip)]
+    pub shown_flags: BTreeMap<String, String>,
 }
 
 /// An ordered list of environment variable names and values.
@@ -220,118 +223,31 @@ impl AgentConfig {
         Ok(())
     }
 
-    /// Returns the name and value of each flag that is set, using Mesos' names, for `/flags`.
+    /// Returns the name and value of each flag. It adds to [`Self::shown_flags`] the values that
+    /// are decided at startup, and the names and formats that Mesos uses.
     pub fn flags(&self) -> BTreeMap<String, String> {
-        let texts = self
-            .texts()
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)));
-        let durations = self
-            .durations()
-            .map(|(name, value)| (name, format_duration(value)));
-        let switches = self
-            .switches()
-            .map(|(name, value)| (name, value.to_string()));
-        let all = texts.chain(durations).chain(switches);
-        let all = all
-            .chain(self.containers.flags())
-            .chain(self.health.flags())
-            .chain(self.revocable.flags())
-            .chain(self.sizes.shown())
-            .chain(self.tls.shown())
-            .chain(self.limits.shown());
-        all.map(|(name, value)| (name.to_string(), value)).collect()
-    }
-
-    fn texts(&self) -> [(&'static str, Option<String>); 18] {
-        let policy = match self.reconfiguration_policy {
-            ReconfigurationPolicy::Equal => "equal",
-            ReconfigurationPolicy::Additive => "additive",
-            ReconfigurationPolicy::Any => "any",
-        };
-        let recover = match self.recover {
-            Recover::Reconnect => "reconnect",
-            Recover::Cleanup => "cleanup",
-        };
-        let home = self
-            .frameworks_home
-            .as_ref()
-            .map(|path| path.display().to_string());
-        let shown = |value: &Option<String>| value.as_deref().map(source::shown);
+        let containers = &self.containers;
         let remembered = self.max_completed_executors_per_framework;
-        [
-            ("master", Some(self.masters.join(","))),
-            ("ip", Some(self.listen.ip().to_string())),
-            ("port", Some(self.listen.port().to_string())),
-            ("work_dir", Some(self.work_dir.display().to_string())),
-            ("default_role", Some(self.default_role.clone())),
-            ("recover", Some(recover.into())),
-            ("reconfiguration_policy", Some(policy.into())),
-            ("gc_disk_headroom", Some(self.gc_disk_headroom.to_string())),
-            (
-                "max_completed_executors_per_framework",
-                Some(remembered.to_string()),
-            ),
-            ("advertise", self.advertise.clone()),
-            ("resources", self.resources.clone()),
-            ("attributes", self.attributes.clone()),
-            ("hostname", self.hostname.clone()),
-            ("http_credentials", shown(&self.http_credentials)),
-            ("jwt_secret_key", shown(&self.jwt_secret_key)),
-            ("acls", shown(&self.acls)),
-            (
-                "cors_allow_origin",
-                self.cors_allow_origin.as_ref().and_then(Cors::flag),
-            ),
-            ("frameworks_home", home),
-        ]
-    }
-
-    fn durations(&self) -> impl Iterator<Item = (&'static str, DurationMs)> {
-        [
-            (
-                "executor_registration_timeout",
-                self.executor_registration_timeout,
-            ),
-            (
-                "executor_reregistration_timeout",
-                self.executor_reregistration_timeout,
-            ),
-            (
-                "executor_shutdown_grace_period",
-                self.executor_shutdown_grace_period,
-            ),
-            ("recovery_timeout", self.recovery_timeout),
-            (
-                "registration_backoff_factor",
-                self.registration_backoff_factor,
-            ),
-            ("fetcher_stall_timeout", self.fetcher_stall_timeout),
-            ("gc_delay", self.gc_delay),
-            ("disk_watch_interval", self.disk_watch_interval),
-        ]
-        .into_iter()
-    }
-
-    fn switches(&self) -> impl Iterator<Item = (&'static str, bool)> {
-        [
-            ("strict", self.strict),
-            ("switch_user", self.switch_user),
-            ("http_command_executor", self.http_command_executor),
-            (
-                "authenticate_http_readonly",
-                self.authenticate_http_readonly,
-            ),
-            (
-                "authenticate_http_readwrite",
-                self.authenticate_http_readwrite,
-            ),
-            (
-                "authenticate_http_executors",
-                self.authenticate_http_executors,
-            ),
-        ]
-        .into_iter()
+        let decided = [
+            ("master", self.masters.join(",")),
+            ("listen", self.listen.to_string()),
+            ("ip", self.listen.ip().to_string()),
+            ("port", self.listen.port().to_string()),
+            ("work_dir", self.work_dir.display().to_string()),
+            ("isolation", containers.isolation.to_string()),
+            ("fetcher_cache_size", format!("{}B", containers.fetcher_cache_size)),
+            ("http_command_executor", self.http_command_executor.to_string()),
+            ("max_completed_executors_per_framework", remembered.to_string()),
+        ];
+        let launcher = containers.launcher.map(|launcher| match launcher {
+            Launcher::Linux => ("launcher", "linux".to_owned()),
+            Launcher::Posix => ("launcher", "posix".to_owned()),
+        });
+        let advertise = self.advertise.clone().map(|it| ("advertise", it));
+        let decided = decided.into_iter().chain(launcher).chain(advertise);
+        let mut flags = self.shown_flags.clone();
+        flags.extend(decided.map(|(name, value)| (name.to_owned(), value)));
+        flags
     }
 }
 
@@ -366,13 +282,15 @@ mod tests {
 
     #[test]
     fn defaults_are_those_of_mesos() {
-        let flags = AgentConfig::default().flags();
-        assert_eq!(flags["executor_registration_timeout"], "1mins");
-        assert_eq!(flags["executor_shutdown_grace_period"], "5secs");
-        assert_eq!(flags["recovery_timeout"], "15mins");
-        assert_eq!(flags["gc_delay"], "1weeks");
-        assert!(!flags.contains_key("attributes"));
-        AgentConfig::default().validate().unwrap();
+        let config = AgentConfig::default();
+        let defaults = [
+            config.executor_registration_timeout,
+            config.executor_shutdown_grace_period,
+            config.recovery_timeout,
+            config.gc_delay,
+        ];
+        assert_eq!(defaults.map(format_duration), ["1mins", "5secs", "15mins", "1weeks"]);
+        config.validate().unwrap();
     }
 
     #[test]

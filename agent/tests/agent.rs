@@ -446,8 +446,8 @@ async fn legacy_endpoints_report_tasks_and_files() {
     );
     assert_eq!(get_json(&url("/version"))["version"], "1.11.0");
     assert_eq!(
-        get_json(&url("/slave(1)/flags"))["flags"]["switch_user"],
-        "false"
+        get_json(&url("/slave(1)/flags"))["flags"]["ip"],
+        "127.0.0.1"
     );
     assert_eq!(
         get_json(&url("/metrics/snapshot?timeout=1secs"))["slave/registered"],

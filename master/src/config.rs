@@ -151,6 +151,10 @@ pub struct MasterConfig {
     /// The binary that runs [`crate::watchdog::run`]. If unset, the leader has no watchdog.
     #[arg(skip)]
     pub watchdog_program: Option<PathBuf>,
+    /// The flags that the process was started with, including defaults, for `/flags`. It holds no
+    /// secrets.
+    #[arg(skip)]
+    pub shown_flags: BTreeMap<String, String>,
 
     /// Interval between cluster-wide allocation cycles; freed resources are offered immediately
     #[arg(long = "allocation-interval", default_value = "1secs", value_parser = milliseconds)]

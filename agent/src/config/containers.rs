@@ -1,9 +1,9 @@
 //! The container flags, with the names that Mesos uses.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use caprock_images::{Source, SourceError};
-use caprock_model::{DurationMs, format_duration, parse_duration};
+use caprock_model::{DurationMs, parse_duration};
 use caprock_networks::{DefaultDns, Ipv4Net};
 use caprock_process::source;
 use caprock_runtime::LogOptions;
@@ -217,78 +217,6 @@ impl Containers {
             .transpose()
             .map(Option::unwrap_or_default)
     }
-
-    /// Returns the name and value of each flag, under Mesos' names.
-    pub fn flags(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
-        let launcher = match self.launcher {
-            Some(Launcher::Linux) => Some("linux".to_string()),
-            Some(Launcher::Posix) => Some("posix".to_string()),
-            None => None,
-        };
-        let store_dir = self.docker_store_dir.as_deref();
-        let config_dir = joined(&self.network_cni_config_dir, ",");
-        let plugins_dir = joined(&self.network_cni_plugins_dir, ":");
-        let set = [
-            ("isolation", self.isolation.to_string()),
-            ("cgroups_root", shown(&self.cgroups_root)),
-            ("cgroups_enable_cfs", self.cgroups_enable_cfs.to_string()),
-            ("cgroups_limit_swap", self.cgroups_limit_swap.to_string()),
-            ("containerizers", self.containerizers.join(",")),
-            ("runtime_dir", shown(&self.runtime_dir)),
-            ("sandbox_directory", shown(&self.sandbox_directory)),
-            ("image_providers", self.image_providers.clone()),
-            ("docker_registry", self.docker_registry.clone()),
-            (
-                "enforce_container_disk_quota",
-                self.enforce_container_disk_quota.to_string(),
-            ),
-            (
-                "container_disk_watch_interval",
-                format_duration(self.container_disk_watch_interval),
-            ),
-            (
-                "fetcher_cache_size",
-                format!("{}B", self.fetcher_cache_size),
-            ),
-        ];
-        let optional = [
-            ("launcher", launcher),
-            (
-                "fetcher_cache_dir",
-                self.fetcher_cache_dir.as_deref().map(shown),
-            ),
-            (
-                "seccomp_config_dir",
-                self.seccomp_config_dir.as_deref().map(shown),
-            ),
-            ("seccomp_profile_name", self.seccomp_profile_name.clone()),
-            (
-                "docker_config",
-                self.docker_config.as_deref().map(source::shown),
-            ),
-            (
-                "image_gc_config",
-                self.image_gc_config.as_ref().map(|gc| gc.text.clone()),
-            ),
-            ("docker_socket", self.docker_socket.as_deref().map(shown)),
-            ("docker_store_dir", store_dir.map(shown)),
-            ("network_cni_config_dir", config_dir),
-            ("network_cni_plugins_dir", plugins_dir),
-            ("default_container_dns", self.default_container_dns.clone()),
-        ];
-        let optional = optional.into_iter();
-        let optional = optional.filter_map(|(name, value)| Some((name, value?)));
-        set.into_iter().chain(optional)
-    }
-}
-
-fn shown(path: &Path) -> String {
-    path.display().to_string()
-}
-
-fn joined(paths: &[PathBuf], separator: &str) -> Option<String> {
-    let paths: Vec<String> = paths.iter().map(|path| shown(path)).collect();
-    (!paths.is_empty()).then(|| paths.join(separator))
 }
 
 /// Parses `--default-container-dns` from a file or from inline JSON.

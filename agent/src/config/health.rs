@@ -1,7 +1,7 @@
 //! The thresholds below which an agent takes itself out of service.
 
 use caprock_agent_core::conditions::Threshold;
-use caprock_model::{DurationMs, format_duration, parse_duration};
+use caprock_model::{DurationMs, parse_duration};
 use clap::Args;
 
 use super::error::ConfigError;
@@ -45,24 +45,6 @@ impl Health {
 
     pub fn pids(&self) -> Threshold {
         self.min_free_pids.unwrap_or(usual(1_000))
-    }
-
-    /// Returns the flags that are set, for `/flags`.
-    pub(super) fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let thresholds = [
-            ("min_free_disk", self.min_free_disk),
-            ("min_free_inodes", self.min_free_inodes),
-            ("min_free_memory", self.min_free_memory),
-            ("min_free_pids", self.min_free_pids),
-        ];
-        let text = |threshold: Threshold| match threshold.at_most {
-            u64::MAX => format!("{}%", threshold.percent),
-            amount => amount.to_string(),
-        };
-        let set = thresholds.into_iter();
-        let set = set.filter_map(move |(name, threshold)| Some((name, text(threshold?))));
-        let period = format_duration(self.condition_recovery_period);
-        set.chain([("condition_recovery_period", period)])
     }
 }
 

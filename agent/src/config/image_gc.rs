@@ -18,8 +18,6 @@ const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 /// The policy for deleting images when disk space is low.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ImageGc {
-    /// The flag's value, for `/flags`.
-    pub text: String,
     /// The fraction of the image disk to keep free.
     pub headroom: f64,
     /// The interval between checks of the disk.
@@ -78,7 +76,6 @@ impl FromStr for ImageGc {
         }
         let excluded = flag.excluded_images.iter().map(name_of);
         Ok(Self {
-            text: value.to_owned(),
             headroom,
             interval: DurationMs(interval),
             excluded: excluded.collect::<Result<_, ConfigError>>()?,

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use caprock_model::lending::{AMOUNT_MAX, Lending, NAMES_MAX, lendable};
-use caprock_model::{DurationMs, Quantities, Resources, format_duration, parse_duration};
+use caprock_model::{DurationMs, Quantities, Resources, parse_duration};
 use clap::Args;
 
 const HEADING: &str = "Revocable resources";
@@ -69,27 +69,5 @@ impl Revocable {
             oversubscribed,
             lends_idle: self.lend_idle_resources,
         })
-    }
-
-    /// Returns the flags for `/flags`.
-    pub(super) fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let fixed = self.oversubscribed_resources.as_ref();
-        let flags = [
-            ("lend_idle_resources", self.lend_idle_resources.to_string()),
-            (
-                "oversubscribed_resources",
-                fixed.map(ToString::to_string).unwrap_or_default(),
-            ),
-            ("lend_slack", self.lend_slack.join(",")),
-            (
-                "oversubscribed_resources_interval",
-                format_duration(self.oversubscribed_resources_interval),
-            ),
-            (
-                "max_eviction_grace_period",
-                format_duration(self.max_eviction_grace_period),
-            ),
-        ];
-        flags.into_iter().filter(|(_, value)| !value.is_empty())
     }
 }

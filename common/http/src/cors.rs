@@ -92,11 +92,6 @@ fn is_origin(text: &str) -> bool {
 }
 
 impl Cors {
-    /// Returns the value of the flag, if it was given.
-    pub fn flag(&self) -> Option<String> {
-        (!self.is_empty()).then(|| self.origins.join(","))
-    }
-
     /// Returns whether no origin is trusted.
     pub(crate) fn is_empty(&self) -> bool {
         self.origins.is_empty()

@@ -82,29 +82,6 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Returns names and values for `/flags`.
-    pub fn shown(&self) -> [(&'static str, String); 10] {
-        let time = |duration: Duration| format!("{}ms", duration.as_millis());
-        [
-            ("max_request_body", self.max_request_body.to_string()),
-            ("max_request_header", self.max_request_header.to_string()),
-            ("max_request_memory", self.max_request_memory.to_string()),
-            ("max_json_depth", self.max_json_depth.to_string()),
-            (
-                "max_connections_per_address",
-                self.max_connections_per_address.to_string(),
-            ),
-            ("request_header_timeout", time(self.request_header_timeout)),
-            ("tls_handshake_timeout", time(self.tls_handshake_timeout)),
-            ("max_response_memory", self.max_response_memory.to_string()),
-            (
-                "max_response_memory_per_client",
-                self.max_response_memory_per_client.to_string(),
-            ),
-            ("response_write_timeout", time(self.response_write_timeout)),
-        ]
-    }
-
     /// Opens the account of a connection to this client.
     pub fn account(&self, client: IpAddr) -> Account {
         let budget = Budget {

@@ -28,14 +28,6 @@ impl RelayFlags {
             ..SizeLimits::default()
         }
     }
-
-    /// Returns names and values for `/flags`.
-    pub fn shown(self) -> [(&'static str, String); 2] {
-        [
-            ("max_status_size", self.max_status_size.to_string()),
-            ("max_message_size", self.max_message_size.to_string()),
-        ]
-    }
 }
 
 /// Parses a size, and rejects one with which accepted data could not be committed or delivered.

@@ -70,20 +70,4 @@ impl Flags {
         }
         Ok(tls)
     }
-
-    /// Returns the name and value of each flag that is set.
-    pub fn shown(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let file = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        let roles = self.tls_roles.as_ref().map(ToString::to_string);
-        let flags = [
-            ("tls", Some(self.tls.to_string())),
-            ("tls_cert", file(&self.tls_cert)),
-            ("tls_key", file(&self.tls_key)),
-            ("tls_ca", file(&self.tls_ca)),
-            ("tls_roles", roles),
-        ];
-        flags
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)))
-    }
 }

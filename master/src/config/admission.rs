@@ -1,6 +1,5 @@
 //! The flags that divide the leader's capacity among its clients.
 
-use caprock_process::source;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
@@ -32,21 +31,4 @@ pub struct AdmissionFlags {
 
 fn positive() -> RangedU64ValueParser<usize> {
     (1..=u64::from(u32::MAX)).into()
-}
-
-impl AdmissionFlags {
-    /// Returns the values for `/flags`.
-    pub(crate) fn values(&self) -> [(&'static str, Option<String>); 5] {
-        let shown = |number: usize| Some(number.to_string());
-        [
-            (
-                "rate_limits",
-                self.rate_limits.as_deref().map(source::shown),
-            ),
-            ("max_concurrent_calls", shown(self.max_concurrent_calls)),
-            ("max_queued_calls", shown(self.max_queued_calls)),
-            ("max_queued_jobs", shown(self.max_queued_jobs)),
-            ("max_queued_tasks", shown(self.max_queued_tasks)),
-        ]
-    }
 }

@@ -35,22 +35,6 @@ pub struct DnsFlags {
     pub forward: Vec<SocketAddr>,
 }
 
-impl DnsFlags {
-    /// Returns the values for `/flags`.
-    pub(crate) fn values(&self) -> [(&'static str, Option<String>); 4] {
-        fn joined(items: &[impl ToString]) -> Option<String> {
-            let items: Vec<String> = items.iter().map(ToString::to_string).collect();
-            (!items.is_empty()).then(|| items.join(","))
-        }
-        [
-            ("dns_listen", joined(&self.listen)),
-            ("dns_domains", joined(&self.domains)),
-            ("dns_ttl", Some(format!("{}secs", self.ttl_seconds))),
-            ("dns_forward", joined(&self.forward)),
-        ]
-    }
-}
-
 fn address(text: &str) -> anyhow::Result<SocketAddr> {
     let without_port = |_| text.parse().map(|ip: IpAddr| (ip, DNS_PORT).into());
     let parsed = text.parse().or_else(without_port);

@@ -45,19 +45,6 @@ impl SizeFlags {
             ..self.relay.limits()
         }
     }
-
-    /// Returns names and values for `/flags`.
-    pub(super) fn shown(self) -> impl Iterator<Item = (&'static str, String)> {
-        let own = [
-            ("max_state_size", self.max_state_size),
-            ("max_history_size", self.max_history_size),
-            ("max_task_size", self.max_task_size),
-            ("max_info_size", self.max_info_size),
-            ("max_queue_size", self.max_queue_size),
-        ];
-        let own = own.map(|(name, bytes)| (name, bytes.to_string()));
-        own.into_iter().chain(self.relay.shown())
-    }
 }
 
 impl super::MasterConfig {
