@@ -2,12 +2,15 @@
 //! variable: `--data-dir` is `CAPROCK_DATA_DIR`.
 
 mod agent;
+pub mod aliases;
 mod bench;
+pub mod cluster;
 mod context;
 mod convert;
 pub mod diagnose;
 mod explain;
 mod gateway;
+mod help;
 mod identity;
 pub mod job;
 mod master;
@@ -15,21 +18,25 @@ mod migrate;
 pub mod operate;
 mod own_id;
 mod quorum;
+mod run;
 mod secret;
 mod service;
 mod snapshot;
 mod team;
+#[cfg(test)]
+mod tests;
 mod ui;
+pub mod values;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use caprock_client::Masters;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-pub use agent::AgentFlags;
+pub use agent::{AgentFlags, AgentVerb};
 pub use bench::{BenchCommand, BenchFlags, FailoverFlags, ScaleFlags};
 pub use context::{ContextCommand, ContextFlags, SetContextFlags};
 pub use convert::{ConvertFlags, ConvertFormat};
@@ -42,16 +49,17 @@ pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, PlanFlags, Policy, Sub
 pub use master::MasterFlags;
 pub use migrate::{MigrateCommand, MigrateFlags};
 pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
+pub use run::{ExecFlags, RunFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 pub use team::{TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
 pub use ui::UiFlags;
+pub use values::duration;
 
 use crate::output::Format;
 
-/// A cluster manager for Mesos v1 frameworks. Three or five masters replicate all accepted state
-/// through Raft, so agents, tasks and schedulers keep running when the leader fails.
+/// Runs batch jobs, scheduled jobs, services and Mesos frameworks on a cluster of Linux machines.
 #[derive(Debug, Parser)]
 #[command(name = "caprock", version, max_term_width = 100, after_help = AFTER_HELP)]
 #[command(mut_subcommands = crate::connection::add_flags)]
@@ -64,14 +72,19 @@ pub struct Cli {
 
 const AFTER_HELP: &str = "\
 Try it on this machine:
-  caprock dev                                      three masters and an agent
-  caprock run --name hello --command 'echo hi'     a task on them, with its output
-  caprock job submit --command date --count 50     a job for the queue
-  caprock status                                   whether the cluster is healthy
+  caprock dev                                    start three masters and an agent
+  caprock run --command 'echo hi'                run a task; short for `caprock task run`
+  caprock job submit --command date --count 50   queue a batch job
+  caprock status                                 check the health; short for `cluster status`
 
 Every flag can be set in the environment (--masters is CAPROCK_MASTERS) and, for master, agent
 and gateway, in a TOML file named with --config. A flag wins over the environment, which wins
 over the file.";
+
+/// Returns all commands and flags, with their help arranged for reading.
+pub fn command() -> clap::Command {
+    help::arrange(Cli::command())
+}
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -97,11 +110,6 @@ pub enum Command {
     /// Each member runs in its own process, so you can kill one to test failover. Press Ctrl-C to
     /// stop the cluster. Data is stored in a temporary directory unless --data-dir is set.
     Dev(DevFlags),
-    /// Run a command on the cluster and wait for it to finish
-    ///
-    /// Registers a temporary framework that accepts offers, launches the command, and shows its
-    /// progress and output. Exits with status 0 if every instance finishes successfully.
-    Run(RunFlags),
     /// Manage batch jobs and long-running services
     ///
     /// Jobs are scheduled by a built-in framework that runs in the leading master. Its queue is
@@ -132,18 +140,9 @@ pub enum Command {
     Token(TokenFlags),
     /// List and revoke certificates, and rotate the certificate authority (CA)
     Cert(CertFlags),
-    /// Show the audit log: each change, its principal, its source and the member that received it
-    ///
-    /// For example: caprock audit --since 1h --what quota
-    Audit(AuditFlags),
-    /// Show what happened: elections, lost agents, failed tasks, deployments, drains and alarms
-    ///
-    /// For example: caprock events --since 12h --severity warning
-    Events(Box<diagnose::EventsFlags>),
-    /// Write a support bundle with the state, log, metrics, flags and version of every master
-    ///
-    /// Works without a leader. Commands, environments, labels and credentials in URLs are removed.
-    Debug(diagnose::DebugFlags),
+    /// Show the health, events and audit log of the cluster, and diagnose it
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
     /// Check whether this machine is ready for production, and show what to change
     ///
     /// Measures fsync latency, round trips to the masters and clock skew, and checks disk space,
@@ -156,60 +155,40 @@ pub enum Command {
     ///
     /// Run `check`, start Caprock masters, run `import`, stop the Mesos masters, and run `finish`.
     Migrate(MigrateFlags),
-    /// List the agents
-    Agents(QueryFlags),
-    /// List the frameworks
-    Frameworks(FrameworksFlags),
-    /// List the tasks
-    Tasks(TasksFlags),
-    /// Show whether the cluster is healthy
-    ///
-    /// The exit status is that of a monitoring check: 0 healthy, 1 warning, 2 critical, 3 unknown.
-    Status(QueryFlags),
     /// Open the web console in a browser, logged in with your credentials
     ///
     /// Serves the console on this machine and relays its requests to the masters, so the browser
     /// needs neither a password nor the cluster's CA certificate. If a master fails, the console
     /// continues with another one from --masters. The session ends when this command exits.
     Ui(UiFlags),
-    /// Show the CPU and memory that running tasks actually use
-    Top(operate::TopFlags),
-    /// Inspect or kill a task, and read its logs and files
+    /// Run, list, inspect and kill tasks, and read their logs and files
     Task(operate::TaskFlags),
-    /// Remove a framework
+    /// List, explain and remove Mesos frameworks
     Framework(operate::FrameworkFlags),
     /// Schedule, start and finish the maintenance of machines
     Maintenance(operate::MaintenanceFlags),
     /// List or set the weights of roles
     Weight(operate::WeightFlags),
-    /// Reserve resources of an agent for a role
-    ///
-    /// For example: caprock reserve node7 --role db --resources 'cpus:2;disk:10240'
-    Reserve(operate::ReserveFlags),
-    /// Release resources that are reserved for a role
-    Unreserve(operate::UnreserveFlags),
+    /// Reserve resources of an agent for a role, or release them
+    #[command(subcommand)]
+    Reservation(operate::ReservationCommand),
     /// List, create, adopt and destroy persistent volumes
     Volume(operate::VolumeFlags),
-    /// Run a command inside the container of a running task
-    ///
-    /// For example: caprock exec -it web /bin/sh
-    Exec(ExecFlags),
     /// Benchmark a cluster on this machine
     Bench(BenchFlags),
-    /// List the roles with their weights
-    Roles(QueryFlags),
-    /// List the clients of the leader by their load, and the owners by their share of the state
-    Clients(QueryFlags),
-    /// List outstanding offers
-    Offers(QueryFlags),
+    /// List the roles, and explain their shares of the cluster
+    #[command(subcommand)]
+    Role(cluster::RoleCommand),
+    /// List the clients of the leader by their load
+    #[command(subcommand)]
+    Client(cluster::ClientCommand),
+    /// List the resource offers that frameworks hold
+    #[command(subcommand)]
+    Offer(cluster::OfferCommand),
     /// List, set or remove role quotas
     Quota(QuotaFlags),
-    /// Explain the allocator's decisions for a framework, role, agent or task
-    Explain(ExplainFlags),
-    /// Simulate how a change to the cluster would affect offers
-    Simulate(SimulateFlags),
     /// Print the version
-    Version,
+    Version(FormatFlag),
     /// Print a completion script for a shell
     ///
     /// For example: caprock completions bash > /etc/bash_completion.d/caprock
@@ -224,6 +203,8 @@ pub enum Command {
         /// Output directory
         #[arg(value_name = "DIR")]
         dir: PathBuf,
+        #[command(flatten)]
+        format: FormatFlag,
     },
 }
 
@@ -241,7 +222,7 @@ impl Command {
                 | Self::Dev(_)
                 | Self::Bench(_)
                 | Self::Login(_)
-                | Self::Version
+                | Self::Version(_)
                 | Self::Completions { .. }
                 | Self::Man { .. }
         )
@@ -272,7 +253,8 @@ pub struct DevFlags {
 #[derive(Debug, Clone, Args)]
 pub struct Target {
     /// Addresses of the cluster's masters or gateways
-    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5050")]
+    #[arg(long, value_name = "HOST:PORT,...", default_value = values::LOCAL_MASTER)]
+    #[arg(value_parser = values::masters)]
     pub masters: Masters,
     /// How long to wait for a leader
     #[arg(long, default_value = "5secs", value_parser = duration, value_name = "DURATION")]
@@ -287,6 +269,17 @@ pub struct QueryFlags {
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,
 }
+
+#[derive(Debug, Args)]
+pub struct FormatFlag {
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
+}
+
+/// The ID of `-o` for a command that prints a task's data. `CAPROCK_OUTPUT` does not apply to it,
+/// because scripts that set the variable still expect the data unchanged.
+pub const DATA_FORMAT: &str = "data_format";
 
 #[derive(Debug, Args)]
 pub struct AuditFlags {
@@ -327,91 +320,20 @@ pub struct TasksFlags {
     pub framework: Option<String>,
 }
 
-#[derive(Debug, Args)]
-pub struct ExecFlags {
-    #[command(flatten)]
-    pub target: Target,
-    /// Pass standard input to the command
-    #[arg(short, long)]
-    pub interactive: bool,
-    /// Allocate a terminal for the command
-    #[arg(short, long)]
-    pub tty: bool,
-    /// ID or name of the framework, if several have a task with this name
-    #[arg(long, value_name = "FRAMEWORK")]
-    pub framework: Option<String>,
-    /// ID, name or unique ID prefix of the task; NAME@TEAM is a task of another team
-    #[arg(value_name = "TASK")]
-    pub task: String,
-    /// Command to run, and its arguments
-    #[arg(
-        value_name = "COMMAND",
-        trailing_var_arg = true,
-        allow_hyphen_values = true
-    )]
-    #[arg(default_value = "/bin/sh")]
-    pub command: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct RunFlags {
-    #[command(flatten)]
-    pub target: Target,
-    /// Framework name, also used as the prefix of task IDs
-    #[arg(long)]
-    pub name: String,
-    /// Shell command to run
-    #[arg(long)]
-    pub command: String,
-    /// Container image to run the command in, such as debian:13
-    #[arg(long)]
-    pub image: Option<String>,
-    /// Number of instances
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub instances: u32,
-    /// CPUs per instance
-    #[arg(long, default_value_t = 0.1)]
-    pub cpus: f64,
-    /// Memory per instance, in MB
-    #[arg(long, default_value_t = 32.0)]
-    pub mem: f64,
-    /// Disk space per instance, in MB
-    #[arg(long, default_value_t = 0.0)]
-    pub disk: f64,
-    /// Role to receive offers for; defaults to the team's first role, or else *
-    #[arg(long)]
-    pub role: Option<String>,
-    /// User to run the command as; defaults to the team's first user, or else the current user
-    #[arg(long)]
-    pub user: Option<String>,
-    /// Environment variable for the command; may be repeated
-    #[arg(long = "env", value_name = "NAME=VALUE")]
-    pub environment: Vec<String>,
-    /// File or archive to fetch into the sandbox before the command starts; may be repeated
-    #[arg(long = "uri", value_name = "URI")]
-    pub uris: Vec<String>,
-    /// Kill any running instances and fail after this time
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
-    pub deadline: Option<Duration>,
-    /// Suppress progress and output; report the result only through the exit status
-    #[arg(short, long)]
-    pub quiet: bool,
-}
-
 /// Mesos-compatible flags that set the IP or the port of --listen and --advertise separately.
 #[derive(Debug, Default, Args)]
 pub struct AddressFlags {
     /// Override the IP address of --listen
-    #[arg(long, help_heading = "Address")]
+    #[arg(long, help_heading = "Mesos compatibility")]
     pub ip: Option<IpAddr>,
     /// Override the port of --listen
-    #[arg(long, help_heading = "Address")]
+    #[arg(long, help_heading = "Mesos compatibility")]
     pub port: Option<u16>,
     /// Override the IP address of --advertise
-    #[arg(long, help_heading = "Address")]
+    #[arg(long, help_heading = "Mesos compatibility")]
     pub advertise_ip: Option<IpAddr>,
     /// Override the port of --advertise
-    #[arg(long, help_heading = "Address")]
+    #[arg(long, help_heading = "Mesos compatibility")]
     pub advertise_port: Option<u16>,
 }
 
@@ -432,12 +354,4 @@ impl AddressFlags {
         let port = self.advertise_port.unwrap_or(listen.port());
         Some(SocketAddr::new(ip, port).to_string())
     }
-}
-
-/// Parses a duration such as `200ms`, `10secs` or `5mins`, or a short form such as `10s` or `5m`.
-pub fn duration(text: &str) -> anyhow::Result<Duration> {
-    let parsed = caprock_model::parse_duration(text)?;
-    let ms =
-        u64::try_from(parsed.0).map_err(|_| anyhow::anyhow!("a duration cannot be negative"))?;
-    Ok(Duration::from_millis(ms))
 }

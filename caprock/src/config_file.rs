@@ -5,9 +5,9 @@ use std::ffi::OsString;
 
 use anyhow::Context;
 use caprock_process::source;
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 
-use crate::cli::Cli;
+use crate::cli::{self, Cli, aliases};
 
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster.
@@ -27,8 +27,8 @@ pub enum Failure {
 /// The file's keys become the defaults of the flags with the same names, so clap applies the
 /// precedence and validates the values.
 pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli, Failure> {
-    let command = with_mesos_spelling(with_environment(Cli::command()));
-    let arguments = without_empty_flags(&command, arguments);
+    let command = with_mesos_spelling(with_environment(cli::command()));
+    let arguments = without_empty_flags(&command, aliases::expand(arguments).into_iter());
     let matches = command
         .clone()
         .try_get_matches_from(&arguments)
@@ -44,7 +44,7 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .ok()
         .flatten();
     let Some(path) = path else {
-        return Cli::from_arg_matches(&matches).map_err(Failure::Usage);
+        return with_shown_flags(&command, &matches);
     };
     let text = source::read_file(path)
         .context("cannot read the configuration file")
@@ -53,9 +53,26 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .with_context(|| format!("the configuration file {}", path.display()))
         .map_err(Failure::File)?;
     let matches = command
+        .clone()
         .try_get_matches_from(&arguments)
         .map_err(Failure::Usage)?;
-    Cli::from_arg_matches(&matches).map_err(Failure::Usage)
+    with_shown_flags(&command, &matches)
+}
+
+/// Builds the command, and gives a master or an agent the content of its `/flags`.
+fn with_shown_flags(command: &clap::Command, matches: &clap::ArgMatches) -> Result<Cli, Failure> {
+    let mut cli = Cli::from_arg_matches(matches).map_err(Failure::Usage)?;
+    let shown = match &mut cli.command {
+        cli::Command::Master(flags) => &mut flags.settings.shown_flags,
+        cli::Command::Agent(flags) => &mut flags.settings.shown_flags,
+        _ => return Ok(cli),
+    };
+    if let Some((name, matches)) = matches.subcommand()
+        && let Some(command) = command.find_subcommand(name)
+    {
+        *shown = crate::shown_flags::of(command, matches);
+    }
+    Ok(cli)
 }
 
 /// Binds every flag of every command to an environment variable: `--data-dir` is
@@ -68,8 +85,10 @@ fn with_environment(command: clap::Command) -> clap::Command {
     }
     let is_dev = command.get_name() == "dev";
     let is_benchmark = command.get_name() == "failover";
+    let verb = command.get_name().to_owned();
     command
         .mut_args(|argument| match argument.get_long() {
+            _ if argument.get_id() == cli::DATA_FORMAT => argument,
             // Kubernetes sets CAPROCK_PORT in every pod in the namespace of a service named
             // caprock.
             None | Some("port") => argument,
@@ -80,7 +99,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("masters" | "tls") if is_dev => argument,
             Some("masters") if is_benchmark => argument,
             Some(name) => {
-                let variable = variable(name);
+                let variable = variable(released_name(&verb, name).unwrap_or(name));
                 // An empty variable, such as `CAPROCK_HOSTNAME=` in a unit file, means unset.
                 let is_empty = std::env::var_os(&variable).is_some_and(|value| value.is_empty());
                 match is_empty && !NEVER_EMPTY.contains(&name) {
@@ -133,7 +152,10 @@ fn without_empty_flags(
 fn may_be_empty(command: &clap::Command, flag: &str) -> bool {
     let flag = flag.replace('_', "-");
     let mut arguments = command.get_arguments();
-    let found = arguments.find(|argument| argument.get_long() == Some(flag.as_str()));
+    let found = arguments.find(|argument| {
+        let aliases = argument.get_all_aliases().unwrap_or_default();
+        argument.get_long() == Some(flag.as_str()) || aliases.contains(&flag.as_str())
+    });
     found.is_some_and(|argument| argument.get_action().takes_values())
         && !NEVER_EMPTY.contains(&flag.as_str())
 }
@@ -149,6 +171,13 @@ fn with_mesos_spelling(command: clap::Command) -> clap::Command {
             _ => argument,
         })
         .mut_subcommands(with_mesos_spelling)
+}
+
+/// Returns the other name of a renamed flag, if the variable with that name is set.
+fn released_name(verb: &str, flag: &str) -> Option<&'static str> {
+    let mut renamed = aliases::RENAMED_FLAGS.into_iter();
+    let (.., released) = renamed.find(|(of, new, _)| *of == verb && *new == flag)?;
+    std::env::var_os(variable(released)).map(|_| released)
 }
 
 fn variable(flag: &str) -> String {
@@ -225,7 +254,7 @@ mod tests {
 
     #[test]
     fn every_flag_has_a_variable() {
-        let command = with_environment(Cli::command());
+        let command = with_environment(cli::command());
         let master = command.find_subcommand("master").unwrap();
         let dir = master
             .get_arguments()
@@ -305,15 +334,18 @@ mod tests {
 
     #[test]
     fn empty_positional_argument_is_kept() {
-        let command = with_mesos_spelling(Cli::command());
+        let command = with_mesos_spelling(cli::command());
         let line = |words: &[&str]| {
             let words = words.iter().map(OsString::from);
             without_empty_flags(&command, words)
         };
-        assert_eq!(line(&["caprock", "run", "--", "", "--name="]).len(), 5);
         assert_eq!(
-            line(&["caprock", "run", "--name", "", "x"]),
-            ["caprock", "run", "x"]
+            line(&["caprock", "task", "run", "--", "", "--name="]).len(),
+            6
+        );
+        assert_eq!(
+            line(&["caprock", "task", "run", "--name", "", "--uri=", "x"]),
+            ["caprock", "task", "run", "x"]
         );
         let inner = [
             "caprock",

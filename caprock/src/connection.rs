@@ -18,6 +18,8 @@ use crate::cli::Cli;
 use crate::config_file::Failure;
 use crate::contexts::{self, Context, Contexts, Login};
 
+/// The heading of these flags in the help.
+pub const HEADING: &str = "Cluster and login";
 const CONTEXT: &str = "context";
 const MASTERS: &str = "masters";
 const TEAM: &str = "selected_team";
@@ -26,38 +28,18 @@ const WATCH: &str = "watch_output";
 /// arguments of a process.
 const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
 /// The commands that only display something and so can be repeated with `--watch`.
-const WATCHABLE: [&str; 13] = [
-    "agents",
-    "clients",
-    "explain",
-    "files",
-    "frameworks",
-    "history",
-    "list",
-    "offers",
-    "quota",
-    "roles",
-    "status",
-    "tasks",
-    "top",
-];
+const WATCHABLE: [&str; 6] = ["explain", "files", "history", "list", "status", "top"];
 
 /// The commands that act in a team, with all their subcommands.
-const IN_A_TEAM: [&str; 15] = [
+const IN_A_TEAM: [&str; 9] = [
     "events",
-    "exec",
     "explain",
     "framework",
-    "frameworks",
     "job",
-    "reserve",
-    "run",
+    "reservation",
     "secret",
     "service",
     "task",
-    "tasks",
-    "top",
-    "unreserve",
     "volume",
 ];
 
@@ -115,11 +97,11 @@ pub fn add_flags(command: Command) -> Command {
     if command.get_name() == "bench" {
         return command;
     }
-    let is_in_a_team = IN_A_TEAM.contains(&command.get_name());
-    with_flags(command, is_in_a_team)
+    with_flags(command, false)
 }
 
 fn with_flags(command: Command, is_in_a_team: bool) -> Command {
+    let is_in_a_team = is_in_a_team || IN_A_TEAM.contains(&command.get_name());
     // `team list` marks the team that the other commands would act in.
     let is_team = command.get_name() == "team";
     let command = command.mut_subcommands(|inner| {
@@ -131,7 +113,7 @@ fn with_flags(command: Command, is_in_a_team: bool) -> Command {
     }
     let flag = |id: &'static str, value: &'static str, help: &'static str| {
         let flag = Arg::new(id).long(id.replace('_', "-")).value_name(value);
-        flag.help(help).help_heading("Cluster and login")
+        flag.help(help).help_heading(HEADING)
     };
     let path = |id, value, help| flag(id, value, help).value_parser(value_parser!(PathBuf));
     let mut flags = vec![

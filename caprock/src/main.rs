@@ -14,11 +14,13 @@ mod config_file;
 mod connection;
 mod contexts;
 mod hints;
+mod json_lines;
 mod logging;
 mod operator;
 mod output;
 #[cfg(test)]
 mod reference;
+mod shown_flags;
 mod stop;
 mod teams;
 mod user;
@@ -30,7 +32,9 @@ use std::time::Duration;
 
 use caprock_master::watchdog;
 
-use crate::cli::{Cli, Command};
+use crate::cli::cluster::{ClientCommand, ClusterCommand, OfferCommand, RoleCommand};
+use crate::cli::operate::{FrameworkCommand, ReservationCommand};
+use crate::cli::{Cli, Command, Kind};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -50,6 +54,9 @@ fn main() -> ExitCode {
     }
     if first == watchdog::ARGUMENT {
         return watchdog::run().map_or_else(|error| failure(&error), |()| ExitCode::SUCCESS);
+    }
+    if first == cmd::completions::NAMES {
+        return cmd::completions::names(&arguments.next().unwrap_or_default().to_string_lossy());
     }
     let cli = match config_file::parse_with_file(std::env::args_os()) {
         Ok(matches) => matches,
@@ -73,16 +80,19 @@ fn main() -> ExitCode {
         return watch();
     }
     // These two report a cluster that does not answer in their output.
-    let is_report = matches!(cli.command, Command::Status(_) | Command::Quorum(_));
+    let is_report = matches!(
+        cli.command,
+        Command::Cluster(ClusterCommand::Status(_)) | Command::Quorum(_)
+    );
     match run(cli) {
         Ok(status) if is_report && status != ExitCode::SUCCESS => {
-            if let Some(advice) = wrong_port::after_failure() {
+            if let Some(advice) = wrong_port::after_failure(None) {
                 eprintln!("caprock: {advice}");
             }
             status
         }
         Ok(status) => status,
-        Err(error) => match wrong_port::after_failure() {
+        Err(error) => match wrong_port::after_failure(Some(&error)) {
             Some(advice) => failure(&error.context(advice)),
             None => failure(&connection::explain(error)),
         },
@@ -123,7 +133,6 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Agent(flags) => cmd::agent::run(&flags),
         Command::Gateway(flags) => cmd::gateway::run(&flags),
         Command::Dev(flags) => cmd::dev::run(&flags),
-        Command::Run(flags) => cmd::run::run(flags),
         Command::Job(flags) => cmd::job::run(&flags),
         Command::Service(flags) => cmd::service::run(&flags),
         Command::Secret(flags) => cmd::secret::run(&flags),
@@ -132,37 +141,40 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Login(flags) => cmd::login::run(&flags),
         Command::Context(flags) => cmd::context::run(&flags),
         Command::Token(flags) => cmd::token::run(&flags),
-        Command::Audit(flags) => cmd::audit::run(&flags),
-        Command::Events(flags) => cmd::events::run(&flags),
-        Command::Debug(flags) => cmd::debug::run(&flags),
         Command::Doctor(flags) => cmd::doctor::run(&flags),
         Command::Cert(flags) => cmd::cert::run(&flags),
         Command::Snapshot(flags) => cmd::snapshot::run(&flags),
         Command::Migrate(flags) => cmd::migrate::run(&flags),
-        Command::Agents(flags) => cmd::agents::run(&flags),
-        Command::Frameworks(flags) => cmd::frameworks::run(&flags),
-        Command::Tasks(flags) => cmd::tasks::run(&flags),
-        Command::Status(flags) => cmd::status::run(&flags),
         Command::Ui(flags) => cmd::ui::run(&flags),
-        Command::Top(flags) => cmd::top::run(&flags),
         Command::Task(flags) => cmd::task::run(&flags),
-        Command::Framework(flags) => cmd::teardown::run(&flags),
         Command::Maintenance(flags) => cmd::maintenance::run(&flags),
         Command::Weight(flags) => cmd::weight::run(&flags),
-        Command::Reserve(flags) => cmd::reservation::reserve(&flags),
-        Command::Unreserve(flags) => cmd::reservation::unreserve(&flags),
         Command::Volume(flags) => cmd::volume::run(&flags),
-        Command::Exec(flags) => cmd::exec::run(&flags),
         Command::Bench(flags) => cmd::bench::run(&flags),
-        Command::Roles(flags) => cmd::roles::run(&flags),
-        Command::Clients(flags) => cmd::clients::run(&flags),
-        Command::Offers(flags) => cmd::offers::run(&flags),
         Command::Quota(flags) => cmd::quota::run(&flags),
-        Command::Explain(flags) => cmd::explain::run(&flags),
-        Command::Simulate(flags) => cmd::simulate::run(&flags),
-        Command::Version => cmd::version::run(),
+        Command::Cluster(command) => match command {
+            ClusterCommand::Status(flags) => cmd::status::run(&flags),
+            ClusterCommand::Events(flags) => cmd::events::run(&flags),
+            ClusterCommand::Audit(flags) => cmd::audit::run(&flags),
+            ClusterCommand::Simulate(flags) => cmd::simulate::run(&flags),
+            ClusterCommand::Debug(flags) => cmd::debug::run(&flags),
+        },
+        Command::Framework(flags) => match flags.command {
+            FrameworkCommand::List(flags) => cmd::frameworks::run(&flags),
+            FrameworkCommand::Explain(flags) => cmd::explain::run(Kind::Framework, &flags),
+            FrameworkCommand::Teardown(flags) => cmd::teardown::run(&flags),
+        },
+        Command::Reservation(command) => match command {
+            ReservationCommand::Create(flags) => cmd::reservation::reserve(&flags),
+            ReservationCommand::Delete(flags) => cmd::reservation::unreserve(&flags),
+        },
+        Command::Role(RoleCommand::List(flags)) => cmd::roles::run(&flags),
+        Command::Role(RoleCommand::Explain(flags)) => cmd::explain::run(Kind::Role, &flags),
+        Command::Client(ClientCommand::List(flags)) => cmd::clients::run(&flags),
+        Command::Offer(OfferCommand::List(flags)) => cmd::offers::run(&flags),
+        Command::Version(format) => cmd::version::run(format.output),
         Command::Completions { shell } => cmd::completions::run(shell),
-        Command::Man { dir } => cmd::man::run(&dir),
+        Command::Man { dir, format } => cmd::man::run(&dir, format.output),
     }
 }
 

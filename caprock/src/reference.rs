@@ -3,9 +3,9 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use crate::cli::Cli;
+use crate::cli::{self, aliases};
 
 const HEAD: &str = "\
 # Commands and flags
@@ -18,9 +18,17 @@ file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_
 
 fn reference() -> String {
     let mut text = HEAD.to_owned();
-    let mut caprock = Cli::command();
+    let mut caprock = cli::command();
     caprock.build();
     describe(&caprock, &mut text).expect("text can be written");
+    text.push_str("\n## Other spellings\n\n| Spelling | Command |\n|---|---|\n");
+    for (alias, [noun, verb]) in aliases::ALIASES {
+        text += &format!("| `{alias}` | `{noun} {verb}` |\n");
+    }
+    text.push_str("| `explain NOUN` | `NOUN explain` |\n| `quota` | `quota list` |\n");
+    for (verb, flag, alias) in aliases::RENAMED_FLAGS {
+        text += &format!("| `{verb} --{alias}` | `{verb} --{flag}` |\n");
+    }
     text
 }
 

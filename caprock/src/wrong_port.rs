@@ -1,12 +1,15 @@
-//! Finds out whether `--masters` names an agent.
+//! Finds out whether `--masters` names an agent, or whether its default names nothing.
 
 use std::time::Duration;
 
+use caprock_client::ClientError;
 use caprock_client::http::Http;
 use http::StatusCode;
 use tokio::task::JoinSet;
 
-use crate::cli::Command;
+use crate::cli::operate::{FrameworkCommand, TaskCommand};
+use crate::cli::values::LOCAL_MASTER;
+use crate::cli::{AgentVerb, Command};
 use crate::connection::Connection;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -14,23 +17,39 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const AGENT_PATH: &str = "/api/v1/executor";
 /// Only masters and gateways serve this path.
 const MASTER_PATH: &str = "/redirect";
+const NO_CLUSTER: &str = "no cluster runs on this machine; start one with `caprock dev`, or name \
+                          yours with --masters, CAPROCK_MASTERS or `caprock context set`";
 
 /// Returns advice for a command that an agent would answer with a plausible but wrong list. The
 /// two operator APIs share their path and several call numbers.
 pub fn before(command: &Command) -> Option<String> {
-    use Command::{Agents, Frameworks, Offers, Tasks, Top, Volume};
-    let would_succeed = matches!(
-        command,
-        Agents(_) | Frameworks(_) | Offers(_) | Tasks(_) | Top(_) | Volume(_)
-    );
+    let would_succeed = match command {
+        Command::Agent(flags) => matches!(flags.command, Some(AgentVerb::List(_))),
+        Command::Framework(flags) => matches!(flags.command, FrameworkCommand::List(_)),
+        Command::Task(flags) => matches!(flags.command, TaskCommand::List(_) | TaskCommand::Top(_)),
+        Command::Offer(_) | Command::Volume(_) => true,
+        _ => false,
+    };
     // The command asks the other addresses only if the first one fails.
     let first = Connection::current().masters.get(..1);
     advice(first.filter(|_| would_succeed)?)
 }
 
-/// Returns advice if one of the masters of a failed command is an agent.
-pub fn after_failure() -> Option<String> {
-    advice(&Connection::current().masters)
+/// Returns advice if one of the masters of a failed command is an agent, or if it got no answer
+/// from the default master. A command that reports the failure itself has no error.
+pub fn after_failure(error: Option<&anyhow::Error>) -> Option<String> {
+    let masters = &Connection::current().masters;
+    if !masters.is_empty() {
+        return advice(masters);
+    }
+    let is_about_it = error.is_none_or(|it| it.chain().any(is_unreachable));
+    let address = LOCAL_MASTER.parse().ok().filter(|_| is_about_it)?;
+    let error = std::net::TcpStream::connect_timeout(&address, TIMEOUT).err()?;
+    (error.kind() == std::io::ErrorKind::ConnectionRefused).then(|| NO_CLUSTER.to_owned())
+}
+
+fn is_unreachable(cause: &(dyn std::error::Error + 'static)) -> bool {
+    matches!(cause.downcast_ref(), Some(ClientError::Unreachable { .. }))
 }
 
 fn advice(addresses: &[String]) -> Option<String> {

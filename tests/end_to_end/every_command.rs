@@ -28,6 +28,7 @@ const WITHOUT_CASE: [&str; 5] = ["master", "gateway", "dev", "bench", "migrate"]
 #[rustfmt::skip]
 const CASES: &[Case] = &[
     Prints("caprock version", "caprock"),
+    Prints("caprock version -o json", "\"mesos_api\""),
     Prints("caprock completions bash", "transfer-leader"),
     Prints("caprock man pages && ls pages", "caprock.1"),
     Prints("caprock context set ann --masters $MASTERS $ANN", "saved"),
@@ -40,23 +41,26 @@ const CASES: &[Case] = &[
     Prints("caprock token revoke $(cat unused.token)", ""),
     Prints("caprock cert list", "bob"),
     Prints("caprock cert revoke operator/bob", ""),
-    Until("! caprock agents --identity bob", "not logged in"),
-    Until("caprock status", "3 of 3 voters up"),
+    Until("! caprock agent list --identity bob", "not logged in"),
+    Until("caprock cluster status", "3 of 3 voters up"),
     Prints("caprock quorum status", "leader"),
     Prints("caprock quorum status $ANN", "leader"),
     Prints("caprock token list $ANN", ""),
-    Prints("caprock agents", "node-b"),
+    Prints("caprock agent list", "node-b"),
     Prints("caprock run --name hi --user $ME --command 'echo hello'", "hello"),
+    Prints("caprock task run --user $ME --mem 0.1GB --command 'echo hi' -o json 2> /dev/null \
+            | head -n 3", "{\n  \"name\": \"run\",\n  \"result\": \"finished\""),
     Prints("caprock run $ANN --name hi --user $ME --command 'echo hello'", "hello"),
 
     Prints("caprock job submit --name once --user $ME --command 'echo done'", ""),
     Prints("caprock job wait once", ""),
     Prints("caprock job logs once $ANN", "done"),
     Prints("caprock task logs once", "done"),
+    Prints("caprock task logs once -o json", "\"line\":\"done\""),
     // With the default `min_healthy_time`, every rollout would take ten seconds.
     Prints("echo \"{name: web, user: $ME, cpus: 0.1, service: {min_healthy_time: 0s}, \
             command: 'echo up; echo oops >&2; exec sleep 1000'}\" | caprock job submit -", ""),
-    Until("caprock tasks | grep node-", "TASK_RUNNING"),
+    Until("caprock task list | grep node-", "TASK_RUNNING"),
     Prints("caprock job list", "web"),
     Prints("caprock job status web", "running"),
     Until("caprock service list", "1/1"),
@@ -70,12 +74,15 @@ const CASES: &[Case] = &[
     Prints("caprock task status web", "node-"),
     Prints("caprock task files web", "stdout"),
     Prints("caprock task cp web stdout . && cat stdout", "up"),
-    Prints("echo piped | caprock exec -i web cat", "piped"),
+    Prints("echo piped | caprock task exec -i web cat", "piped"),
     Prints("caprock ui --no-open --ttl 1s", "/#/?code="),
-    Prints("caprock top -o json", "\"cpus_allocated\": 0.1,"),
-    Prints("caprock frameworks", "connected"),
-    Prints("caprock tasks --watch | head -n 3 | grep -c FRAMEWORK", "2"),
-    Prints("caprock explain agent node-a", "node-a"),
+    Prints("caprock task top -o json", "\"cpus_allocated\": 0.1,"),
+    Prints("caprock framework list", "connected"),
+    Prints("caprock task list --watch | head -n 3 | grep -c FRAMEWORK", "2"),
+    Prints("caprock agent explain node-a", "node-a"),
+    Prints("caprock task explain web", "web"),
+    Prints("caprock framework explain jobs", "jobs"),
+    Prints("caprock role explain jobs", "jobs"),
     Fails("caprock task kill web", "--yes"),
     Prints("caprock task kill web --yes", "killed"),
     Until("caprock job logs web --previous", "oops"),
@@ -103,7 +110,7 @@ const CASES: &[Case] = &[
     // copies of the test's pipes open.
     Prints("exec > /dev/null 2>&1; caprock run --name doomed --user $ME --command 'sleep 99' &",
            ""),
-    Until("caprock tasks | grep doomed", "TASK_RUNNING"),
+    Until("caprock task list | grep doomed", "TASK_RUNNING"),
     Prints("caprock framework teardown doomed --yes", "removed"),
 
     Prints("caprock team create shop --users $ME", "everyone may do everything"),
@@ -117,15 +124,18 @@ const CASES: &[Case] = &[
     Prints("caprock run --team shop --name hi --command 'echo hello'", "hello"),
     Prints("caprock team remove shop ann && caprock team delete shop", "deleted"),
 
-    Prints("caprock offers -o json", "["),
+    Prints("caprock offer list -o json", "["),
     Prints("caprock weight set db 2.5", "2.5"),
     Prints("caprock weight list", "2.5"),
-    Prints("caprock roles", "db"),
-    Prints("caprock clients", "admin"),
-    Prints("caprock quota set db --limits cpus:3 && caprock quota", "db"),
-    Prints("caprock simulate --set weight.db=3", ""),
+    Prints("caprock role list", "db"),
+    Prints("test \"$(caprock roles; caprock quota)\" \
+            = \"$(caprock role list; caprock quota list)\"", ""),
+    Prints("caprock client list", "admin"),
+    Prints("caprock quota set db --limits cpus:3 && caprock quota list", "db"),
+    Prints("caprock cluster simulate --set weight.db=3", ""),
     Prints("caprock quota remove db", ""),
-    Prints("caprock reserve node-a --role db --resources 'cpus:1;disk:100' $ANN", "reserved"),
+    Prints("caprock reservation create node-a --role db --resources 'cpus:1;disk:100' $ANN",
+           "reserved"),
     Until("caprock volume create node-a pg --role db --size 60", "created"),
     Until("caprock volume list", "pg"),
     Fails("caprock volume adopt node-a pg --role db --size 60", "no unclaimed volume"),
@@ -134,10 +144,11 @@ const CASES: &[Case] = &[
     Prints("mkdir -p node-a/volumes/roles/db/old", ""),
     Until("caprock volume adopt node-a old --role db --size 60", "adopted"),
     Until("caprock volume destroy node-a old --yes", "destroyed"),
-    Until("caprock unreserve node-a --role db --resources 'cpus:1;disk:100' --yes", "unreserved"),
+    Until("caprock reservation delete node-a --role db --resources 'cpus:1;disk:100' --yes",
+          "unreserved"),
     Until("caprock agent status node-a -o json", "\"reserved\": {}"),
 
-    Prints("caprock agent deactivate node-b && caprock agents", "deactivated"),
+    Prints("caprock agent deactivate node-b && caprock agent list", "deactivated"),
     Prints("echo \"{name: db, user: $ME, command: sleep 997, service: {min_healthy_time: 0s}}\" \
             | caprock job submit -", ""),
     Prints("caprock job wait db && caprock agent status node-a", "TASK_RUNNING"),
@@ -152,10 +163,10 @@ const CASES: &[Case] = &[
     Prints("caprock maintenance start node-b --yes", "down"),
     Prints("caprock maintenance finish node-b", "no machines"),
     Prints("caprock status; echo exit $?", "exit 1"),
-    Prints("caprock audit --who ann", "db"),
-    Prints("caprock events --since 1h --kind drain --agent node-a", "node-a is drained"),
-    Prints("caprock events --job web --kind deployment $ANN", "has deployed version 2"),
-    Prints("caprock debug bundle.tgz && tar tzf bundle.tgz", "member-3/log.txt"),
+    Prints("caprock cluster audit --who ann", "db"),
+    Prints("caprock cluster events --since 1h --kind drain --agent node-a", "node-a is drained"),
+    Prints("caprock cluster events --job web --kind deployment $ANN", "has deployed version 2"),
+    Prints("caprock cluster debug bundle.tgz && tar tzf bundle.tgz", "member-3/log.txt"),
     Prints("caprock doctor master --data-dir . | grep -c 'clock of.* ok '", "3"),
 
     Prints("caprock migrate status", "none"),
@@ -216,9 +227,14 @@ async fn every_command_has_a_case() -> Result<()> {
     while let Some(command) = commands.pop() {
         let words: Vec<&str> = command.iter().map(String::as_str).collect();
         let help = output(&[&words[..], &["-h"]].concat()).await?;
-        let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-        let names: Vec<&str> = lines
-            .take_while(|line| !line.is_empty())
+        // The top level has several groups of commands, and the others have one.
+        let is_list = |part: &&str| match command.is_empty() {
+            true => !part.starts_with("Options:") && !part.starts_with("Try it"),
+            false => part.starts_with("Commands:"),
+        };
+        let lists = help.split("\n\n").filter(is_list);
+        let names: Vec<&str> = lists
+            .flat_map(str::lines)
             .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
             .filter(|name| !name.is_empty() && *name != "help")
             .collect();

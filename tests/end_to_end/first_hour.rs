@@ -38,7 +38,7 @@ async fn names_that_match_nothing_are_resolved_or_reported() -> Result<()> {
     let cases: [(&str, bool, &[&str]); 12] = [
         ("quota set jobs --limits cpu:1;memory:1024", false, &["'cpus'?", "'mem'?"]),
         ("quota", true, &["no quota"]),
-        ("quota set jobs --limits mem:1Gi", false, &["in MB"]),
+        ("quota set db --limits mem:1Gi -o json", true, &["\"mem\": 1024"]),
         ("quota set jobs --limits licences:1", true, &["no agent has the resource 'licences'"]),
         ("reserve localhost --role db --resources memory:64", false, &["did you mean 'mem'?"]),
         ("simulate --set quota.jobs.cpu=1", true, &["did you mean 'cpus'?"]),
@@ -64,6 +64,80 @@ async fn names_that_match_nothing_are_resolved_or_reported() -> Result<()> {
         let line = format!("{line} --timeout=0secs");
         says(&agent, &line, false, &["is an agent, not a master"]).await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn change_reports_every_target_and_acts_on_no_guess() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let masters = cluster.addresses();
+    let options = json!({"min_healthy_time": "0s"});
+    let service = |name| json!({"name": name, "command": "exec sleep 600", "service": options});
+    let file = job_file(&cluster, &json!([service("web-payments"), service("db")]))?;
+    says(&masters, &format!("job submit --wait {file}"), true, &[]).await?;
+    let similar = "If you mean web-payments.1.0.1";
+    #[rustfmt::skip]
+    let cases: [(&str, bool, &[&str]); 6] = [
+        ("task kill web --yes", false, &[similar]),
+        ("framework teardown caprock --yes", false, &["If you mean caprock-jobs"]),
+        ("task status web", true, &["web-payments.1.0.1", "TASK_RUNNING"]),
+        ("maintenance cancel a b", false, &["no machine was changed", "'a'", "'b'"]),
+        ("task kill nobody db web web-payments.1 --yes", false, &[
+            "no task 'nobody'", "db.2.0.1: killed", similar, "web-payments.1.0.1: killed",
+        ]),
+        ("task kill db.2.0.1 nobody --yes -o json", false, &["already terminal", "\"failed\""]),
+    ];
+    for (line, succeeds, texts) in cases {
+        says(&masters, line, succeeds, texts).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn bash_completes_names_and_is_silent_without_a_cluster() -> Result<()> {
+    const SCRIPT: &str = r#"
+        caprock() { "$BINARY" "$@"; }
+        eval "$(caprock completions bash)"
+        COMP_POINT=${#COMP_LINE}
+        _caprock_with_names caprock && echo "${COMPREPLY[*]}""#;
+    let mut cluster = Cluster::start(1, 1).await?;
+    let masters = cluster.addresses();
+    says(
+        &masters,
+        "job submit --name report --command true",
+        true,
+        &[],
+    )
+    .await?;
+    let complete = async |command: &str, prefix: &str| {
+        let mut bash = tokio::process::Command::new("bash");
+        bash.args(["-c", SCRIPT])
+            .env("BINARY", caprock_tests::process::binary());
+        bash.env(
+            "COMP_LINE",
+            format!("caprock {command} --masters {masters} {prefix}"),
+        );
+        let output = bash.output().await?;
+        ensure!(
+            output.status.success() && output.stderr.is_empty(),
+            "{output:?}"
+        );
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    for (command, prefix, name) in [
+        ("job logs", "re", "report"),
+        ("agent drain", "", "localhost"),
+    ] {
+        // A busy machine can exceed the short timeout.
+        eventually(command, async || {
+            let names = complete(command, prefix).await?;
+            ensure!(names.trim() == name, "{names}");
+            Ok(())
+        })
+        .await;
+    }
+    cluster.masters[0].kill();
+    assert_eq!(complete("job logs", "").await?.trim(), "");
     Ok(())
 }
 

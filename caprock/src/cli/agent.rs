@@ -4,21 +4,24 @@ use std::path::PathBuf;
 
 use caprock_agent::config::AgentConfig;
 use caprock_client::Masters;
-use clap::Args;
+use clap::{Args, Subcommand};
 
-use super::AddressFlags;
+use super::explain::without_framework;
+use super::operate::AgentCommand;
+use super::{AddressFlags, ExplainFlags, QueryFlags, values};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct AgentFlags {
     #[command(subcommand)]
-    pub command: Option<super::operate::AgentCommand>,
+    pub command: Option<AgentVerb>,
     /// Addresses of all masters in the quorum; the agent discovers the leader among them
     #[arg(
         long,
         alias = "master",
         value_name = "HOST:PORT,...",
-        default_value = "127.0.0.1:5050"
+        default_value = values::LOCAL_MASTER,
+ value_parser = values::masters
     )]
     pub masters: Masters,
     #[command(flatten)]
@@ -32,6 +35,17 @@ pub struct AgentFlags {
     pub log: crate::logging::LogFlags,
 }
 
+#[derive(Debug, Subcommand)]
+pub enum AgentVerb {
+    /// List the agents
+    List(QueryFlags),
+    #[command(flatten)]
+    Manage(AgentCommand),
+    /// Explain which framework would be offered an agent's resources, and why not the others
+    #[command(mut_args = without_framework)]
+    Explain(ExplainFlags),
+}
+
 impl AgentFlags {
     /// Returns the agent's settings, with the separate IP and port flags merged into addresses.
     pub fn to_config(&self) -> AgentConfig {
@@ -42,6 +56,7 @@ impl AgentFlags {
             advertise: self
                 .address
                 .advertise(given.advertise.as_ref(), given.listen),
+            resources: given.resources.as_deref().map(values::without_units),
             ..given.clone()
         }
     }

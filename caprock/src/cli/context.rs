@@ -11,6 +11,9 @@ use crate::output::Format;
 pub struct ContextFlags {
     #[command(subcommand)]
     pub command: ContextCommand,
+    /// Output format
+    #[arg(short, long, global = true, value_enum, default_value_t)]
+    pub output: Format,
 }
 
 #[derive(Debug, Subcommand)]
@@ -29,11 +32,7 @@ pub enum ContextCommand {
         none: bool,
     },
     /// List the contexts
-    List {
-        /// Output format
-        #[arg(short, long, value_enum, default_value_t)]
-        output: Format,
-    },
+    List,
     /// Delete a context, and the certificate that `caprock login` stored for it
     Remove {
         /// Name of the context
@@ -51,7 +50,7 @@ pub struct SetContextFlags {
     #[arg(value_parser = name)]
     pub name: String,
     /// Masters or gateways of the cluster
-    #[arg(long, value_name = "HOST:PORT,...")]
+    #[arg(long, value_name = "HOST:PORT,...", value_parser = super::values::masters)]
     pub masters: Option<Masters>,
     /// Team that commands act in
     #[arg(long, value_name = "NAME", value_parser = super::team_name)]

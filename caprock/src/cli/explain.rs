@@ -1,29 +1,23 @@
-//! Flags of `caprock explain`, `caprock simulate` and `caprock quota`.
+//! Flags of the `explain` verbs, `caprock cluster simulate` and `caprock quota`.
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Arg, Args, Subcommand};
 
 use super::QueryFlags;
 
 /// The kind of object to explain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A framework, given by ID or by unique name
     Framework,
     Role,
-    /// An agent, given by ID or hostname
     Agent,
     Task,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = EXPLAIN_HELP)]
 pub struct ExplainFlags {
-    /// Kind of object to explain
-    #[arg(value_enum)]
-    pub kind: Kind,
-    /// ID, name or unique ID prefix of the object
+    /// Name, ID or unique ID prefix
     pub name: String,
     /// Framework of the task; required if several frameworks have a task with this ID
     #[arg(long, value_name = "FRAMEWORK")]
@@ -32,12 +26,11 @@ pub struct ExplainFlags {
     pub query: QueryFlags,
 }
 
-const EXPLAIN_HELP: &str = "\
-The leader runs its allocator once on a copy of what it sees, and tells how it went:
-  caprock explain framework marathon      why it gets no offers, or what it would get
-  caprock explain role eng                shares, quota, and who of the role is next
-  caprock explain agent 10.0.0.7          who would be offered it, and why not the others
-  caprock explain task web.1              where it stands and what it waits for";
+/// Hides `--framework`, which every `explain` accepts but only that of a task uses.
+pub(super) fn without_framework(flag: Arg) -> Arg {
+    let is_framework = flag.get_id() == "framework";
+    flag.hide(is_framework)
+}
 
 #[derive(Debug, Args)]
 #[command(after_help = simulate_help())]
@@ -62,8 +55,8 @@ fn simulate_help() -> String {
     format!(
         "Runs one allocation cycle on the current state and one with the changes applied. The \
          cluster is not modified.\n  \
-         caprock simulate --set quota.eng.cpus=200\n  \
-         caprock simulate --state backup.snap --set weight.ops=2 \
+         caprock cluster simulate --set quota.eng.cpus=200\n  \
+         caprock cluster simulate --state backup.snap --set weight.ops=2 \
          --set 'agents=5*cpus:16;mem:65536'\n\n\
          Available settings:\n{}",
         caprock_explain::edit::HELP
@@ -73,22 +66,24 @@ fn simulate_help() -> String {
 #[derive(Debug, Args)]
 pub struct QuotaFlags {
     #[command(subcommand)]
-    pub command: Option<QuotaCommand>,
-    #[command(flatten)]
-    pub query: QueryFlags,
+    pub command: QuotaCommand,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
+    /// List the quotas
+    List(QueryFlags),
     /// Set the quota of a top-level role; omitted resources have no guarantee and no limit
     Set {
         /// Name of the role
         role: String,
-        /// Resources guaranteed to the role, such as cpus:10;mem:4096
+        /// Resources guaranteed to the role, such as cpus:10;mem:4GB
         #[arg(long, value_name = "RESOURCES", default_value = "")]
+        #[arg(value_parser = super::values::resources)]
         guarantees: String,
         /// Maximum resources that the role may use
         #[arg(long, value_name = "RESOURCES", default_value = "")]
+        #[arg(value_parser = super::values::resources)]
         limits: String,
         /// Apply the quota even if total guarantees exceed the cluster's capacity, the role
         /// already exceeds the limits, or a resource name looks misspelled

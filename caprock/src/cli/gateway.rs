@@ -14,13 +14,14 @@ use clap::Args;
 #[derive(Debug, Args)]
 pub struct GatewayFlags {
     /// Addresses of all masters in the quorum
-    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5050")]
+    #[arg(long, value_name = "HOST:PORT,...", default_value = super::values::LOCAL_MASTER)]
+    #[arg(value_parser = super::values::masters)]
     pub masters: Masters,
     /// Address on which to accept scheduler connections
     #[arg(long, default_value = "127.0.0.1:5060", value_name = "IP:PORT")]
     pub listen: SocketAddr,
     /// Override the IP address of --listen
-    #[arg(long)]
+    #[arg(long, help_heading = "Mesos compatibility")]
     pub ip: Option<IpAddr>,
     /// Address that libmesos schedulers connect to, if different from --listen (for example, behind
     /// NAT)

@@ -127,4 +127,7 @@ pub struct LoginFlags {
     /// Fingerprint of the cluster's CA, to verify the masters before the secret is sent
     #[arg(long, value_name = "SHA256", requires = "principal")]
     pub authority: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
 }

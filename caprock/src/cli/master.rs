@@ -19,7 +19,7 @@ pub struct MasterFlags {
     #[command(flatten)]
     pub log: crate::logging::LogFlags,
     /// Authentication method for HTTP schedulers; only basic is supported
-    #[arg(long, value_parser = ["basic"], help_heading = "Authentication")]
+    #[arg(long, value_parser = ["basic"], help_heading = "Mesos compatibility")]
     pub http_framework_authenticators: Option<String>,
 }
 

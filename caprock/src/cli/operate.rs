@@ -5,7 +5,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{QueryFlags, Target, duration};
+use super::explain::without_framework;
+use super::{
+    DATA_FORMAT, ExecFlags, ExplainFlags, FrameworksFlags, QueryFlags, RunFlags, Target,
+    TasksFlags, duration, values,
+};
+use crate::output::Format;
 
 #[derive(Debug, Args)]
 pub struct Confirmation {
@@ -78,6 +83,14 @@ pub struct OneTask {
 
 #[derive(Debug, Subcommand)]
 pub enum TaskCommand {
+    /// Run a command on the cluster and wait for it to finish
+    ///
+    /// Registers a temporary framework that accepts offers, launches the command, and shows its
+    /// progress and output. Exits with status 0 if every instance finishes successfully.
+    /// `caprock run` is short for this command.
+    Run(Box<RunFlags>),
+    /// List the tasks
+    List(TasksFlags),
     /// Show a task and the history of its states
     Status {
         #[command(flatten)]
@@ -87,6 +100,14 @@ pub enum TaskCommand {
     },
     /// Print the output of a running or terminal task
     Logs(TaskLogsFlags),
+    /// Run a command inside the container of a running task
+    ///
+    /// For example: caprock task exec -it web /bin/sh
+    Exec(ExecFlags),
+    /// Show the CPU and memory that running tasks actually use
+    Top(TopFlags),
+    /// Explain the state of a task, and what it waits for
+    Explain(ExplainFlags),
     /// Kill tasks and wait until they are terminal. Their frameworks may restart them
     Kill(KillFlags),
     /// List a directory of a task's sandbox
@@ -106,6 +127,10 @@ pub enum TaskCommand {
         file: String,
         /// Local file or directory, or - for standard output
         destination: PathBuf,
+        /// Output format; json names the file that was written
+        #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
+        #[arg(value_enum, default_value_t)]
+        output: Format,
         #[command(flatten)]
         target: Target,
     },
@@ -144,6 +169,10 @@ pub struct TaskLogsFlags {
     /// Print the task's standard error instead of its standard output
     #[arg(long)]
     pub stderr: bool,
+    /// Output format; json prints one object per line of output
+    #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
+    #[arg(value_enum, default_value_t)]
+    pub output: Format,
     #[command(flatten)]
     pub target: Target,
 }
@@ -156,18 +185,26 @@ pub struct FrameworkFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum FrameworkCommand {
+    /// List the frameworks
+    List(FrameworksFlags),
+    /// Explain why a framework gets no offers, or what it would be offered
+    #[command(mut_args = without_framework)]
+    Explain(ExplainFlags),
     /// Kill all tasks of a framework and remove it permanently
     ///
     /// The built-in framework `jobs` subscribes again and restarts its tasks. To stop a job, use
     /// `caprock job cancel`.
-    Teardown {
-        /// ID, name or unique ID prefix of the framework
-        framework: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-        #[command(flatten)]
-        query: QueryFlags,
-    },
+    Teardown(TeardownFlags),
+}
+
+#[derive(Debug, Args)]
+pub struct TeardownFlags {
+    /// ID, name or unique ID prefix of the framework
+    pub framework: String,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    #[command(flatten)]
+    pub query: QueryFlags,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -252,6 +289,16 @@ pub enum WeightCommand {
     },
 }
 
+#[derive(Debug, Subcommand)]
+pub enum ReservationCommand {
+    /// Reserve resources of an agent for a role
+    ///
+    /// For example: caprock reservation create node7 --role db --resources 'cpus:2;disk:10GB'
+    Create(ReserveFlags),
+    /// Release resources that are reserved for a role
+    Delete(UnreserveFlags),
+}
+
 #[derive(Debug, Args)]
 pub struct ReserveFlags {
     #[command(flatten)]
@@ -259,8 +306,8 @@ pub struct ReserveFlags {
     /// Role that the resources are reserved for; defaults to the team's first role
     #[arg(long)]
     pub role: Option<String>,
-    /// Resources, such as cpus:2;mem:1024;ports:[8000-8010]
-    #[arg(long)]
+    /// Resources, such as cpus:2;mem:1GB;ports:[8000-8010]
+    #[arg(long, value_parser = values::resources)]
     pub resources: String,
     #[command(flatten)]
     pub labels: ReservationLabels,
@@ -333,8 +380,8 @@ pub struct CreateVolumeFlags {
     /// Role that the disk is reserved for; defaults to the team's first role
     #[arg(long)]
     pub role: Option<String>,
-    /// Size in MB
-    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Size, such as 512 (MB) or 2GB
+    #[arg(long, value_parser = values::whole_megabytes)]
     pub size: u32,
     /// Path at which tasks see the volume, relative to their sandbox
     #[arg(long, default_value = "data", value_name = "PATH")]

@@ -95,7 +95,8 @@ pub struct AddFlags {
     #[arg(long)]
     pub learner: bool,
     /// Maximum time to wait for the member to catch up
-    #[arg(long, default_value = "10mins", value_parser = duration, value_name = "DURATION")]
+    #[arg(long = "deadline", alias = "wait")]
+    #[arg(default_value = "10mins", value_parser = duration, value_name = "DURATION")]
     pub wait: Duration,
 }
 
@@ -107,7 +108,8 @@ pub struct ReplaceFlags {
     #[arg(long, value_name = "[ID=]HOST:PORT", value_parser = new_member)]
     pub with: (Option<u64>, String),
     /// Maximum time to wait for the new member to catch up
-    #[arg(long, default_value = "10mins", value_parser = duration, value_name = "DURATION")]
+    #[arg(long = "deadline", alias = "wait")]
+    #[arg(default_value = "10mins", value_parser = duration, value_name = "DURATION")]
     pub wait: Duration,
     #[command(flatten)]
     pub confirmation: Confirmation,
@@ -121,7 +123,7 @@ pub struct RecoverFlags {
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Perform the recovery instead of a dry run
-    #[arg(long, alias = "force")]
+    #[arg(short, long, alias = "force")]
     pub yes: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

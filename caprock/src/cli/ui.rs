@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{Target, duration};
+use crate::output::Format;
 
 #[derive(Debug, Args)]
 pub struct UiFlags {
@@ -19,4 +20,7 @@ pub struct UiFlags {
     pub no_open: bool,
     #[command(flatten)]
     pub target: Target,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
 }

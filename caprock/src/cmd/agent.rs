@@ -5,13 +5,19 @@ use std::process::ExitCode;
 use caprock_agent::Signals;
 
 use super::resource_names::{meant_by, names_in};
-use crate::cli::AgentFlags;
+use crate::cli::{AgentFlags, AgentVerb, Kind};
+
+pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
+    match &flags.command {
+        Some(AgentVerb::List(query)) => super::agents::run(query),
+        Some(AgentVerb::Manage(command)) => super::manage_agent::run(command),
+        Some(AgentVerb::Explain(flags)) => super::explain::run(Kind::Agent, flags),
+        None => serve(flags),
+    }
+}
 
 /// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which kills them.
-pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
-    if let Some(command) = &flags.command {
-        return super::manage_agent::run(command);
-    }
+fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config();
     for name in names_in(config.resources.as_deref().unwrap_or_default()) {
         if let Some(meant) = meant_by(name) {

@@ -43,8 +43,11 @@ impl Row for ContextRow {
 }
 
 pub fn run(flags: &ContextFlags) -> anyhow::Result<ExitCode> {
-    match &flags.command {
-        ContextCommand::Set(flags) => set(flags)?,
+    let (name, result) = match &flags.command {
+        ContextCommand::Set(flags) => {
+            set(flags)?;
+            (Some(&flags.name), "saved")
+        }
         ContextCommand::Use { name, .. } => {
             Contexts::update(|all| {
                 name.as_deref().map(|name| all.get(name)).transpose()?;
@@ -52,8 +55,9 @@ pub fn run(flags: &ContextFlags) -> anyhow::Result<ExitCode> {
                 Ok(())
             })?;
             report_current(name.as_deref());
+            (name.as_ref(), "selected")
         }
-        ContextCommand::List { output } => list(*output)?,
+        ContextCommand::List => return list(flags.output).map(|()| ExitCode::SUCCESS),
         ContextCommand::Remove { name, yes } => {
             Contexts::load()?.get(name)?;
             confirm(*yes, &format!("delete context {name} and its certificate"))?;
@@ -64,7 +68,11 @@ pub fn run(flags: &ContextFlags) -> anyhow::Result<ExitCode> {
             })?;
             contexts::remove_identity(name)?;
             eprintln!("context {name} deleted");
+            (Some(name), "deleted")
         }
+    };
+    if flags.output == Format::Json {
+        output::print_one(&serde_json::json!({"name": name, "result": result}))?;
     }
     Ok(ExitCode::SUCCESS)
 }

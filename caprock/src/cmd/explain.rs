@@ -1,4 +1,4 @@
-//! `caprock explain`: formats the leader's explanation for the terminal.
+//! The `explain` verbs: format the leader's explanation for the terminal.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -21,10 +21,10 @@ use crate::teams::Selection;
 /// The maximum number of printed lines of each type. The rest are only counted.
 const LINES: usize = 10;
 
-pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
+pub fn run(kind: Kind, flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.query.target;
     let operator = Operator::new(target.masters.clone(), target.timeout);
-    let body = block_on(Box::pin(fetch(&operator, flags)))??;
+    let body = block_on(Box::pin(fetch(&operator, kind, flags)))??;
     match flags.query.output {
         Format::Json => write_out(&[&body[..], b"\n"].concat())?,
         Format::Table => {
@@ -40,19 +40,23 @@ pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
 
 /// Fetches an explanation. The master finds objects by ID or name, and any other text is looked up
 /// as an ID prefix. Where teams may use the same names, that lookup comes first.
-async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<bytes::Bytes> {
+async fn fetch(
+    operator: &Operator,
+    kind: Kind,
+    flags: &ExplainFlags,
+) -> anyhow::Result<bytes::Bytes> {
     let selection = Selection::fetch(operator).await?;
-    let as_given = path(flags, &flags.name, flags.framework.as_deref());
-    let is_owned = matches!(flags.kind, Kind::Framework | Kind::Task) && selection.sees_teams();
+    let as_given = path(kind, &flags.name, flags.framework.as_deref());
+    let is_owned = matches!(kind, Kind::Framework | Kind::Task) && selection.sees_teams();
     if !is_owned {
         match operator.get_path(&as_given).await {
-            Err(ClientError::Status { status: 404, .. }) if !matches!(flags.kind, Kind::Role) => {}
+            Err(ClientError::Status { status: 404, .. }) if !matches!(kind, Kind::Role) => {}
             answer => return Ok(answer?),
         }
     }
     let (cluster, word) = (State::fetch(operator).await?, &flags.name);
-    let of_id = |id: &str| path(flags, id, None);
-    let found = match flags.kind {
+    let of_id = |id: &str| path(kind, id, None);
+    let found = match kind {
         Kind::Framework => lookup::framework(Intent::Read, &selection, word, &cluster.frameworks)
             .map(|it| of_id(it.id())),
         Kind::Agent => {
@@ -67,7 +71,7 @@ async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<byte
                 flags.framework.as_deref(),
                 |_| true,
             )
-            .map(|it| path(flags, it.id(), Some(&it.framework_id.value))),
+            .map(|it| path(kind, it.id(), Some(&it.framework_id.value))),
         Kind::Role => Ok(of_id(word)),
     };
     match found {
@@ -77,16 +81,16 @@ async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<byte
     }
 }
 
-fn path(flags: &ExplainFlags, name: &str, framework: Option<&str>) -> String {
-    let kind = match flags.kind {
+fn path(kind: Kind, name: &str, framework: Option<&str>) -> String {
+    let noun = match kind {
         Kind::Framework => "framework",
         Kind::Role => "role",
         Kind::Agent => "agent",
         Kind::Task => "task",
     };
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
-    let mut path = format!("/explain?{kind}={name}");
-    if let (Kind::Task, Some(framework)) = (flags.kind, framework) {
+    let mut path = format!("/explain?{noun}={name}");
+    if let (Kind::Task, Some(framework)) = (kind, framework) {
         let framework = utf8_percent_encode(framework, NON_ALPHANUMERIC);
         path.push_str(&format!("&framework={framework}"));
     }

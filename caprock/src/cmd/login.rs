@@ -12,6 +12,7 @@ use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::LoginFlags;
 use crate::cmd::retry::until_answered;
+use crate::output::{self, Format};
 use crate::teams::Listing;
 use crate::{block_on, operator};
 
@@ -19,12 +20,16 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let own = block_on(log_in(flags))??;
     let directory = operator::directory()?;
     directory.store(&own)?;
-    println!(
-        "logged in as {} until {}; the certificate is in {}",
-        describe(&own.identity),
-        crate::output::utc(ms(own.ends)),
-        directory.path().display()
-    );
+    let (name, path) = (describe(&own.identity), directory.path().to_string_lossy());
+    match flags.output {
+        Format::Json => output::print_one(&serde_json::json!({
+            "name": own.identity.id(), "expires_ms": ms(own.ends), "directory": path,
+        }))?,
+        Format::Table => {
+            let until = output::utc(ms(own.ends));
+            println!("logged in as {name} until {until}; the certificate is in {path}");
+        }
+    }
     // The certificate is stored at this point, so a failed query must not fail the command.
     if let Err(error) = report_rights(flags, own) {
         eprintln!("warning: cannot check your rights: {error:#}");
@@ -47,7 +52,7 @@ fn report_rights(flags: &LoginFlags, own: LocalCertificate) -> anyhow::Result<()
              of an administrator in the masters' --acls"
         );
     } else if let Some(team) = caprock_model::team::stored(&listing.current) {
-        eprintln!("your team is '{}'", crate::output::visible(team));
+        eprintln!("your team is '{}'", output::visible(team));
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ impl std::fmt::Display for NoMatch {
         match self {
             Self::Unknown { kind, word } => {
                 let list = kind.rsplit(' ').next().unwrap_or_default();
-                write!(f, "there is no {kind} '{word}': see 'caprock {list}s'")
+                write!(f, "there is no {kind} '{word}': see 'caprock {list} list'")
             }
             Self::Ambiguous { word, matches } => {
                 let listed = matches[..matches.len().min(LISTED)].join(", ");

@@ -40,14 +40,14 @@ impl Row for QuotaRow {
 
 pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
-        None => list(&flags.query),
-        Some(QuotaCommand::Set {
+        QuotaCommand::List(query) => list(query),
+        QuotaCommand::Set {
             role,
             guarantees,
             limits,
             force,
             query,
-        }) => {
+        } => {
             let config = QuotaConfig {
                 role: role.clone(),
                 guarantees: scalars(guarantees)?,
@@ -56,7 +56,7 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
             check_names(query, &config, *force)?;
             update(query, config, *force)
         }
-        Some(QuotaCommand::Remove { role, query }) => {
+        QuotaCommand::Remove { role, query } => {
             let config = QuotaConfig {
                 role: role.clone(),
                 ..QuotaConfig::default()
@@ -113,9 +113,7 @@ fn row(config: &QuotaConfig) -> QuotaRow {
 /// Converts `cpus:10;mem:4096` to the API's form. Zeros are kept, because zero is a valid limit.
 fn scalars(text: &str) -> anyhow::Result<BTreeMap<String, Scalar>> {
     let quantities = Quantities::parse(text).map_err(|error| {
-        anyhow!(
-            "{error}. Write numbers without units, with mem and disk in MB: 'cpus:0.5;mem:4096'"
-        )
+        anyhow!("{error}. Write it such as 'cpus:0.5;mem:4GB', with the quotes")
     })?;
     let pairs = text.split(';').filter_map(|part| part.split_once(':'));
     let named = pairs.map(|(name, _)| {

@@ -11,6 +11,7 @@ use caprock_process::open_files;
 
 use crate::block_on;
 use crate::cli::RunFlags;
+use crate::output::Format;
 use crate::teams::Selection;
 use framework::{Framework, Verdict};
 
@@ -38,7 +39,7 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
     let operator = super::lookup::operator(&flags.target);
     let selection = block_on(Selection::fetch(&operator))??;
     act_in_team(&mut flags, &selection)?;
-    let deadline = flags.deadline;
+    let (deadline, format) = (flags.deadline, flags.output);
     let mut framework = Framework::new(flags)?;
     let verdict = block_on(async {
         let interrupted = tokio::signal::ctrl_c();
@@ -59,6 +60,9 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
     })??;
     if let (Verdict::TimedOut, Some(limit)) = (verdict, deadline) {
         eprintln!("caprock: not finished within {limit:?}; killing the remaining instances");
+    }
+    if format == Format::Json {
+        crate::output::print_one(&framework.result(verdict))?;
     }
     Ok(match verdict {
         Verdict::Finished => ExitCode::SUCCESS,

@@ -17,12 +17,17 @@ use super::lookup::{self, Intent, Named, Owners, State, container_of};
 use super::run::output::is_not_found;
 use crate::block_on;
 use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
-use crate::cli::{QueryFlags, Target};
+use crate::cli::{Kind, QueryFlags, Target};
 use crate::output::{self, Fact, Format, Row};
 use crate::teams::Selection;
 
 pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
+        TaskCommand::Run(flags) => super::run::run(flags.as_ref().clone()),
+        TaskCommand::List(flags) => super::tasks::run(flags),
+        TaskCommand::Exec(flags) => super::exec::run(flags),
+        TaskCommand::Top(flags) => super::top::run(flags),
+        TaskCommand::Explain(flags) => super::explain::run(Kind::Task, flags),
         TaskCommand::Status { task, query } => block_on(status(task, query))?,
         TaskCommand::Logs(flags) => block_on(logs::run(flags))?,
         TaskCommand::Kill(flags) => block_on(kill::run(flags))?,
@@ -35,8 +40,9 @@ pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
             task,
             file,
             destination,
+            output,
             target,
-        } => block_on(files::copy(task, file, destination, target))?,
+        } => block_on(files::copy(task, file, destination, *output, target))?,
     }
 }
 

@@ -7,15 +7,15 @@ use caprock_proto::mesos::v1::master::{Call, call};
 use super::interaction::{confirm_effects, report};
 use super::lookup::{self, Intent, Named};
 use crate::block_on;
-use crate::cli::operate::{FrameworkCommand, FrameworkFlags};
+use crate::cli::operate::TeardownFlags;
 use crate::teams::Selection;
 
-pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
-    let FrameworkCommand::Teardown {
+pub fn run(flags: &TeardownFlags) -> anyhow::Result<ExitCode> {
+    let TeardownFlags {
         framework,
         confirmation,
         query,
-    } = &flags.command;
+    } = flags;
     block_on(async {
         let operator = lookup::operator(&query.target);
         let selection = Selection::fetch(&operator).await?;

@@ -53,7 +53,10 @@ async fn serve(flags: &UiFlags) -> anyhow::Result<()> {
     let session = Session::new(listener.local_addr()?);
     let link = session.link();
     eprintln!("Open the console with this link, which works once. Ctrl-C ends the session.");
-    output::write_out(format!("{link}\n").as_bytes())?;
+    match flags.output {
+        output::Format::Json => output::print_one(&serde_json::json!({"url": link}))?,
+        output::Format::Table => output::write_out(format!("{link}\n").as_bytes())?,
+    }
     if !flags.no_open {
         tokio::spawn(open_browser(link));
     }

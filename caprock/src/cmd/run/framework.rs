@@ -18,6 +18,7 @@ use caprock_proto::mesos::v1::{
 use super::output::{Output, Piece};
 use super::progress::Progress;
 use crate::cli::RunFlags;
+use crate::output::Format;
 use crate::output::first_paragraph;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -120,6 +121,22 @@ impl Framework {
         } else {
             Verdict::Failed
         })
+    }
+
+    /// Returns the document for `-o json`. An instance that was never launched has no state.
+    pub fn result(&self, verdict: Verdict) -> serde_json::Value {
+        let result = match verdict {
+            Verdict::Finished => "finished",
+            Verdict::Failed => "failed",
+            Verdict::TimedOut => "timed out",
+            Verdict::Interrupted => "interrupted",
+        };
+        let tasks = self.instances.iter().map(|(id, instance)| {
+            let state = instance.state.map(|state| state.as_str_name());
+            serde_json::json!({"id": id, "state": state})
+        });
+        let tasks: Vec<_> = tasks.collect();
+        serde_json::json!({"name": self.flags.name, "result": result, "tasks": tasks})
     }
 
     /// Tears the framework down, which kills the remaining instances.
@@ -386,7 +403,10 @@ impl Framework {
             Output::new(agent, &framework, id, several)
         });
         let mut write = |piece: &Piece| {
-            let written = self.progress.suspend(|| piece.write());
+            let written = self.progress.suspend(|| match self.flags.output {
+                Format::Table => piece.write(),
+                Format::Json => piece.on_stderr().write(),
+            });
             if let Err(error) = written {
                 self.output_lost = true;
                 let text = format!("cannot write the output of {id}: {error}");

@@ -145,6 +145,14 @@ impl Tail {
 }
 
 impl Piece {
+    /// Returns the same data for stderr.
+    pub fn on_stderr(&self) -> Self {
+        Self {
+            to_stderr: true,
+            data: self.data.clone(),
+        }
+    }
+
     /// Writes the data to this process's stdout or stderr.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Found;
 use crate::cli::operate::OneTask;
 use crate::cli::{QueryFlags, Target};
-use crate::output::{self, Row};
+use crate::output::{self, Format, Row};
 
 /// An entry of `/files/browse`.
 #[derive(Serialize, Deserialize)]
@@ -63,8 +63,13 @@ pub async fn copy(
     named: &OneTask,
     file: &str,
     destination: &Path,
+    format: Format,
     target: &Target,
 ) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        format == Format::Table || destination != Path::new("-"),
+        "the file and -o json cannot share standard output: name a local file"
+    );
     let mut found = Found::new(named, target).await?;
     let path = found.path_of(file);
     let download = found.agent.download(&path).await;
@@ -83,13 +88,20 @@ pub async fn copy(
         false => destination.to_owned(),
     };
     let cannot_write = || format!("cannot write {}", destination.display());
+    let report = || {
+        if format == Format::Json {
+            let written = destination.to_string_lossy();
+            output::print_one(&serde_json::json!({"name": file, "destination": written}))?;
+        }
+        anyhow::Ok(ExitCode::SUCCESS)
+    };
     // A device or a pipe, such as /dev/null, must be written to and not replaced.
     if destination.metadata().is_ok_and(|it| !it.is_file()) || destination.is_symlink() {
         let mut file = std::fs::File::create(&destination).with_context(cannot_write)?;
         while let Some(data) = download.next().await.with_context(incomplete)? {
             file.write_all(&data).with_context(cannot_write)?;
         }
-        return Ok(ExitCode::SUCCESS);
+        return report();
     }
     // A broken download must not leave a partial file under the final name.
     let absolute = std::path::absolute(&destination)?;
@@ -99,5 +111,5 @@ pub async fn copy(
         partial.write_all(&data).with_context(cannot_write)?;
     }
     partial.persist(&destination).with_context(cannot_write)?;
-    Ok(ExitCode::SUCCESS)
+    report()
 }

@@ -10,8 +10,10 @@ use caprock_proto::mesos::v1::TaskState;
 
 use super::Found;
 use crate::cli::operate::TaskLogsFlags;
+use crate::cmd::lookup::Named;
 use crate::cmd::run::output::{is_not_found, warn_if_skipped};
-use crate::output;
+use crate::json_lines::JsonLines;
+use crate::output::{self, Format};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between polls of the task's state. It is long, because listing all tasks costs the
@@ -43,6 +45,7 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
     let mut is_last_pass = !flags.follow || is_terminal(found.task.state());
     let mut state_checked = Instant::now();
     let mut failing_since = None;
+    let mut lines = (flags.output == Format::Json).then(|| JsonLines::new(found.task.id(), file));
     while !output::is_closed() {
         match found.agent.read(&path, offset).await {
             Ok(LogChunk {
@@ -52,7 +55,10 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
                 warn_if_skipped(offset, start);
                 offset = start + data.len() as u64;
                 failing_since = None;
-                output::write_out(&data)?;
+                match &mut lines {
+                    Some(lines) => output::write_out(lines.convert(&data).as_bytes())?,
+                    None => output::write_out(&data)?,
+                }
                 continue;
             }
             Ok(_) if is_last_pass => break,
@@ -78,6 +84,9 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
             is_last_pass = found.has_ended().await?;
             state_checked = Instant::now();
         }
+    }
+    if let Some(lines) = lines {
+        output::write_out(lines.finish().as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }

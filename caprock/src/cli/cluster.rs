@@ -1,0 +1,50 @@
+//! The verbs of `caprock cluster`, `caprock role`, `caprock offer` and `caprock client`.
+
+use clap::Subcommand;
+
+use super::explain::without_framework;
+use super::{AuditFlags, ExplainFlags, QueryFlags, SimulateFlags, diagnose};
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show whether the cluster is healthy
+    ///
+    /// The exit status is that of a monitoring check: 0 healthy, 1 warning, 2 critical, 3 unknown.
+    /// `caprock status` is short for this command.
+    Status(QueryFlags),
+    /// Show what happened: elections, lost agents, failed tasks, deployments, drains and alarms
+    ///
+    /// For example: caprock cluster events --since 12h --severity warning
+    Events(Box<diagnose::EventsFlags>),
+    /// Show the audit log: each change, its principal, its source and the member that received it
+    ///
+    /// For example: caprock cluster audit --since 1h --what quota
+    Audit(AuditFlags),
+    /// Simulate how a change to the cluster would affect offers
+    Simulate(SimulateFlags),
+    /// Write a support bundle with the state, log, metrics, flags and version of every master
+    ///
+    /// Works without a leader. Commands, environments, labels and credentials in URLs are removed.
+    Debug(diagnose::DebugFlags),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RoleCommand {
+    /// List the roles with their weights
+    List(QueryFlags),
+    /// Explain a role's share and quota, and which of its frameworks gets the next offer
+    #[command(mut_args = without_framework)]
+    Explain(ExplainFlags),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum OfferCommand {
+    /// List outstanding offers
+    List(QueryFlags),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClientCommand {
+    /// List the clients of the leader by their load, and the owners by their share of the state
+    List(QueryFlags),
+}

@@ -1,0 +1,199 @@
+//! Rules for the whole tree of commands: released spellings, one grammar, and uniform flags.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command, Parser};
+
+use super::{Cli, aliases, command, help};
+
+/// The commands of release 0.4.0, from its `--help`. Each is followed by its arguments, indented,
+/// as `<OPERAND>` or `[-s] --long[=DEFAULT]`. A flag that takes a value has `=`.
+const RELEASED: &str = include_str!("commands-0.4.0.txt");
+
+fn built() -> Command {
+    let mut root = command();
+    root.build();
+    root
+}
+
+fn expand(line: &str) -> Vec<OsString> {
+    let line = format!("caprock {line}");
+    aliases::expand(line.split_whitespace().map(OsString::from))
+}
+
+/// Returns every command that can be run, with its words.
+fn runnable(root: &Command) -> Vec<(String, &Command)> {
+    let mut found = Vec::new();
+    for inner in root.get_subcommands().filter(|it| it.get_name() != "help") {
+        let name = inner.get_bin_name().unwrap().trim_start_matches("caprock ");
+        if !inner.is_subcommand_required_set() {
+            found.push((name.to_owned(), inner));
+        }
+        found.extend(runnable(inner));
+    }
+    found
+}
+
+fn flag<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
+    command.get_arguments().find(|it| {
+        it.get_long() == Some(long) || it.get_all_aliases().is_some_and(|all| all.contains(&long))
+    })
+}
+
+fn accepts(flag: &Arg, value: &str) -> bool {
+    let operand = Arg::new("value").value_parser(flag.get_value_parser().clone());
+    let command = Command::new("test").arg(operand);
+    command.try_get_matches_from(["test", value]).is_ok()
+}
+
+fn is_unchanged(command: &Command, released: &str) -> bool {
+    let (before, long) = released.split_once("--").unwrap();
+    let (long, default) = long
+        .split_once('=')
+        .map_or((long, None), |(a, b)| (a, Some(b)));
+    flag(command, long).is_some_and(|flag| {
+        let short = before.trim().chars().nth(1);
+        let defaults = flag.get_default_values().join(",".as_ref());
+        (short.is_none() || flag.get_short() == short)
+            && flag.get_action().takes_values() == default.is_some()
+            && default.is_none_or(|it| it.is_empty() || defaults == it)
+    })
+}
+
+#[test]
+fn every_released_command_and_flag_is_still_accepted() {
+    let root = built();
+    let (mut name, mut command, mut operands) = ("", &root, 0);
+    let mut broken = Vec::new();
+    for line in RELEASED.lines() {
+        let is_kept = match line.strip_prefix("  ") {
+            None => {
+                let words = expand(line);
+                let found = words[1..]
+                    .iter()
+                    .try_fold(&root, |it, word| it.find_subcommand(word));
+                (name, command, operands) = (line, found.expect(line), 0);
+                !command.is_subcommand_required_set()
+            }
+            Some(operand) if operand.starts_with('<') => {
+                operands += 1;
+                command.get_positionals().count() >= operands
+            }
+            // The default depends on the team now, and is still * without one.
+            Some("--role=*") => is_unchanged(command, "--role="),
+            Some(flag) => is_unchanged(command, flag),
+        };
+        if !is_kept {
+            broken.push(format!("{name}: {line}"));
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn other_spellings_parse_to_the_same_command() {
+    let parse = |line| format!("{:?}", Cli::try_parse_from(expand(line)).expect(line));
+    for (released, current) in [
+        ("agents -o json", "agent list -o json"),
+        ("exec -it web ls -l", "task exec -it web ls -l"),
+        ("explain role eng", "role explain eng"),
+        (
+            "explain --framework role --watch task a",
+            "task explain a --framework role --watch",
+        ),
+        ("quota", "quota list"),
+        (
+            "quota -o json --masters set",
+            "quota list -o json --masters set",
+        ),
+        (
+            "quota --masters=a:1 remove db",
+            "quota remove db --masters a:1",
+        ),
+        (
+            "run --command a --instances 2 --uri b",
+            "task run --command a --count 2 --fetch b",
+        ),
+        (
+            "quorum add 4=a:1 --wait 1m",
+            "quorum add 4=a:1 --deadline 1m",
+        ),
+    ] {
+        assert_eq!(parse(released), parse(current));
+    }
+    assert_eq!(expand("help tasks"), expand("help task list"));
+}
+
+#[test]
+fn every_command_is_in_a_group_of_the_help() {
+    let root = command();
+    let mut grouped: Vec<_> = help::GROUPS.iter().flat_map(|it| it.1).copied().collect();
+    let mut names: Vec<_> = root.get_subcommands().map(Command::get_name).collect();
+    grouped.sort_unstable();
+    grouped.dedup();
+    names.sort_unstable();
+    assert_eq!(grouped, names);
+    for (alias, _) in aliases::ALIASES {
+        assert!(!names.contains(&alias), "the alias {alias} hides a command");
+    }
+    let text = command().render_help().to_string();
+    assert!(text.lines().all(|line| line.len() <= 100), "{text}");
+}
+
+#[test]
+fn short_help_of_a_process_has_only_the_essential_flags() {
+    let root = built();
+    for (name, essential) in help::ESSENTIAL {
+        let mut process = root.find_subcommand(name).unwrap().clone();
+        let (short, long) = (process.render_help(), process.render_long_help());
+        let (short, long) = (short.to_string(), long.to_string());
+        assert!(short.lines().count() <= 60, "{short}");
+        for flag in essential {
+            assert!(short.contains(&format!("  --{flag} <")), "{name} --{flag}");
+        }
+        assert!(long.contains("--max-json-depth") && !short.contains("--max-json-depth"));
+    }
+}
+
+#[test]
+fn every_command_prints_json() {
+    // The processes have --log-format, and the others print text that is not theirs to format.
+    #[rustfmt::skip]
+    const EXEMPT: [&str; 6] = ["master", "agent", "gateway", "dev", "task exec", "completions"];
+    let root = built();
+    let mut commands = runnable(&root);
+    commands.retain(|(name, command)| {
+        let output = flag(command, "output").filter(|it| it.get_short() == Some('o'));
+        !EXEMPT.contains(&name.as_str()) && !output.is_some_and(|it| accepts(it, "json"))
+    });
+    let names: Vec<_> = commands.into_iter().map(|(name, _)| name).collect();
+    assert!(names.is_empty(), "-o json is missing from {names:?}");
+}
+
+#[test]
+fn same_flag_takes_the_same_values_everywhere() {
+    let root = built();
+    let mut broken = Vec::new();
+    for (name, command) in runnable(&root) {
+        for argument in command.get_arguments() {
+            let long = argument.get_long().unwrap_or_default();
+            let value = argument.get_value_names().and_then(<[_]>::first);
+            let all = |values: &[&str]| values.iter().all(|it| accepts(argument, it));
+            let is_uniform = match (long, value.map_or("", |it| it.as_str())) {
+                ("mem" | "disk" | "size", _) => all(&["512", "1GB", "1.5Gi"]),
+                ("cpus", _) => all(&["2", "0.5", "500m"]),
+                ("masters", "HOST:PORT,...") => all(&["localhost", "a,b:5150"]),
+                (_, "DURATION") => all(&["90s", "2mins", "1h"]),
+                ("yes", _) => argument.get_short() == Some('y'),
+                ("follow", _) => argument.get_short() == Some('f'),
+                ("wait", _) => flag(command, "deadline").is_some(),
+                ("instances" | "uri" | "memory", _) => false,
+                _ => true,
+            };
+            if !is_uniform {
+                broken.push(format!("{name} --{long}"));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
