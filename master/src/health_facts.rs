@@ -151,7 +151,7 @@ impl HealthSources {
                 }));
             };
             store(troubled_jobs);
-            let listed = (self.jobs).ask(|jobs, _| jobs.list(true), |_| None);
+            let listed = (self.jobs).ask(|jobs, _| jobs.services_and_failures(), |_| None);
             let listed = tokio::time::timeout(SAMPLE_INTERVAL, listed).await;
             troubled_jobs = listed.ok().flatten().map(|mut jobs| {
                 jobs.retain(|job| is_troubled(job, clock::wall().0));

@@ -219,6 +219,16 @@ impl Jobs {
         jobs.map(|job| summary(job, &explainer)).collect()
     }
 
+    /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
+    /// explain a long queue.
+    pub fn services_and_failures(&self) -> Vec<Summary> {
+        let jobs = self.jobs.values().filter(|job| {
+            job.phase == Phase::Failed || (job.is_service() && !job.phase.is_finished())
+        });
+        let explainer = Explainer::new(self);
+        jobs.map(|job| summary(job, &explainer)).collect()
+    }
+
     /// Returns one job with its tasks.
     ///
     /// # Errors
