@@ -2,6 +2,7 @@
 
 mod filling;
 mod foreign;
+mod literals;
 mod schema;
 mod variables;
 #[cfg(test)]
@@ -24,9 +25,9 @@ pub use variables::Settings;
 use yaml::Mistake;
 
 /// A job and its unknown fields.
-struct Found {
-    spec: Spec,
-    unknown: Vec<String>,
+pub(crate) struct Found {
+    pub spec: Spec,
+    pub unknown: Vec<String>,
 }
 
 impl<'de> Deserialize<'de> for Found {
@@ -241,8 +242,24 @@ mod tests {
     #[test]
     fn unquoted_values_stay_as_written() {
         let spec = job("command: x\nenv:\n  A: 8080\n  B: true\n  C: 1.10\n  D:\n  E: ~\n  F: no");
-        let values: Vec<&str> = spec.env.values().map(String::as_str).collect();
+        let values: Vec<&str> = spec
+            .env
+            .values()
+            .map(caprock_jobs::spec::Variable::text)
+            .collect();
         assert_eq!(values, ["8080", "true", "1.10", "", "~", "no"]);
+        let spec = job(
+            "command: x\ncount: &n 010\nenv: &env {A: *n, B: null, C: 8e12345, D: {template: 1.10}}\n\
+             sidecars:\n- {name: b, command: y, env: {<<: *env, E: 0x1F, F: , G: -.5}}",
+        );
+        let values = spec.sidecars[0]
+            .env
+            .values()
+            .map(caprock_jobs::spec::Variable::text);
+        assert_eq!(
+            Vec::from_iter(values),
+            ["010", "null", "8e12345", "1.10", "0x1F", "", "-.5"]
+        );
         assert_eq!(spec.user, "me");
         assert_eq!(job("command: x\nuser: null").user, "me");
         assert_eq!(job("# é\ncommand: yes # comment").command, "yes");

@@ -1,9 +1,11 @@
 //! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
 mod container;
+mod fetch;
 mod routes;
 mod sidecars;
 mod sizes;
+mod templates;
 
 use std::collections::BTreeSet;
 
@@ -63,6 +65,8 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_gang(spec)?;
     check_environment(spec)?;
     container::check(spec)?;
+    templates::check(spec)?;
+    fetch::check(spec)?;
     sidecars::check(spec)?;
     routes::check(spec)?;
     let lengths = [
@@ -131,7 +135,7 @@ fn check_resources(spec: &Spec) -> Result<(), Problem> {
 
 fn check_named_ports(spec: &Spec) -> Result<(), Problem> {
     let (mut variables, mut numbers) = (BTreeSet::new(), BTreeSet::new());
-    for (name, port) in &spec.named_ports {
+    for (name, port) in spec.named_ports.iter() {
         let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
         let variable = port_variable(name);
         let text = if name.is_empty() || !name.chars().all(fits) {
@@ -232,7 +236,11 @@ fn check_environment(spec: &Spec) -> Result<(), Problem> {
         };
         return problem("port_variables", text);
     }
-    match spec.env.iter().find(|(_, value)| value.contains('\0')) {
+    match spec
+        .env
+        .iter()
+        .find(|(_, value)| value.text().contains('\0'))
+    {
         Some((name, _)) => problem("env", format!("the value of '{name}' contains a NUL byte")),
         None => Ok(()),
     }

@@ -31,6 +31,7 @@ mod fields;
 mod ids;
 pub mod job;
 mod jobs;
+mod named_ports;
 mod options;
 pub mod plan;
 pub mod queue;

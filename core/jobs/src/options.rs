@@ -93,36 +93,41 @@ impl<'de> Deserialize<'de> for Fetch {
     }
 }
 
-/// The contents of a file: text, or `{secret: NAME}`.
+/// The contents of a file: text, `{secret: NAME}` or `{template: TEXT}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum File {
     Text(String),
     Secret(String),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SecretFile {
-    secret: String,
+    Template(String),
 }
 
 impl Serialize for File {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.clone() {
+        match self {
             Self::Text(text) => text.serialize(serializer),
-            Self::Secret(secret) => SecretFile { secret }.serialize(serializer),
+            Self::Secret(name) => serializer.collect_map([("secret", name)]),
+            Self::Template(text) => serializer.collect_map([("template", text)]),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for File {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Long {
+            secret: Option<String>,
+            template: Option<String>,
+        }
         struct Either;
         impl<'de> Visitor<'de> for Either {
             type Value = File;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the text of the file in quotes or after '|', or {secret: NAME}")
+                f.write_str(
+                    "the text of the file in quotes or after '|', {secret: NAME} or \
+                     {template: TEXT}",
+                )
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<File, E> {
@@ -130,8 +135,77 @@ impl<'de> Deserialize<'de> for File {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<File, A::Error> {
-                let file = SecretFile::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(File::Secret(file.secret))
+                let Long { secret, template } = Long::deserialize(MapAccessDeserializer::new(map))?;
+                match (secret, template) {
+                    (Some(name), None) => Ok(File::Secret(name)),
+                    (None, Some(text)) => Ok(File::Template(text)),
+                    _ => Err(A::Error::custom(
+                        "set exactly one of 'secret' and 'template'",
+                    )),
+                }
+            }
+        }
+        deserializer.deserialize_any(Either)
+    }
+}
+
+/// The value of an environment variable: text, or `{template: TEXT}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Variable {
+    Text(String),
+    Template(String),
+}
+
+impl Variable {
+    /// Returns the value as it is written.
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Text(text) | Self::Template(text) => text,
+        }
+    }
+}
+
+impl From<String> for Variable {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl Serialize for Variable {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Text(text) => text.serialize(serializer),
+            Self::Template(text) => serializer.collect_map([("template", text)]),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Variable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Long {
+            template: String,
+        }
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = Variable;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a value in quotes, or {template: TEXT}")
+            }
+
+            fn visit_unit<E: Error>(self) -> Result<Variable, E> {
+                self.visit_str("")
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<Variable, E> {
+                Ok(Variable::Text(text.to_owned()))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
+                let Long { template } = Long::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(Variable::Template(template))
             }
         }
         deserializer.deserialize_any(Either)

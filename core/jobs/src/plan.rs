@@ -90,6 +90,12 @@ pub(crate) fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
         &serde_json::json!(new),
         &mut changes,
     );
+    if new.named_ports.reorders(&old.named_ports) {
+        let [old, new] = [old, new].map(|it| it.named_ports.keys().cloned().collect());
+        let field = "named_ports".to_owned();
+        let at = changes.partition_point(|change| change.field < field);
+        changes.insert(at, Change { field, old, new });
+    }
     changes
 }
 

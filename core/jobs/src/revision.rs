@@ -4,7 +4,9 @@
 //! The revisions come from the field tables in `schema`. A field that is missing there needs a
 //! revision that no cluster has, so it cannot be used by accident.
 
-use caprock_registry::{JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION};
+use caprock_registry::{
+    JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION, TEAMS_REVISION,
+};
 use serde_json::{Value, json};
 
 use crate::schema::{DEFINITIONS, Form};
@@ -28,6 +30,11 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
             "an image without a command",
         ),
         (spec.count == 0, JOBS_SCHEMA_2_REVISION, "a count of 0"),
+        (
+            !spec.named_ports.keys().is_sorted(),
+            TEAMS_REVISION,
+            "named ports that are not in alphabetical order",
+        ),
         (
             checks_number,
             JOB_ROUTES_REVISION,

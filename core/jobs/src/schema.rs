@@ -42,6 +42,8 @@ const FLAG: &str = "([Yy](es|ES)?|[Nn][Oo]?|[Oo](n|N|ff|FF)|[Tt](rue|RUE)|[Ff](a
 const TEXTS: Form = List(&Text);
 /// A map, or a list of `NAME=value`.
 const PAIRS: Form = Either(&Named(&Text), &TEXTS);
+const ENV: Form = Either(&Named(&Either(&Text, &Fields("Template"))), &TEXTS);
+const FILES: Form = Named(&Either(&Text, &Fields("File")));
 
 #[rustfmt::skip]
 pub(crate) const JOB: &[Field] = &[
@@ -55,7 +57,7 @@ pub(crate) const JOB: &[Field] = &[
     ("gpus", R2, Count, "GPUs per task."),
     ("ports", R2, Count, "The number of unnamed ports, available as $PORT0, $PORT1."),
     ("count", R2, Count, "The number of tasks of a batch job, or of instances of a service."),
-    ("env", R2, PAIRS, "Environment variables."),
+    ("env", R2, ENV, "Environment variables: text or a template."),
     ("fetch", R2, List(&Either(&Text, &Fields("Fetch"))), "URIs to download into the sandbox."),
     ("labels", R2, PAIRS, "Labels of the tasks."),
     ("priority", R2, Signed, "Higher values go first."),
@@ -71,7 +73,7 @@ pub(crate) const JOB: &[Field] = &[
     ("overlap", R2, Flag, "Starts a scheduled run even if the previous one has not finished."),
     ("service", R2, Either(&Flag, &Fields("Service")), "Keeps the tasks running."),
     ("args", R5, TEXTS, "Arguments for the entrypoint of the image."),
-    ("named_ports", R5, Named(&Port), "Ports of the agent, available as $PORT_NAME."),
+    ("named_ports", R5, Named(&Port), "Ports of the agent, in order, available as $PORT_NAME."),
     ("stop_grace", R5, Duration, "The time between the stop signal and SIGKILL."),
     ("max_running", R5, Count, "The maximum number of tasks of a batch job that run concurrently."),
     ("constraints", R5, TEXTS, "Conditions on the agent, such as 'rack == r1, r2'."),
@@ -82,7 +84,7 @@ pub(crate) const JOB: &[Field] = &[
     ("role", R5, Text, "The role whose share and quota the tasks use; by default the team's."),
     ("secrets", R5, PAIRS, "Environment variables, each with the name of its secret."),
     ("image_secret", R5, Text, "The secret with the Docker configuration for pulling the image."),
-    ("files", R5, Named(&Either(&Text, &Fields("SecretFile"))), "Files by path: text or a secret."),
+    ("files", R5, FILES, "Files by path: text, a secret or a template."),
     ("volumes", R5, List(&Fields("Volume")), "Persistent volumes and directories of the host."),
     ("network", R5, Text, "host (the default), bridge, or the name of a CNI network."),
     ("container_ports", R5, Named(&Count), "The ports in the container that named ports map to."),
@@ -104,9 +106,9 @@ pub(crate) const SIDECAR: &[Field] = &[
     ("args", R6, TEXTS, "Arguments for the entrypoint of the image."),
     ("cpus", R6, Cpus, "CPUs, in addition to those of the task."),
     ("mem", R6, Size, "Memory, in addition to that of the task."),
-    ("env", R6, PAIRS, "Environment variables."),
+    ("env", R6, ENV, "Environment variables: text or a template."),
     ("secrets", R6, PAIRS, "Environment variables, each with the name of its secret."),
-    ("files", R6, Named(&Either(&Text, &Fields("SecretFile"))), "Files by path."),
+    ("files", R6, FILES, "Files by path."),
     ("health", R6, Fields("Health"), "The next container starts when this check has passed."),
     ("init", R6, Flag, "The next container starts when this one has exited with 0."),
 ];
@@ -172,7 +174,12 @@ const VOLUME: &[Field] = &[
     ("read_only", R5, Flag, "Prevents writes to a directory of the host."),
 ];
 
-const SECRET_FILE: &[Field] = &[("secret", R5, Text, "The secret that holds the contents.")];
+#[rustfmt::skip]
+const TEMPLATE: Field =
+    ("template", R7, Text, "Text with placeholders such as {{ port.http }} or {{ secret.NAME }}.");
+
+#[rustfmt::skip]
+const FILE: &[Field] = &[("secret", R5, Text, "The secret that holds the contents."), TEMPLATE];
 
 /// The fields that [`Form::Fields`] refers to, by the name of their definition.
 pub(crate) const DEFINITIONS: &[(&str, &[Field])] = &[
@@ -183,13 +190,16 @@ pub(crate) const DEFINITIONS: &[(&str, &[Field])] = &[
     ("Route", ROUTE),
     ("Fetch", FETCH),
     ("Volume", VOLUME),
-    ("SecretFile", SECRET_FILE),
+    ("File", FILE),
+    ("Template", &[TEMPLATE]),
 ];
 
 /// Returns the JSON Schema of one document of a job file. It uses draft 7, which editors support.
 pub fn json_schema() -> Value {
     let mut job = definition(JOB, &["name"], &json!(Spec::new("", "")));
     job["anyOf"] = json!([{"required": ["command"]}, {"required": ["image"]}]);
+    let mut file = definition(FILE, &[], &Value::Null);
+    file["oneOf"] = json!([{"required": ["secret"]}, {"required": ["template"]}]);
     let one = Fields("Job").schema();
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -204,7 +214,8 @@ pub fn json_schema() -> Value {
             "Route": definition(ROUTE, &[], &Value::Null),
             "Fetch": definition(FETCH, &["uri"], &Value::Null),
             "Volume": definition(VOLUME, &["path"], &Value::Null),
-            "SecretFile": definition(SECRET_FILE, &["secret"], &Value::Null),
+            "File": file,
+            "Template": definition(&[TEMPLATE], &["template"], &Value::Null),
             "Text": {"type": ["string", "number", "boolean"]},
             "Flag": with_text("boolean", FLAG),
             "Count": with_text("integer", r"\+?[0-9]+"),
@@ -286,7 +297,8 @@ mod tests {
             ("fetch", json!([{"?": 1}]), FETCH),
             ("volumes", json!([{"?": 1}]), VOLUME),
             ("service", json!({"routes": [{"?": 1}]}), ROUTE),
-            ("files", json!({"a": {"?": 1}}), SECRET_FILE),
+            ("files", json!({"a": {"?": 1}}), FILE),
+            ("env", json!({"a": {"?": 1}}), &[TEMPLATE]),
         ] {
             let error = crate::read(json!({ field: value }))
                 .unwrap_err()

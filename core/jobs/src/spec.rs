@@ -1,13 +1,15 @@
 //! The fields of a job file. [`crate::check`] validates them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::team;
+use caprock_template::Placeholder;
 use serde::de::Deserializer;
 
 use crate::fields::{self, number};
 pub use crate::fields::{Megabytes, Span, parse_cpus};
-pub use crate::options::{Fetch, File, Pool, Port, Volume};
+pub use crate::named_ports::NamedPorts;
+pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
 pub use crate::routes::Route;
 use crate::schema;
 
@@ -49,7 +51,7 @@ pub struct Spec {
     pub count: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "fields::environment")]
-    pub env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, Variable>,
     /// URIs that are fetched into the sandbox first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "fields::one_or_many")]
@@ -106,7 +108,7 @@ pub struct Spec {
     pub args: Vec<String>,
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub named_ports: BTreeMap<String, Port>,
+    pub named_ports: NamedPorts,
     /// The time between SIGTERM and SIGKILL when a task is stopped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_grace: Option<Span>,
@@ -212,7 +214,7 @@ pub struct Sidecar {
         skip_serializing_if = "is_default",
         deserialize_with = "fields::environment"
     )]
-    pub env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, Variable>,
     #[serde(
         default,
         skip_serializing_if = "is_default",
@@ -376,7 +378,7 @@ impl Spec {
             overlap: false,
             service: None,
             args: Vec::new(),
-            named_ports: BTreeMap::new(),
+            named_ports: NamedPorts::default(),
             stop_grace: None,
             max_running: 0,
             constraints: Vec::new(),
@@ -462,7 +464,7 @@ impl Spec {
     pub(crate) fn fixed_health_port(&self, health: &Health) -> Option<u16> {
         let port = health.port.as_ref();
         let number = port
-            .filter(|it| !self.named_ports.contains_key(*it))?
+            .filter(|it| !self.named_ports.contains_key(it))?
             .parse()
             .ok();
         number.filter(|number| *number > 0)
@@ -498,13 +500,23 @@ impl Spec {
             .chain(sidecars().flat_map(|it| it.files.values()));
         let files = files.filter_map(|file| match file {
             File::Secret(name) => Some(("files", name.as_str())),
-            File::Text(_) => None,
+            File::Text(_) | File::Template(_) => None,
         });
         let login = self
             .image_secret
             .as_deref()
             .map(|name| ("image_secret", name));
-        variables.chain(files).chain(login)
+        let of_sidecars = sidecars().flat_map(|it| templates(&it.env, &it.files));
+        let in_templates = self.templates().chain(of_sidecars);
+        let in_templates =
+            in_templates.flat_map(|it| it.secret_names().map(move |name| (it.field, name)));
+        let in_templates: BTreeSet<_> = in_templates.collect();
+        variables.chain(files).chain(login).chain(in_templates)
+    }
+
+    /// Returns the templates of the main container.
+    pub(crate) fn templates(&self) -> impl Iterator<Item = Template<'_>> {
+        templates(&self.env, &self.files)
     }
 
     /// Returns whether each instance has persistent volumes.
@@ -557,6 +569,40 @@ impl Spec {
     }
 }
 
+/// A template in a job.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Template<'a> {
+    pub field: &'static str,
+    /// The name of the variable, or the path of the file.
+    pub name: &'a str,
+    pub text: &'a str,
+}
+
+impl<'a> Template<'a> {
+    pub fn secret_names(self) -> impl Iterator<Item = &'a str> {
+        caprock_template::placeholders(self.text).filter_map(|placeholder| match placeholder {
+            Placeholder::Secret(name) => Some(name),
+            _ => None,
+        })
+    }
+}
+
+fn templates<'a>(
+    env: &'a BTreeMap<String, Variable>,
+    files: &'a BTreeMap<String, File>,
+) -> impl Iterator<Item = Template<'a>> {
+    let env = env.iter().filter_map(|(name, value)| match value {
+        Variable::Template(text) => Some(("env", name, text)),
+        Variable::Text(_) => None,
+    });
+    let files = files.iter().filter_map(|(path, file)| match file {
+        File::Template(text) => Some(("files", path, text)),
+        File::Text(_) | File::Secret(_) => None,
+    });
+    env.chain(files)
+        .map(|(field, name, text)| Template { field, name, text })
+}
+
 /// Deserializes a job and returns it with the paths of its unknown fields.
 ///
 /// # Errors
@@ -598,7 +644,7 @@ pub fn say_unknown_among(name: &str, known: &[&str]) -> String {
 }
 
 /// Returns the Levenshtein distance.
-fn distance(one: &str, other: &str) -> usize {
+pub(crate) fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (i, a) in one.chars().enumerate() {

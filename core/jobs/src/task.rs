@@ -5,6 +5,7 @@ mod command;
 mod container;
 pub(crate) mod group;
 mod resources;
+mod templates;
 pub(crate) mod volumes;
 
 use caprock_leader::STOP_DELAY_LABEL;
@@ -21,6 +22,7 @@ use checks::health_check;
 use command::command;
 pub(crate) use container::signal_name;
 pub(crate) use resources::{demand, divisible, fixed_ports, take};
+pub(crate) use templates::placeholder_port;
 
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.
@@ -76,12 +78,12 @@ fn port_numbers(ports: &Ranges) -> Vec<u64> {
     ports.iter().flat_map(|(begin, end)| begin..=end).collect()
 }
 
-/// Orders a task's ports: the unnamed ones first, then the named ones by name.
+/// Orders a task's ports: the unnamed ones first, then the named ones as in the job file.
 fn assign_ports(spec: &Spec, resources: &Resources) -> AssignedPorts {
     let mut automatic = port_numbers(&resources.ports().minus(&fixed_ports(spec))).into_iter();
     let unnamed = automatic.by_ref().take(spec.ports as usize);
     let mut ports: AssignedPorts = unnamed.map(|number| (None, number)).collect();
-    for (name, port) in &spec.named_ports {
+    for (name, port) in spec.named_ports.iter() {
         let number = port.fixed().map(u64::from).or_else(|| automatic.next());
         ports.extend(number.map(|number| (Some(name.clone()), number)));
     }
@@ -206,7 +208,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         agent_id: agent.to_proto(),
         resources: resources.to_protos(),
         command: Some(command(spec, (place.job, index), &ports)),
-        container: container::info(spec, &ports),
+        container: container::info(spec, index, &ports),
         health_check: health.map(|health| health_check(spec, health, &ports)),
         labels: (!labels.is_empty()).then_some(Labels { labels }),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),

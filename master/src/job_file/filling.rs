@@ -178,7 +178,12 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
     pass! { visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        let fill = || self.state.values.fill(text).map_err(E::custom);
+        let fill = || {
+            self.state
+                .values
+                .fill(text, self.state.is_in_template())
+                .map_err(E::custom)
+        };
         match self.target {
             Target::Key => {
                 self.state.enter(text)?;
@@ -226,6 +231,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
 }
 
 impl State {
+    fn is_in_template(&self) -> bool {
+        matches!(&self.path.borrow()[..], [.., field, _, key]
+            if key == "template" && matches!(field.as_str(), "env" | "files"))
+    }
+
     /// Records the key whose value follows.
     fn enter<E: Error>(&self, key: &str) -> Result<(), E> {
         let mut path = self.path.borrow_mut();

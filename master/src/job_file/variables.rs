@@ -216,7 +216,7 @@ pub(super) struct Values {
 
 impl Values {
     /// Replaces the placeholders in a scalar. Inserted text is not searched again.
-    pub(super) fn fill(&self, text: &str) -> Result<String, Invalid> {
+    pub(super) fn fill(&self, text: &str, is_template: bool) -> Result<String, Invalid> {
         let (mut filled, mut rest) = (String::new(), text);
         while let Some(start) = rest.find(OPENING) {
             let (before, from) = rest.split_at(start);
@@ -231,7 +231,11 @@ impl Values {
                 let first_line = placeholder.lines().next().unwrap_or(OPENING).to_owned();
                 self.failure.replace(Some((first_line, reason.clone())));
             })?;
-            filled.extend([before, value]);
+            match is_template {
+                // Otherwise a value could name a secret, and have it written to the file.
+                true => filled.extend([before, &caprock_template::escape(value)]),
+                false => filled.extend([before, value]),
+            }
             rest = after;
         }
         Ok(filled + rest)

@@ -190,3 +190,11 @@ fn errors_name_the_variable_and_its_line() {
     }
     assert_eq!(wrong, [""; 0]);
 }
+
+#[test]
+fn value_cannot_add_a_placeholder_to_a_template() {
+    let text = "variables: {a: '{{ secret.other }}', b: shop}\nname: a\ncommand: x\n\
+                env: {A: {template: '${{ var.a }} {{ secret.${{ var.b }}/key }}'}}";
+    let spec = super::parse(text, "me").unwrap().remove(0);
+    assert_eq!(Vec::from_iter(spec.secret_names()), [("env", "shop/key")]);
+}

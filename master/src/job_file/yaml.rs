@@ -1,13 +1,11 @@
 //! The YAML parser, configured for job files, with its errors reworded to name a remedy.
 
-use std::collections::BTreeSet;
-
 use caprock_jobs::spec::say_unknown_among;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 use serde_saphyr::{Error, NonFiniteFloatPolicy, Options, Spanned};
 
+use super::literals;
 use super::variables::OPENING;
 
 /// A mistake in a file.
@@ -21,8 +19,9 @@ pub struct Mistake {
 /// Parses one job, a list of jobs, or documents separated by `---`. Returns each job with its first
 /// line.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<(usize, T)>, Mistake> {
-    let jobs: Vec<Spanned<T>> =
-        documents(&quote_literals(text)).map_err(|error| explain(text, &error))?;
+    // Ignore parse errors here, because the pass that parses typed jobs reports them.
+    let quoted = literals::quote(text, &documents(text).unwrap_or_default());
+    let jobs: Vec<Spanned<T>> = documents(&quoted).map_err(|error| explain(text, &error))?;
     Ok(jobs
         .into_iter()
         .map(|job| (line(&job), job.value))
@@ -122,40 +121,6 @@ pub fn bare_fields(text: &str) -> Vec<Bare> {
         schedule: schedule && job.schedule,
     });
     bare.collect()
-}
-
-/// The fields that take a string or a list. YAML has to guess their type.
-#[derive(Deserialize)]
-struct Untyped {
-    command: Option<Spanned<Value>>,
-    after: Option<Spanned<Value>>,
-    fetch: Option<Spanned<Value>>,
-}
-
-/// Puts quotes around the values that YAML would read as booleans or numbers, so that the command
-/// `yes` does not become `true`. Line numbers do not change.
-fn quote_literals(text: &str) -> String {
-    // Ignore parse errors here, because the later pass that parses typed jobs reports them.
-    let jobs = documents::<Untyped>(text).unwrap_or_default();
-    let values = jobs
-        .iter()
-        .flat_map(|job| [&job.command, &job.after, &job.fetch]);
-    let literals = values.flatten();
-    let literals = literals.filter(|one| one.value.is_boolean() || one.value.is_number());
-    let ranges = literals.filter_map(|literal| {
-        let span = literal.defined.span();
-        let start = usize::try_from(span.byte_offset()?).ok()?;
-        Some([start, start + usize::try_from(span.byte_len()?).ok()?])
-    });
-    let (mut quoted, mut copied) = (String::with_capacity(text.len()), 0);
-    for position in ranges.flatten().collect::<BTreeSet<usize>>() {
-        let Some(part) = text.get(copied..position) else {
-            return text.to_owned();
-        };
-        quoted.extend([part, "\""]);
-        copied = position;
-    }
-    quoted + &text[copied..]
 }
 
 fn explain(text: &str, error: &Error) -> Mistake {

@@ -18,7 +18,7 @@ use caprock_auth::policy::Denied;
 use caprock_http::{Reply, path, query, reply};
 use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::spec::say_unknown;
-use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission, read};
+use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_api::route::Endpoint;
 use caprock_model::team;
@@ -35,6 +35,7 @@ use crate::acl::selection::check_exists;
 use crate::acl::{Selection, owners};
 use crate::audit::{Kind, Requester};
 use crate::idempotency::Claim;
+use crate::job_file::Found;
 
 const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
                          just changed: try again";
@@ -463,22 +464,20 @@ fn job_of(full_path: &str) -> Option<String> {
 /// Parses a request body that holds one job or a list of jobs.
 fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
     let unreadable = |error: serde_json::Error| bad(format!("Expecting a job in JSON: {error}"));
-    let value: Value = serde_json::from_slice(body).map_err(unreadable)?;
-    let values = match value {
-        Value::Array(values) => values,
-        one => vec![one],
+    // A `Value` would lose the order of the named ports.
+    let jobs: Result<Vec<Found>, _> = match body.trim_ascii_start().starts_with(b"[") {
+        true => serde_json::from_slice(body),
+        false => serde_json::from_slice(body).map(|one| vec![one]),
     };
-    if values.is_empty() {
+    let jobs = jobs.map_err(unreadable)?;
+    if jobs.is_empty() {
         return Err(bad("Expecting a job in JSON: the list is empty"));
     }
-    let spec = |value: Value| {
-        let (spec, unknown) = read(value).map_err(unreadable)?;
-        match unknown.first() {
-            Some(field) => Err(bad(format!("job '{}': {}", spec.name, say_unknown(field)))),
-            None => Ok(spec),
-        }
+    let spec = |Found { spec, unknown }| match unknown.first() {
+        Some(field) => Err(bad(format!("job '{}': {}", spec.name, say_unknown(field)))),
+        None => Ok(spec),
     };
-    values.into_iter().map(spec).collect()
+    jobs.into_iter().map(spec).collect()
 }
 
 #[cfg(test)]

@@ -70,6 +70,12 @@ class SecretFile(TypedDict):
     secret: str
 
 
+class Template(TypedDict):
+    """Text with placeholders such as ``{{ port.http }}``, filled in when a task starts."""
+
+    template: str
+
+
 class _Named(TypedDict):
     name: str
 
@@ -80,9 +86,9 @@ class Sidecar(_Named, total=False):
     args: list[str]
     cpus: Amount
     mem: Amount
-    env: dict[str, str]
+    env: dict[str, str | Template]
     secrets: dict[str, str]
-    files: dict[str, str | SecretFile]
+    files: dict[str, str | SecretFile | Template]
     health: Health
     init: bool
 
@@ -111,9 +117,9 @@ class Job(_Named, total=False):
     named_ports: dict[str, int | Literal["auto"]]
     container_ports: dict[str, int]
     port_variables: dict[str, str]
-    env: dict[str, str]
+    env: dict[str, str | Template]
     secrets: dict[str, str]
-    files: dict[str, str | SecretFile]
+    files: dict[str, str | SecretFile | Template]
     volumes: list[Volume]
     fetch: list[str | Fetch]
     labels: dict[str, str]

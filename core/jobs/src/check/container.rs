@@ -17,12 +17,6 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     check_paths(spec)?;
     check_volumes(spec)?;
     check_network(spec)?;
-    let mut checksums = spec.fetch.iter().filter_map(|fetch| fetch.sha256.as_ref());
-    let is_sha256 = |sum: &str| sum.len() == 64 && sum.chars().all(|c| c.is_ascii_hexdigit());
-    if let Some(sum) = checksums.find(|sum| !is_sha256(sum)) {
-        let text = format!("invalid sha256 '{sum}': write the 64 digits that sha256sum prints");
-        return problem("fetch", text);
-    }
     match spec.stop_signal.as_deref().map(signal_name) {
         Some(Err(error)) => problem("stop_signal", error.0),
         _ => Ok(()),
@@ -83,7 +77,7 @@ fn check_paths(spec: &Spec) -> Result<(), Problem> {
         return problem(field, text);
     }
     let size = |file: &File| match file {
-        File::Text(text) => text.len(),
+        File::Text(text) | File::Template(text) => text.len(),
         File::Secret(_) => 0,
     };
     let size: usize = spec.files.values().map(size).sum();

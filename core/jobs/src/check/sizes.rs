@@ -20,7 +20,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     }
     for (name, value) in &spec.env {
         let subject = format!("the variable '{name}'");
-        check_string("env", &subject, name.len() + 1 + value.len())?;
+        check_string("env", &subject, name.len() + 1 + value.text().len())?;
     }
     let size = serde_json::to_vec(spec).map_or(0, |json| json.len());
     let limit = match spec.gang {

@@ -119,13 +119,14 @@ where
 }
 
 /// Deserializes a map of strings, or a list of `NAME=value` as in compose files.
-pub(crate) fn environment<'de, D>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error>
+pub(crate) fn environment<'de, D, T>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
 where
     D: Deserializer<'de>,
+    T: Deserialize<'de> + From<String>,
 {
-    struct Pairs;
-    impl<'de> Visitor<'de> for Pairs {
-        type Value = BTreeMap<String, String>;
+    struct Pairs<T>(PhantomData<T>);
+    impl<'de, T: Deserialize<'de> + From<String>> Visitor<'de> for Pairs<T> {
+        type Value = BTreeMap<String, T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("a map such as {NAME: value}, or a list such as [NAME=value]")
@@ -142,7 +143,7 @@ where
         fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
             let mut pairs = BTreeMap::new();
             while let Some(Pair(name, value)) = list.next_element()? {
-                if pairs.insert(name.clone(), value).is_some() {
+                if pairs.insert(name.clone(), value.into()).is_some() {
                     let text = format!("'{name}' is set twice: remove one of the two");
                     return Err(A::Error::custom(text));
                 }
@@ -150,7 +151,7 @@ where
             Ok(pairs)
         }
     }
-    deserializer.deserialize_any(Pairs)
+    deserializer.deserialize_any(Pairs(PhantomData))
 }
 
 /// One `NAME=value` of a list.
@@ -231,9 +232,9 @@ mod tests {
 
     #[test]
     fn environment_list_splits_at_the_first_equals_sign() {
-        let pairs = environment(json!(["URL=a?b=c", "EMPTY="])).unwrap();
+        let pairs = environment::<_, String>(json!(["URL=a?b=c", "EMPTY="])).unwrap();
         assert_eq!(json!(pairs), json!({"URL": "a?b=c", "EMPTY": ""}));
-        assert!(environment(json!(["A=1", "A=2"])).is_err());
-        assert!(environment(json!(["A"])).is_err());
+        assert!(environment::<_, String>(json!(["A=1", "A=2"])).is_err());
+        assert!(environment::<_, String>(json!(["A"])).is_err());
     }
 }

@@ -151,7 +151,16 @@ impl Jobs {
 
     fn compare(&self, spec: &Spec) -> Plan {
         let job = self.updatable_named(&spec.qualified_name());
-        let changes = job.map(|job| diff(&job.spec, &self.with_kept_count(spec.clone())));
+        let update = self.as_update(spec.clone());
+        let changes = job.map(|job| diff(&job.spec, &update));
+        let kept_order = (update.named_ports != spec.named_ports).then(|| {
+            let names: Vec<&str> = update.named_ports.keys().map(String::as_str).collect();
+            format!(
+                "the ports keep the order in which an earlier release stored them ({}): set 'port' \
+                 in routes and health checks that need another than the first",
+                names.join(", ")
+            )
+        });
         Plan {
             name: spec.name.clone(),
             team: spec.team().map(str::to_owned),
@@ -168,7 +177,7 @@ impl Jobs {
             evicts: Vec::new(),
             unplaced: 0,
             reason: String::new(),
-            notes: Vec::new(),
+            notes: kept_order.into_iter().collect(),
         }
     }
 

@@ -74,7 +74,7 @@ impl Jobs {
             principal,
             key,
         } = submission;
-        let specs = specs.into_iter().map(|spec| self.with_kept_count(spec));
+        let specs = specs.into_iter().map(|spec| self.as_update(spec));
         let specs: Vec<Spec> = specs.collect();
         let mut positions = Positions::new();
         for (at, spec) in specs.iter().enumerate() {
@@ -132,8 +132,12 @@ impl Jobs {
         })
     }
 
-    /// Applies `keep_count` to a submitted specification.
-    pub(super) fn with_kept_count(&self, mut spec: Spec) -> Spec {
+    /// Completes a submitted specification with what an update keeps: the count with `keep_count`,
+    /// and the order of ports that an earlier release has sorted.
+    pub(super) fn as_update(&self, mut spec: Spec) -> Spec {
+        if let Some(job) = self.updatable_named(&spec.qualified_name()) {
+            spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
+        }
         if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
             spec.count = job.spec.count;
         }

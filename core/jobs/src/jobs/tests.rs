@@ -6,6 +6,7 @@ mod containers;
 mod drain_plans;
 mod fairness;
 mod fields;
+mod files;
 mod gangs;
 mod lifecycle;
 mod limits;

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::routes::RouteRecord;
 use super::{Stored, is_default};
-use crate::spec::{Fetch, File, Health, Megabytes, Pool, Service, Sidecar, Span, Spec, Volume};
+use crate::spec::{
+    Fetch, File, Health, Megabytes, NamedPorts, Pool, Service, Sidecar, Span, Spec, Variable,
+    Volume,
+};
 
 /// A duration, stored as `90secs` or `1500ms`.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
@@ -152,6 +155,13 @@ pub(crate) struct SpecRecord {
     /// The destinations, by index in `fetch`.
     #[serde(default, skip_serializing_if = "is_default")]
     fetch_destination: BTreeMap<usize, String>,
+    /// The names in `named_ports`. Without them, the order is alphabetical.
+    #[serde(default, skip_serializing_if = "is_default")]
+    port_order: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_env: Texts,
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_files: Texts,
 }
 
 type Texts = BTreeMap<String, String>;
@@ -170,6 +180,11 @@ struct SidecarRecord {
     secret_files: Texts,
     health: Option<HealthRecord>,
     init: bool,
+    // The following fields were added in log revision 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_env: Texts,
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_files: Texts,
 }
 
 #[derive(Serialize, Deserialize, PartialEq)]
@@ -246,9 +261,10 @@ impl Stored for Arc<Spec> {
         let places = spec.fetch.iter().enumerate();
         let places = places.filter_map(|(at, fetch)| Some((at, fetch.destination.clone()?)));
         let fetch_destination = places.collect();
-        let (text_files, secret_files) = store_files(spec.files);
-        let ports = spec.named_ports.into_iter();
-        let ports = ports.map(|(name, port)| (name, port.fixed().unwrap_or(0)));
+        let [text_files, secret_files, template_files] = store_files(spec.files);
+        let [env, template_env] = store_env(spec.env);
+        let ports = spec.named_ports.iter();
+        let ports = ports.map(|(name, port)| (name.clone(), port.fixed().unwrap_or(0)));
         SpecRecord {
             name: spec.name,
             command: spec.command,
@@ -260,7 +276,9 @@ impl Stored for Arc<Spec> {
             gpus: spec.gpus,
             ports: spec.ports,
             count: spec.count,
-            env: spec.env,
+            env,
+            template_env,
+            template_files,
             fetch: spec.fetch.into_iter().map(|fetch| fetch.uri).collect(),
             labels: spec.labels,
             priority: spec.priority,
@@ -277,6 +295,7 @@ impl Stored for Arc<Spec> {
             args: spec.args,
             fetch_executable,
             named_ports: ports.collect(),
+            port_order: spec.named_ports.order_to_store(),
             stop_grace: spec.stop_grace.map(store),
             max_running: spec.max_running,
             constraints: spec.constraints,
@@ -323,6 +342,7 @@ impl Stored for Arc<Spec> {
             }
         }
         let ports = record.named_ports.into_iter();
+        let ports = ports.map(|(name, port)| (name, port.into()));
         Arc::new(Spec {
             name: record.name,
             command: record.command,
@@ -334,7 +354,7 @@ impl Stored for Arc<Spec> {
             gpus: record.gpus,
             ports: record.ports,
             count: record.count,
-            env: record.env,
+            env: load_env([record.env, record.template_env]),
             fetch,
             labels: record.labels,
             priority: record.priority,
@@ -349,7 +369,7 @@ impl Stored for Arc<Spec> {
             overlap: record.overlap,
             service: record.service.map(load_service),
             args: record.args,
-            named_ports: ports.map(|(name, port)| (name, port.into())).collect(),
+            named_ports: NamedPorts::restore(ports, &record.port_order),
             stop_grace: record.stop_grace.map(load),
             max_running: record.max_running,
             constraints: record.constraints,
@@ -360,7 +380,11 @@ impl Stored for Arc<Spec> {
             team: record.team,
             secrets: record.secrets,
             image_secret: record.image_secret,
-            files: load_files(record.text_files, record.secret_files),
+            files: load_files([
+                record.text_files,
+                record.secret_files,
+                record.template_files,
+            ]),
             volumes: record.volumes.into_iter().map(load_volume).collect(),
             network: record.network,
             container_ports: record.container_ports,
@@ -459,27 +483,47 @@ fn load_health(health: HealthRecord) -> Health {
     }
 }
 
-fn store_files(files: BTreeMap<String, File>) -> (Texts, Texts) {
-    let (mut text_files, mut secret_files) = (BTreeMap::new(), BTreeMap::new());
+fn store_files(files: BTreeMap<String, File>) -> [Texts; 3] {
+    let [mut texts, mut secrets, mut templates] = <[Texts; 3]>::default();
     for (path, file) in files {
         match file {
-            File::Text(text) => text_files.insert(path, text),
-            File::Secret(name) => secret_files.insert(path, name),
+            File::Text(text) => texts.insert(path, text),
+            File::Secret(name) => secrets.insert(path, name),
+            File::Template(text) => templates.insert(path, text),
         };
     }
-    (text_files, secret_files)
+    [texts, secrets, templates]
 }
 
-fn load_files(texts: Texts, secrets: Texts) -> BTreeMap<String, File> {
-    let texts = texts.into_iter();
-    let texts = texts.map(|(path, text)| (path, File::Text(text)));
-    let secrets = secrets.into_iter();
-    let secrets = secrets.map(|(path, name)| (path, File::Secret(name)));
-    texts.chain(secrets).collect()
+fn load_files([texts, secrets, templates]: [Texts; 3]) -> BTreeMap<String, File> {
+    let files = wrap(texts, File::Text).chain(wrap(secrets, File::Secret));
+    files.chain(wrap(templates, File::Template)).collect()
+}
+
+fn store_env(env: BTreeMap<String, Variable>) -> [Texts; 2] {
+    let [mut texts, mut templates] = <[Texts; 2]>::default();
+    for (name, value) in env {
+        match value {
+            Variable::Text(text) => texts.insert(name, text),
+            Variable::Template(text) => templates.insert(name, text),
+        };
+    }
+    [texts, templates]
+}
+
+fn load_env([texts, templates]: [Texts; 2]) -> BTreeMap<String, Variable> {
+    wrap(texts, Variable::Text)
+        .chain(wrap(templates, Variable::Template))
+        .collect()
+}
+
+fn wrap<T>(texts: Texts, kind: fn(String) -> T) -> impl Iterator<Item = (String, T)> {
+    texts.into_iter().map(move |(key, text)| (key, kind(text)))
 }
 
 fn store_sidecar(sidecar: Sidecar) -> SidecarRecord {
-    let (text_files, secret_files) = store_files(sidecar.files);
+    let [text_files, secret_files, template_files] = store_files(sidecar.files);
+    let [env, template_env] = store_env(sidecar.env);
     SidecarRecord {
         name: sidecar.name,
         command: sidecar.command,
@@ -487,7 +531,9 @@ fn store_sidecar(sidecar: Sidecar) -> SidecarRecord {
         args: sidecar.args,
         cpus: sidecar.cpus,
         mem: sidecar.mem.0,
-        env: sidecar.env,
+        env,
+        template_env,
+        template_files,
         secrets: sidecar.secrets,
         text_files,
         secret_files,
@@ -504,9 +550,13 @@ fn load_sidecar(record: SidecarRecord) -> Sidecar {
         args: record.args,
         cpus: record.cpus,
         mem: Megabytes(record.mem),
-        env: record.env,
+        env: load_env([record.env, record.template_env]),
         secrets: record.secrets,
-        files: load_files(record.text_files, record.secret_files),
+        files: load_files([
+            record.text_files,
+            record.secret_files,
+            record.template_files,
+        ]),
         health: record.health.map(load_health),
         init: record.init,
     }

@@ -40,7 +40,7 @@ pub(crate) fn missing_entry_points<'a>(
 /// Returns the ports of the entry points that a job names in its command line or its files.
 fn entry_points(spec: &Spec) -> impl Iterator<Item = u16> {
     let files = spec.files.values().filter_map(|file| match file {
-        File::Text(text) => Some(text),
+        File::Text(text) | File::Template(text) => Some(text),
         File::Secret(_) => None,
     });
     let texts = spec.args.iter().chain([&spec.command]).chain(files);

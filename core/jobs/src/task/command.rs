@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
+use caprock_template::Filled;
 
-use super::{AssignedPorts, container, port_position, port_variable, signal_name};
+use super::{AssignedPorts, container, port_position, port_variable, signal_name, templates};
 use crate::job::{Index, JobId};
-use crate::spec::{Fetch, Spec};
+use crate::spec::{Fetch, Spec, Variable};
 
 /// Builds a task's command and environment. The job's own `env` overrides the variables that are
 /// set here.
@@ -51,21 +52,28 @@ pub(super) fn command(
     if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
         variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
     }
-    variables.extend(spec.env.clone());
-    variables.retain(|name, _| !spec.secrets.contains_key(name));
+    let secrets = spec.secrets.iter();
+    let secrets = secrets.map(|(name, secret)| (name.clone(), container::reference(spec, secret)));
+    let mut secrets: BTreeMap<String, _> = secrets.collect();
+    for (name, value) in &spec.env {
+        let value = match value {
+            Variable::Text(text) => Filled::Text(text.clone()),
+            Variable::Template(text) => templates::fill(spec, text, index, ports),
+        };
+        match value {
+            Filled::Text(text) => drop(variables.insert(name.clone(), text)),
+            Filled::Template(rest) => {
+                drop(secrets.insert(name.clone(), templates::reference(rest)))
+            }
+        }
+    }
+    variables.retain(|name, _| !secrets.contains_key(name));
+    let secrets = secrets.into_iter();
+    let secrets = secrets.map(|(name, secret)| container::secret_variable(name, secret));
     let variable = |(name, value)| environment::Variable {
         name,
         value: Some(value),
         ..environment::Variable::default()
-    };
-    let uri = |fetch: &Fetch| command_info::Uri {
-        // An agent that cannot verify checksums rejects this form instead of skipping the check.
-        value: match &fetch.sha256 {
-            Some(sha256) => format!("sha256:{sha256}:{}", fetch.uri),
-            None => fetch.uri.clone(),
-        },
-        executable: fetch.executable.then_some(true),
-        ..command_info::Uri::default()
     };
     let uses_entrypoint = spec.command.is_empty();
     let variables = variables.into_iter().map(variable);
@@ -75,8 +83,24 @@ pub(super) fn command(
         arguments: spec.args.clone(),
         user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
         environment: Some(Environment {
-            variables: variables.chain(container::secret_variables(spec)).collect(),
+            variables: variables
+                .chain(secrets)
+                .chain(templates::inputs(spec))
+                .collect(),
         }),
         uris: spec.fetch.iter().map(uri).collect(),
+    }
+}
+
+/// Describes a download. Checksums and destinations add prefixes to the URI, so that an agent that
+/// does not know them rejects it instead of ignoring them.
+fn uri(fetch: &Fetch) -> command_info::Uri {
+    let destination = fetch.destination.as_ref().map_or("", |_| "destination:");
+    let checksum = fetch.sha256.as_ref().map(|sum| format!("sha256:{sum}:"));
+    command_info::Uri {
+        value: [destination, &checksum.unwrap_or_default(), &fetch.uri].concat(),
+        executable: fetch.executable.then_some(true),
+        output_file: fetch.destination.clone(),
+        ..command_info::Uri::default()
     }
 }

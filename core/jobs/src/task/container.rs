@@ -7,8 +7,10 @@ use caprock_proto::mesos::v1::environment::{Variable, variable};
 use caprock_proto::mesos::v1::network_info::PortMapping;
 use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
+use caprock_template::Filled;
 
-use super::{AssignedPorts, volumes};
+use super::{AssignedPorts, templates, volumes};
+use crate::job::Index;
 use crate::spec::{File, Spec, Volume};
 
 /// The variable from which an agent takes the signal that replaces SIGTERM.
@@ -27,7 +29,7 @@ pub(crate) fn signal_name(text: &str) -> Result<&'static str, Invalid> {
 }
 
 /// Builds the container info, or returns `None` for a task that needs only a sandbox.
-pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
+pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<ContainerInfo> {
     let plain = ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
         ..ContainerInfo::default()
@@ -46,7 +48,7 @@ pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> 
     let files = spec
         .files
         .iter()
-        .map(|(path, contents)| file(spec, path, contents));
+        .map(|(path, contents)| file(path, secret_of(spec, contents, index, ports)));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
     info.network_infos
         .extend(spec.own_network().map(|name| network(spec, name, ports)));
@@ -71,13 +73,13 @@ fn docker(spec: &Spec) -> ContainerInfo {
     }
 }
 
-pub(super) fn secret_variables(spec: &Spec) -> impl Iterator<Item = Variable> {
-    spec.secrets.iter().map(|(name, secret)| Variable {
-        name: name.clone(),
+pub(super) fn secret_variable(name: String, secret: Secret) -> Variable {
+    Variable {
+        name,
         r#type: Some(variable::Type::Secret as i32),
-        secret: Some(reference(spec, secret)),
+        secret: Some(secret),
         value: None,
-    })
+    }
 }
 
 /// Returns the number of one of the agent's ports inside the container.
@@ -88,7 +90,7 @@ pub(super) fn inner_port(spec: &Spec, (name, number): &(Option<String>, u64)) ->
     })
 }
 
-fn reference(spec: &Spec, name: &str) -> Secret {
+pub(super) fn reference(spec: &Spec, name: &str) -> Secret {
     let name = spec.qualified_secret(name);
     Secret {
         r#type: Some(secret::Type::Reference as i32),
@@ -97,19 +99,25 @@ fn reference(spec: &Spec, name: &str) -> Secret {
     }
 }
 
-/// Builds the volume for a file. Inline text is passed as a secret by value, which is the only way
-/// to pass a file in Mesos' API.
-fn file(spec: &Spec, path: &str, contents: &File) -> v1::Volume {
-    let secret = match contents {
-        File::Secret(name) => reference(spec, name),
-        File::Text(text) => Secret {
-            r#type: Some(secret::Type::Value as i32),
-            value: Some(secret::Value {
-                data: text.clone().into(),
-            }),
-            reference: None,
-        },
+/// Returns the contents of a file. Text is passed as a secret by value, which is the only way to
+/// pass a file in Mesos' API.
+fn secret_of(spec: &Spec, contents: &File, index: Index, ports: &AssignedPorts) -> Secret {
+    let by_value = |text: String| Secret {
+        r#type: Some(secret::Type::Value as i32),
+        value: Some(secret::Value { data: text.into() }),
+        reference: None,
     };
+    match contents {
+        File::Secret(name) => reference(spec, name),
+        File::Text(text) => by_value(text.clone()),
+        File::Template(text) => match templates::fill(spec, text, index, ports) {
+            Filled::Text(text) => by_value(text),
+            Filled::Template(rest) => templates::reference(rest),
+        },
+    }
+}
+
+fn file(path: &str, secret: Secret) -> v1::Volume {
     v1::Volume {
         mode: Mode::Ro as i32,
         container_path: path.to_owned(),

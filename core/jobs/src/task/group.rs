@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::{
 
 use super::resources::select_scalars;
 use super::{AssignedPorts, Place, container, volumes};
-use crate::job::Job;
+use crate::job::{Index, Job};
 use crate::spec::{Sidecar, Spec, Volume};
 
 /// The label of the main task with the resources of the whole group, which older leaders read.
@@ -91,7 +91,7 @@ pub(crate) fn launch(
             agent_id: main.agent_id.clone(),
             resources: take(&demand_of(sidecar))?.to_protos(),
             command: Some(super::command(&alone, instance, &ports)),
-            container: Some(nested(alone.clone(), &spec.volumes)),
+            container: Some(nested(alone.clone(), &spec.volumes, place.index, &ports)),
             health_check: sidecar
                 .health
                 .as_ref()
@@ -128,7 +128,12 @@ pub(crate) fn launch(
         .labels
         .push(label(RESOURCES, total.join(";")));
     main.resources = rest.to_protos();
-    main.container = Some(nested(Spec::clone(spec), &spec.volumes));
+    main.container = Some(nested(
+        Spec::clone(spec),
+        &spec.volumes,
+        place.index,
+        &ports,
+    ));
     main.discovery = (!ports.is_empty()).then(|| super::discovery(spec, &ports));
     main.executor = Some(executor.clone());
     tasks.push(main);
@@ -159,9 +164,9 @@ fn network(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
 }
 
 /// Builds a container that has the executor's network, and mounts the job's volumes from it.
-fn nested(mut spec: Spec, shared: &[Volume]) -> ContainerInfo {
+fn nested(mut spec: Spec, shared: &[Volume], index: Index, ports: &AssignedPorts) -> ContainerInfo {
     (spec.network, spec.volumes) = (None, Vec::new());
-    let mut info = container::info(&spec, &Vec::new()).unwrap_or_else(plain);
+    let mut info = container::info(&spec, index, ports).unwrap_or_else(plain);
     let mounts = shared.iter().enumerate().filter_map(|(number, volume)| {
         let path = match (&volume.host_path, &volume.name) {
             (Some(_), _) => return container::mount(volume),

@@ -95,7 +95,7 @@ fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
             "args",
         ),
         (
-            |spec, n| spec.env = BTreeMap::from([("A".to_owned(), "x".repeat(n - 2))]),
+            |spec, n| spec.env = BTreeMap::from([("A".to_owned(), "x".repeat(n - 2).into())]),
             131_071,
             "env",
         ),
@@ -103,9 +103,12 @@ fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
             |spec, n| {
                 let variables = [("A", 0), ("B", 100_000), ("C", 100_000)];
                 let variable = |(name, size): (&str, _)| (name.to_owned(), "x".repeat(size));
-                spec.env = variables.map(variable).into();
+                spec.env = variables
+                    .map(variable)
+                    .map(|(name, it)| (name, it.into()))
+                    .into();
                 let size = serde_json::to_string(spec).unwrap().len();
-                spec.env.insert("A".to_owned(), "x".repeat(n - size));
+                spec.env.insert("A".to_owned(), "x".repeat(n - size).into());
             },
             256 * 1024,
             "env",
@@ -232,13 +235,13 @@ fn stored_service_with_an_oversized_variable_is_restored_and_can_be_scaled() {
     let mut world = World::new(&[]);
     let id = world.submit("web", "ok 1", |spec| {
         service(spec);
-        spec.env.insert("A".to_owned(), "VALUE".to_owned());
+        spec.env.insert("A".to_owned(), "VALUE".to_owned().into());
     });
     for record in world.records.values_mut() {
         let text = String::from_utf8_lossy(record).replace("VALUE", &"x".repeat(200_000));
         *record = text.into_bytes();
     }
     world.elect();
-    assert_eq!(world.detail(id).spec.env["A"].len(), 200_000);
+    assert_eq!(world.detail(id).spec.env["A"].text().len(), 200_000);
     world.act(id, Action::Scale(0)).unwrap();
 }

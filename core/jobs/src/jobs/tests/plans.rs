@@ -46,7 +46,7 @@ fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
     let mut world = World::new(&[8]);
     deploy(&mut world, with_canary("ok 9000"));
     let mut update = with_canary("ok 9000");
-    update.env.insert("A".to_owned(), "b".to_owned());
+    update.env.insert("A".to_owned(), "b".to_owned().into());
     update.after.push("migrate".to_owned());
     let planned = plan(&world, vec![spec("migrate", "ok 1"), update]);
     let fields: Vec<&str> = planned.changes.iter().map(|it| it.field.as_str()).collect();

@@ -189,6 +189,11 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         r#""ports":1,"service":{"health":{"http":"/","tls":true}}"#,
         r#""service":{"health":{"command":"y","restart":false}}"#,
         r#""fetch":["a",{"uri":"b","destination":"c/"}]"#,
+        r#""named_ports":{"b":0,"a":0}"#,
+        r#""env":{"A":"b","C":{"template":"d"}}"#,
+        r#""files":{"a":"b","c":{"template":"d"}}"#,
+        r#""sidecars":{"name":"a","command":"y","env":{"A":{"template":"b"}}}"#,
+        r#""sidecars":{"name":"a","command":"y","files":{"a":{"template":"b"}}}"#,
     ] {
         let json = format!(r#"{{"name":"a","user":"me","command":"x",{fields}}}"#);
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();

@@ -1,0 +1,64 @@
+//! Validates the placeholders of templates.
+
+use caprock_template::{Error, Part, Placeholder};
+
+use super::{Problem, problem};
+use crate::spec::{Spec, distance};
+use crate::task::placeholder_port;
+
+const BRACES: &str = r#"for literal braces, write {{ "{{" }}"#;
+
+pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
+    for template in spec.templates() {
+        let Err(error) = check_one(spec, template.text) else {
+            continue;
+        };
+        let remedy = match &error {
+            Error::Unclosed(_) => BRACES.to_owned(),
+            Error::Unknown(name) => suggest(spec, name),
+        };
+        return problem(
+            template.field,
+            format!("'{}': {error}: {remedy}", template.name),
+        );
+    }
+    Ok(())
+}
+
+fn check_one(spec: &Spec, template: &str) -> Result<(), Error> {
+    for part in caprock_template::parse(template)? {
+        if let Part::Value(it @ (Placeholder::Port(port) | Placeholder::HostPort(port))) = part
+            && placeholder_port(spec, port).is_none()
+        {
+            return Err(Error::Unknown(it.to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn suggest(spec: &Spec, unknown: &str) -> String {
+    let (kind, name) = unknown.split_once('.').unwrap_or((unknown, ""));
+    if kind == "var" {
+        return format!("write ${{{{ {unknown} }}}}, and declare it in 'variables'");
+    }
+    let unnamed = (0..spec.ports).map(|at| at.to_string());
+    let ports: Vec<String> = unnamed.chain(spec.named_ports.keys().cloned()).collect();
+    let known = ports
+        .iter()
+        .flat_map(|it| [Placeholder::Port(it), Placeholder::HostPort(it)]);
+    let is_secret_name = caprock_model::secrets::check_name(name).is_ok();
+    let secret = is_secret_name.then_some(Placeholder::Secret(name));
+    let known = known.chain(Placeholder::SIMPLE).chain(secret);
+    let lower = unknown.to_lowercase();
+    let close = known.map(|it| (distance(&it.to_string().to_lowercase(), &lower), it));
+    match close.min_by_key(|it| it.0).filter(|it| it.0 <= 2) {
+        Some((_, placeholder)) => format!("did you mean '{placeholder}'?"),
+        None if matches!(kind, "port" | "host_port") => {
+            "add the port to 'named_ports', or use one that the job has".to_owned()
+        }
+        None => format!(
+            "there are port.NAME, host_port.NAME, address, host_address, index, sandbox and \
+             secret.NAME; {BRACES}"
+        ),
+    }
+}
