@@ -121,7 +121,8 @@ test("details of daily work", async (context) => {
     await cluster.run("job submit sick.yaml");
     await follow(page, "Jobs");
     await follow(page, "sick");
-    await page.getByRole("row", { name: /not ready .*check/ }).waitFor();
+    await page.getByRole("row", { name: /not ready .*check fails/ }).waitFor();
+    await page.locator(".title").getByText("degraded").waitFor();
     problems.push(...(await accessibilityProblems(page)));
   });
 
@@ -167,7 +168,7 @@ test("details of daily work", async (context) => {
     await follow(page, "Events");
     await page.locator("td.wrap").first().waitFor();
     const overflowing = await page
-      .locator(".sidebar nav a, td.wrap")
+      .locator(".sidebar nav a, td")
       .evaluateAll((all) => all.filter((it) => it.getBoundingClientRect().right > 390).length);
     assert.equal(overflowing, 0);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);

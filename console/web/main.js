@@ -6,6 +6,7 @@ import { connectionState, liveQuorum } from "./components/connection.js";
 import { applyTheme, SECTIONS, shell, showShortcuts } from "./components/shell.js";
 import { cluster } from "./lib/cluster.js";
 import { patch } from "./lib/dom.js";
+import { saveEdits } from "./lib/drafts.js";
 import { installShortcuts } from "./lib/keyboard.js";
 import { finishRendering, leavePage } from "./lib/live.js";
 import { onRedraw, redraw } from "./lib/redraw.js";
@@ -83,6 +84,7 @@ export async function start() {
   const root = document.body.appendChild(document.createElement("div"));
   let shownPath = "";
   onRedraw(() => {
+    saveEdits();
     const route = currentRoute();
     const path = JSON.stringify(route.path);
     if (path !== shownPath) {

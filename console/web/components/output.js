@@ -1,7 +1,7 @@
 // Shows the output of a program with its colours.
 
 import { PLAIN } from "../lib/ansi.js";
-import { h } from "../lib/dom.js";
+import { h, textIn } from "../lib/dom.js";
 import { muted } from "./basics.js";
 
 /** @typedef {import("../lib/ansi.js").Screen} Screen */
@@ -50,9 +50,6 @@ export function screenText(screen, search = "", truncation = "") {
   views.set(screen, { key, view });
   return view;
 }
-
-/** @param {VNode | string} node @returns {string} */
-const textIn = (node) => (typeof node === "string" ? node : node.children.map(textIn).join(""));
 
 /** What the box shows. A page has only one. @type {{label: string, view: VNode} | undefined} */
 let shown;

@@ -132,7 +132,7 @@ export function shell(route, body, { isLive, banner }, quorum) {
   return h(
     "div.shell",
     null,
-    sidebar(route.path[0] ?? "overview", quorum),
+    sidebar(route.path[0] === "submit" ? "jobs" : (route.path[0] ?? "overview"), quorum),
     h(
       "div.content",
       null,

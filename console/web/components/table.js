@@ -1,6 +1,6 @@
 // Tables, and lists that the server searches, sorts and pages. Their state is in the URL.
 
-import { fieldValue, h } from "../lib/dom.js";
+import { fieldValue, h, textIn } from "../lib/dom.js";
 import { number, sum } from "../lib/format.js";
 import { currentRoute, hrefWith, setQuery } from "../lib/router.js";
 import { empty, loaded, muted, ordered, toneOf } from "./basics.js";
@@ -46,13 +46,17 @@ function showWhole({ currentTarget: cell }) {
 export function table(all, rows, order) {
   const columns = all.filter(({ isShown }) => isShown?.() ?? true);
   const isCut = (kind = "") => kind === "label" || kind === "team";
+  const cellOf = (/** @type {Column<Row>} */ { title, cell, kind }, /** @type {Row} */ row) => {
+    const onmouseenter = isCut(kind) ? showWhole : undefined;
+    const node = h("td", { class: kind, "data-title": title, onmouseenter }, cell(row));
+    if (/^–?$/.test(textIn(node))) node.props.class = `${kind ?? ""} blank`;
+    return node;
+  };
   const line = (/** @type {Row} */ row) =>
     h(
       "tr",
       null,
-      columns.map(({ cell, kind }) =>
-        h("td", { class: kind, onmouseenter: isCut(kind) ? showWhole : undefined }, cell(row)),
-      ),
+      columns.map((column) => cellOf(column, row)),
     );
   return h(
     "div.scroll",

@@ -32,6 +32,10 @@ function flatten(child) {
   return [typeof child === "number" ? String(child) : child];
 }
 
+/** The text of a description. @param {VNode | string} node @returns {string} */
+export const textIn = (node) =>
+  typeof node === "string" ? node : node.children.map(textIn).join("");
+
 /**
  * Makes the children of an element match a description.
  * @param {Element} parent
@@ -100,6 +104,12 @@ function setProp(element, name, value) {
   } else {
     element.setAttribute(name, value === true ? "" : String(value));
   }
+}
+
+/** The fields of a form whose value is no longer the rendered one. @param {HTMLFormElement} form */
+export function editedFields(form) {
+  const fields = /** @type {HTMLInputElement[]} */ ([...form.elements]);
+  return fields.filter((it) => it.name && it.value !== String(rendered.get(it)?.props.value ?? ""));
 }
 
 /** The value of the field that an event comes from. @param {Event} event */

@@ -1,6 +1,7 @@
 // What a user has typed into a form but not submitted. It lasts until the browser's tab is closed,
 // and each user has their own.
 
+import { editedFields } from "./dom.js";
 import { redraw } from "./redraw.js";
 import { session } from "./session.js";
 
@@ -29,6 +30,20 @@ function save(key, values) {
   redraw();
 }
 
+/** @param {string} key @param {string} name @param {string} value */
+const saveField = (key, name, value) => save(key, { ...inMemory.get(key), [name]: value });
+
+/**
+ * Saves the changes in the form whose `data-draft` is the key of a draft. Call it before each
+ * rendering, which may remove the form. Browser extensions change fields without an event.
+ */
+export function saveEdits() {
+  const form = document.querySelector("form[data-draft]");
+  if (!(form instanceof HTMLFormElement)) return;
+  for (const { name, value } of editedFields(form))
+    saveField(form.dataset.draft ?? "", name, value);
+}
+
 /** @typedef {ReturnType<typeof draftOf>} Draft */
 
 /** The changed fields of a form, for the current user. @param {string} form */
@@ -39,8 +54,7 @@ export function draftOf(form) {
   return {
     key,
     values,
-    set: (/** @type {string} */ name, /** @type {string} */ value) =>
-      save(key, { ...inMemory.get(key), [name]: value }),
+    set: (/** @type {string} */ name, /** @type {string} */ value) => saveField(key, name, value),
     discard: () => save(key),
   };
 }

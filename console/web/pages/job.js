@@ -33,14 +33,9 @@ import { runList } from "./jobs.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
 
-/** Whether an instance receives traffic, and why not. @param {Run} run */
-function readiness({ ready, unready_message }) {
-  if (ready === undefined) return muted("–");
-  return [
-    badge(ready ? "ready" : "not ready"),
-    unready_message && h("small.reason", null, unready_message),
-  ];
-}
+/** Whether an instance receives traffic. @param {Run} run */
+const readiness = ({ ready }) =>
+  ready === undefined ? muted("–") : badge(ready ? "ready" : "not ready");
 
 /** @param {JobDetail} job @returns {import("../components/table.js").Column<Run>[]} */
 function runColumns({ framework_id, kind }) {
@@ -91,7 +86,14 @@ function runColumns({ framework_id, kind }) {
     { title: "Ports", kind: "label", cell: (run) => run.ports?.join(", ") ?? muted("–") },
     { title: "Started", cell: (run) => ago(run.started_at) },
     { title: "Failures", sort: "-failures", kind: "number", cell: (run) => run.failures },
-    { title: "Message", kind: "fill", cell: (run) => muted(clipped(note(run))) },
+    {
+      title: "Message",
+      kind: "fill",
+      cell: (run) => [
+        run.unready_message && h("span.reason", null, run.unready_message),
+        muted(clipped(note(run))),
+      ],
+    },
     { title: "Output", cell: logs },
   ];
 }

@@ -96,15 +96,11 @@ function form({ team }, draft, read, ...fields) {
     }
     redraw();
   };
-  const oninput = (/** @type {Event} */ event) => {
-    const { name, value } = /** @type {HTMLInputElement} */ (event.target);
-    if (name) draft.set(name, value);
-  };
   const hasDraft = Object.keys(draft.values).length > 0;
   const problem = rejection && notice("error", rejection);
   return h(
     "form.card.padded.form",
-    { key: draft.key, onsubmit, oninput },
+    { key: draft.key, "data-draft": draft.key, onsubmit, oninput: redraw },
     fields,
     problem && h("div", { role: "alert" }, problem),
     h(

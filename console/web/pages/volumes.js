@@ -17,7 +17,7 @@ function users({ tasks }) {
 
 /** @type {import("../components/table.js").Column<Volume>[]} */
 const COLUMNS = [
-  { title: "Volume", sort: "id", kind: "label", cell: (it) => h("strong", null, it.id) },
+  { title: "Volume", sort: "id", kind: "wrap", cell: (it) => h("strong", null, it.id) },
   TEAM_COLUMN,
   { title: "State", sort: "state", cell: (it) => badge(it.state) },
   { title: "Size", sort: "-size", kind: "number", cell: (it) => amount("disk", it.size_mb) },
