@@ -74,6 +74,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
             waiting,
             ..Counts::default()
         },
+        unhealthy: None,
         reason: String::new(),
         next_start: None,
         started_by: None,
@@ -178,6 +179,14 @@ fn only_recent_failures_and_services_that_wait_are_reported() {
     ] {
         expect(status, kinds, with_jobs(vec![job], false));
     }
+}
+
+#[test]
+fn service_whose_instances_run_but_fail_their_check_is_degraded() {
+    let mut web = job("service", State::Running, 0, 0);
+    expect(Ok, "", with_jobs(vec![web.clone()], false));
+    web.unhealthy = Some(1);
+    expect(Warning, "service_degraded", with_jobs(vec![web], false));
 }
 
 #[test]

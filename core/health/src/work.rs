@@ -26,10 +26,10 @@ pub struct Work {
     pub disconnected_frameworks: usize,
 }
 
-/// Returns whether a job is a service of which some instances are waiting.
+/// Returns whether a job is a service of which some instances are waiting or unhealthy.
 pub fn lacks_instances(job: &Summary) -> bool {
     let is_active = matches!(job.state, State::Running | State::Queued);
-    is_active && job.kind == "service" && job.tasks.waiting > 0
+    is_active && job.kind == "service" && (job.tasks.waiting > 0 || job.unhealthy.is_some())
 }
 
 fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
@@ -101,6 +101,9 @@ impl Work {
         ] {
             for job in jobs.iter().take(NAMED_MAX) {
                 let mut message = format!("{noun} {} {one}", name_of(job));
+                if let Some(count) = job.unhealthy {
+                    message += &format!(" ({count} unhealthy)");
+                }
                 if !job.reason.is_empty() {
                     message += &format!(": {}", job.reason);
                 }

@@ -5,6 +5,7 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::readiness::Reason;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
@@ -60,6 +61,9 @@ pub struct Summary {
     pub ended_at: Option<Millis>,
     /// The number of its tasks in each state.
     pub tasks: Counts,
+    /// The number of a service's instances that run but fail a health check, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<usize>,
     /// Why it is waiting or has failed, or what else needs attention.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
@@ -304,6 +308,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         ended_at: job.ended_at,
         reason: reason(job, explainer),
         tasks,
+        unhealthy: unhealthy(job),
         next_start: job.next_start,
         started_by: job.started_by,
         labels: job.spec.labels.clone(),
@@ -499,6 +504,17 @@ fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
     let changed = names.filter(|name| old.get(name.as_str()) != new.get(name.as_str()));
     let changed: BTreeSet<&String> = changed.collect();
     changed.into_iter().cloned().collect()
+}
+
+/// Counts the instances that fail a check while no other version serves in their place.
+fn unhealthy(job: &Job) -> Option<usize> {
+    let fails = |task: &Live| {
+        let reason = task.unready().map(|it| it.reason);
+        matches!(reason, Some(Reason::CheckFailing | Reason::SidecarFailing))
+    };
+    let runs = job.used_runs().take_while(|_| job.is_service());
+    let runs = runs.filter(|(_, run)| run.tasks().any(fails) && !run.tasks().any(Live::is_healthy));
+    Some(runs.count()).filter(|count| *count > 0)
 }
 
 fn counts(job: &Job) -> Counts {
