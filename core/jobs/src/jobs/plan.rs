@@ -99,6 +99,7 @@ impl Jobs {
             let note =
                 unused.map(|it| format!("the volume {} on {} is kept unused", it.id, it.hostname));
             plan.notes.extend(note);
+            plan.notes.extend(self.route_notes(&job.spec));
         }
         Ok(plans)
     }
