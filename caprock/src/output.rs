@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
 use serde::Serialize;
 
 /// The values of `-o`.
@@ -71,6 +73,23 @@ static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 /// stop.
 pub fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
+}
+
+/// Makes the process exit with status 0 as soon as the reader of stdout is gone. A command that
+/// follows something may have nothing to write for hours, and so would not notice.
+pub fn exit_when_closed() {
+    std::thread::spawn(|| {
+        let stdout = io::stdout();
+        // Errors and hangups are reported without being requested.
+        let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
+        while poll(&mut watched, None) == Err(Errno::INTR) {}
+        if watched[0]
+            .revents()
+            .intersects(PollFlags::ERR | PollFlags::HUP)
+        {
+            std::process::exit(0);
+        }
+    });
 }
 
 /// Escapes control characters and bidirectional marks in user-supplied text, which a terminal would

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 pub use definition::{DefinitionFlags, FieldFlags};
 use sourced::Sourced;
 
-use super::{QueryFlags, Target, duration};
+use super::{DATA_FORMAT, QueryFlags, Target, duration};
 use crate::output::Format;
 
 #[derive(Debug, Args)]
@@ -257,6 +257,16 @@ pub struct LogsFlags {
     /// Keep printing until the job has finished
     #[arg(short, long)]
     pub follow: bool,
+    /// Start with the last N lines of each task's standard output and standard error
+    #[arg(long, value_name = "N")]
+    pub tail: Option<usize>,
+    /// Print only the tasks' standard error, on standard output
+    #[arg(long)]
+    pub stderr: bool,
+    /// Output format; json prints one object per line of output
+    #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
+    #[arg(value_enum, default_value_t)]
+    pub output: Format,
     /// Print the output of the previous attempt instead, such as the one that failed
     #[arg(short, long, conflicts_with = "follow")]
     pub previous: bool,

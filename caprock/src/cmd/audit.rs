@@ -69,6 +69,7 @@ async fn follow(
     flags: &AuditFlags,
     mut records: Vec<Shown>,
 ) -> anyhow::Result<()> {
+    output::exit_when_closed();
     let mut after = 0;
     loop {
         for record in records.drain(..) {

@@ -232,6 +232,7 @@ fn is_passing(error: &ClientError) -> bool {
 
 /// Prints new events, and continues at the next master whenever a stream ends.
 async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
+    output::exit_when_closed();
     // An outage is reported once. A master that was down from the start is not reported.
     let (mut is_current, mut has_streamed) = (last.has_leader, false);
     let retry_after = RetryAfter::default();

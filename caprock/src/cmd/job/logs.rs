@@ -13,10 +13,14 @@ use super::Client;
 use crate::block_on;
 use crate::cli::LogsFlags;
 use crate::cmd::run::output::{Output, is_not_found};
+use crate::output::{Format, exit_when_closed};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
+    if flags.follow {
+        exit_when_closed();
+    }
     block_on(follow(flags))?
 }
 
@@ -36,6 +40,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let http = Http::default();
     let mut job = flags.job.clone();
     let mut logs: BTreeMap<String, Log> = BTreeMap::new();
+    let mut tail = flags.tail;
     loop {
         let detail = client.detail(&job).await?;
         job = detail.summary.id.to_string();
@@ -61,6 +66,15 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                     let member = sidecar.map_or_else(|| id.clone(), |name| format!("{id}.{name}"));
                     output = output.in_group(framework, id, &member);
                 }
+                if let Some(lines) = tail.filter(|_| task.started_at.or(task.ended_at).is_some()) {
+                    output.keep_last_lines(lines);
+                }
+                if flags.stderr {
+                    output.keep_only_stderr();
+                }
+                if flags.output == Format::Json {
+                    output.write_as_json(id);
+                }
                 Log {
                     output,
                     is_done: false,
@@ -75,6 +89,8 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
             let is_starting = !has_ended && task.started_at.is_none();
             log.print(id, has_ended, is_starting).await?;
         }
+        // All output of a task that starts later is new.
+        tail = None;
         if logs.is_empty() && !flags.follow {
             eprintln!("job {job} has no task with output");
         }

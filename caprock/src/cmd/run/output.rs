@@ -6,10 +6,20 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use caprock_client::{Agent, ClientError, sandbox};
 
+use crate::json_lines::JsonLines;
+
+/// `--tail` searches backwards in blocks of this size.
+const BLOCK_BYTES: u64 = 256 * 1024;
+
 /// One file of one instance's sandbox.
 #[derive(Debug)]
 struct Tail {
     path: String,
+    /// `stdout` or `stderr`.
+    file: &'static str,
+    /// The number of lines before the end at which the first read starts.
+    last_lines: Option<usize>,
+    json: Option<JsonLines>,
     /// How many of its bytes were read.
     offset: u64,
     to_stderr: bool,
@@ -23,7 +33,7 @@ struct Tail {
 pub struct Output {
     agent: Agent,
     prefix: Option<String>,
-    tails: [Tail; 2],
+    tails: Vec<Tail>,
 }
 
 /// Data to write to this process's stdout or stderr.
@@ -37,8 +47,11 @@ impl Output {
     /// Creates a reader for the output of the command task `task` on an agent. With several
     /// instances, each line is prefixed with the task's ID.
     pub fn new(agent: Agent, framework: &str, task: &str, several: bool) -> Self {
-        let tail = |file: &str, to_stderr: bool| Tail {
+        let tail = |file: &'static str, to_stderr: bool| Tail {
             path: sandbox::path_of(framework, task, file),
+            file,
+            last_lines: None,
+            json: None,
             offset: 0,
             to_stderr,
             started_line: Vec::new(),
@@ -46,16 +59,37 @@ impl Output {
         Output {
             agent,
             prefix: several.then(|| format!("{task}: ")),
-            tails: [tail("stdout", false), tail("stderr", true)],
+            tails: vec![tail("stdout", false), tail("stderr", true)],
         }
     }
 
     /// Reads a task of this executor's task group instead of the executor's own files.
     pub fn in_group(mut self, framework: &str, executor: &str, task: &str) -> Self {
-        for (tail, file) in self.tails.iter_mut().zip(["stdout", "stderr"]) {
+        for tail in &mut self.tails {
+            let file = tail.file;
             tail.path = sandbox::path_of(framework, executor, &format!("tasks/{task}/{file}"));
         }
         self
+    }
+
+    /// Starts each stream with its last lines.
+    pub fn keep_last_lines(&mut self, lines: usize) {
+        for tail in &mut self.tails {
+            tail.last_lines = Some(lines);
+        }
+    }
+
+    /// Reads only the task's stderr, and writes it to stdout.
+    pub fn keep_only_stderr(&mut self) {
+        self.tails
+            .retain_mut(|tail| std::mem::take(&mut tail.to_stderr));
+    }
+
+    /// Writes both streams to stdout, as one JSON object per line.
+    pub fn write_as_json(&mut self, task: &str) {
+        for tail in &mut self.tails {
+            (tail.json, tail.to_stderr) = (Some(JsonLines::new(task, tail.file)), false);
+        }
     }
 
     /// Reads the next piece of new output, or `None` if there is none.
@@ -64,6 +98,10 @@ impl Output {
     /// Fails if the agent does not respond or the sandbox is gone.
     pub async fn read_next(&mut self) -> Result<Option<Piece>, ClientError> {
         for tail in &mut self.tails {
+            if let Some(lines) = tail.last_lines {
+                tail.offset = start_of_tail(&mut self.agent, &tail.path, lines).await?;
+                tail.last_lines = None;
+            }
             let chunk = self.agent.read(&tail.path, tail.offset).await?;
             let data = chunk.data;
             if data.is_empty() {
@@ -73,9 +111,10 @@ impl Output {
             tail.offset = chunk.offset + data.len() as u64;
             return Ok(Some(Piece {
                 to_stderr: tail.to_stderr,
-                data: match &self.prefix {
-                    Some(prefix) => tail.whole_lines(prefix, &data),
-                    None => data,
+                data: match (&mut tail.json, &self.prefix) {
+                    (Some(json), _) => json.convert(&data).into(),
+                    (None, Some(prefix)) => tail.whole_lines(prefix, &data),
+                    (None, None) => data,
                 },
             }));
         }
@@ -102,16 +141,59 @@ impl Output {
 
     /// Returns the unterminated last lines, once the instance has exited.
     pub fn rest(&mut self) -> Vec<Piece> {
-        let Some(prefix) = &self.prefix else {
-            return Vec::new();
+        let rest = |tail: &mut Tail| {
+            let data = match (tail.json.take(), &self.prefix) {
+                (Some(json), _) => json.finish().into(),
+                (None, Some(prefix)) if !tail.started_line.is_empty() => {
+                    tail.whole_lines(prefix, b"\n")
+                }
+                (None, _) => return None,
+            };
+            let to_stderr = tail.to_stderr;
+            Some(Piece { to_stderr, data })
         };
-        let started = self.tails.iter_mut().filter(|t| !t.started_line.is_empty());
-        let ended = started.map(|tail| Piece {
-            to_stderr: tail.to_stderr,
-            data: tail.whole_lines(prefix, b"\n"),
-        });
-        ended.collect()
+        self.tails.iter_mut().filter_map(rest).collect()
     }
+}
+
+/// Returns the offset at which the last `lines` lines of a file start.
+pub async fn start_of_tail(
+    agent: &mut Agent,
+    path: &str,
+    lines: usize,
+) -> Result<u64, ClientError> {
+    let size = agent.size(path).await?;
+    if lines == 0 {
+        return Ok(size);
+    }
+    // A newline at the very end does not start another line.
+    let mut end = size.saturating_sub(1);
+    let mut missing = lines;
+    let oldest = agent.read(path, 0).await?.offset;
+    while end > oldest {
+        let start = end.saturating_sub(BLOCK_BYTES).max(oldest);
+        // A block may span several rotated files.
+        let (mut offsets, mut next) = (Vec::new(), start);
+        while next < end {
+            let chunk = agent.read(path, next).await?;
+            if chunk.data.is_empty() {
+                break;
+            }
+            let newlines = (chunk.offset..)
+                .zip(&chunk.data)
+                .filter(|(_, byte)| **byte == b'\n');
+            offsets.extend(newlines.map(|(offset, _)| offset));
+            next = chunk.offset + chunk.data.len() as u64;
+        }
+        for offset in offsets.into_iter().rev().filter(|offset| *offset < end) {
+            missing -= 1;
+            if missing == 0 {
+                return Ok(offset + 1);
+            }
+        }
+        end = start;
+    }
+    Ok(oldest)
 }
 
 /// Tells the user about output that log rotation deleted before it was read.

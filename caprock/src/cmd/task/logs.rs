@@ -4,14 +4,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use caprock_client::sandbox::LogChunk;
-use caprock_client::{Agent, ClientError};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
 
 use super::Found;
 use crate::cli::operate::TaskLogsFlags;
 use crate::cmd::lookup::Named;
-use crate::cmd::run::output::{is_not_found, warn_if_skipped};
+use crate::cmd::run::output::{is_not_found, start_of_tail, warn_if_skipped};
 use crate::json_lines::JsonLines;
 use crate::output::{self, Format};
 
@@ -21,10 +20,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long `--follow` waits for an agent that restarts, or for a new leader.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// `--tail` searches backwards in blocks of this size.
-const BLOCK_BYTES: u64 = 256 * 1024;
 
 pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
+    if flags.follow {
+        output::exit_when_closed();
+    }
     let mut found = Found::new(&flags.task, &flags.target).await?;
     let mut target = flags.target.clone();
     target.timeout = target.timeout.max(OUTAGE_MAX);
@@ -89,40 +89,4 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
         output::write_out(lines.finish().as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the offset at which the last `lines` lines of a file start.
-async fn start_of_tail(agent: &mut Agent, path: &str, lines: usize) -> Result<u64, ClientError> {
-    let size = agent.size(path).await?;
-    if lines == 0 {
-        return Ok(size);
-    }
-    // A newline at the very end does not start another line.
-    let mut end = size.saturating_sub(1);
-    let mut missing = lines;
-    let oldest = agent.read(path, 0).await?.offset;
-    while end > oldest {
-        let start = end.saturating_sub(BLOCK_BYTES).max(oldest);
-        // A block may span several rotated files.
-        let (mut offsets, mut next) = (Vec::new(), start);
-        while next < end {
-            let chunk = agent.read(path, next).await?;
-            if chunk.data.is_empty() {
-                break;
-            }
-            let newlines = (chunk.offset..)
-                .zip(&chunk.data)
-                .filter(|(_, byte)| **byte == b'\n');
-            offsets.extend(newlines.map(|(offset, _)| offset));
-            next = chunk.offset + chunk.data.len() as u64;
-        }
-        for offset in offsets.into_iter().rev().filter(|offset| *offset < end) {
-            missing -= 1;
-            if missing == 0 {
-                return Ok(offset + 1);
-            }
-        }
-        end = start;
-    }
-    Ok(oldest)
 }
