@@ -94,6 +94,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             None | Some("port") => argument,
             // An inherited variable would make scripts hang.
             Some("watch") => argument,
+            // The `explain` verbs that hide this flag also refuse it.
+            Some("framework") if argument.is_hide_set() => argument,
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
             // variables are meant for the other commands.
             Some("masters" | "tls") if is_dev => argument,

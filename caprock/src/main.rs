@@ -13,6 +13,8 @@ mod cmd;
 mod config_file;
 mod connection;
 mod contexts;
+#[cfg(test)]
+mod flag_effects;
 mod hints;
 mod json_lines;
 mod logging;
@@ -101,6 +103,7 @@ fn main() -> ExitCode {
 
 /// Repeats the command for `--watch`, until Ctrl-C or until the reader of its output is gone.
 fn watch() -> ExitCode {
+    output::exit_when_closed();
     while let Ok(cli) = config_file::parse_with_file(std::env::args_os()) {
         if std::io::stdout().is_terminal() {
             print!("{CLEAR_SCREEN}");

@@ -105,6 +105,9 @@ pub enum CertCommand {
     },
 }
 
+/// The flags of the other ways to log in.
+const WITHOUT_PASSWORD: [&str; 4] = ["join_token", "join_token_file", "data_dir", "name"];
+
 #[derive(Debug, Args)]
 pub struct LoginFlags {
     #[command(flatten)]
@@ -119,13 +122,15 @@ pub struct LoginFlags {
     pub data_dir: Option<PathBuf>,
     /// Log in as this principal from the masters' --credentials instead of with a token
     #[arg(long, requires = "secret_file")]
-    #[arg(conflicts_with_all = ["join_token", "join_token_file", "data_dir", "name"])]
+    #[arg(conflicts_with_all = WITHOUT_PASSWORD)]
     pub principal: Option<String>,
     /// File with the secret of the principal
     #[arg(long, value_name = "FILE", requires = "principal")]
+    #[arg(conflicts_with_all = WITHOUT_PASSWORD)]
     pub secret_file: Option<PathBuf>,
     /// Fingerprint of the cluster's CA, to verify the masters before the secret is sent
     #[arg(long, value_name = "SHA256", requires = "principal")]
+    #[arg(conflicts_with_all = WITHOUT_PASSWORD)]
     pub authority: Option<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

@@ -92,7 +92,7 @@ pub struct AddFlags {
     #[arg(value_name = "ID=HOST:PORT", value_parser = member)]
     pub member: (u64, String),
     /// Keep the member as a learner, which replicates the log but does not vote
-    #[arg(long)]
+    #[arg(long, conflicts_with = "wait")]
     pub learner: bool,
     /// Maximum time to wait for the member to catch up
     #[arg(long = "deadline", alias = "wait")]

@@ -22,6 +22,10 @@ use crate::teams::Selection;
 const LINES: usize = 10;
 
 pub fn run(kind: Kind, flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        kind == Kind::Task || flags.framework.is_none(),
+        "--framework selects among tasks with the same name, and applies only to 'task explain'"
+    );
     let target = &flags.query.target;
     let operator = Operator::new(target.masters.clone(), target.timeout);
     let body = block_on(Box::pin(fetch(&operator, kind, flags)))??;

@@ -243,7 +243,27 @@ fn facts(shown: &Inspection) -> Vec<Fact> {
     facts
 }
 
+/// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
+fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
+    let own = flags.quorum.as_ref().and_then(|it| it.get(&flags.id));
+    let Some((own, listen)) = own.zip(flags.listen) else {
+        return Ok(());
+    };
+    let agrees = match own.parse::<std::net::SocketAddr>() {
+        Ok(own) if !listen.ip().is_unspecified() => own == listen,
+        _ => own.ends_with(&format!(":{}", listen.port())),
+    };
+    ensure!(
+        agrees,
+        "--listen {listen} contradicts --quorum, in which member {} is {own}: remove --listen, or \
+         correct --id",
+        flags.id
+    );
+    Ok(())
+}
+
 fn restore(flags: &RestoreFlags) -> anyhow::Result<()> {
+    check_listen(flags)?;
     let file = SnapshotFile::read(&flags.file)?;
     let members = match (&flags.quorum, flags.listen) {
         (Some(quorum), _) => quorum.clone(),

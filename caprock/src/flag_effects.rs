@@ -1,0 +1,230 @@
+//! Checks that no command accepts a flag and then ignores it.
+//!
+//! Every flag must be classified here. Before you add one to `ALWAYS`, check that the command uses
+//! it together with each of its other flags. If it does not, refuse that combination.
+
+use std::collections::BTreeSet;
+
+use clap::error::ErrorKind;
+use clap::{Arg, Args, Command, CommandFactory, value_parser};
+
+use crate::cli::Cli;
+use crate::cli::job::DefinitionFlags;
+use Rule::{Excludes, Needs};
+
+/// Scripts and contexts pass these to every command, so they are accepted even where a command
+/// needs no cluster, asks no question or has only one format.
+const AMBIENT: &str = "masters timeout context identity team principal secret-file ca-file \
+                       client-cert client-key output yes";
+
+/// The flags of a process are settings. One for a feature that is turned off is inactive, so that
+/// machines can share a configuration file.
+const PROCESSES: [&str; 3] = ["master", "agent", "gateway"];
+
+/// The flags that have an effect in every mode of their command. `--watch` is one too, because it
+/// repeats the whole command.
+#[rustfmt::skip]
+const ALWAYS: &[(&str, &str)] = &[
+    ("agent drain", "max-grace-period mark-gone wait"),
+    ("bench failover", "agents agents-per-connection tasks frameworks gateways kills faults \
+        launches away settle tls master-flag data-dir json svg"),
+    ("bench scale", "agents agents-per-connection kills jobs baseline json"),
+    ("cert list", "authorities"),
+    ("cert rotate-ca", "keep-old"),
+    ("cluster audit", "since who what follow"),
+    ("cluster events", "since after kind severity agent framework task job search follow"),
+    ("cluster simulate", "set state keep-offers forget-refusals"),
+    ("context use", "none"),
+    ("dev", "agents port tls data-dir"),
+    ("doctor", "data-dir offline"),
+    ("framework list", "all"),
+    ("job convert", "strict"),
+    ("job list", "all"),
+    ("job logs", "follow sidecar index tail stderr"),
+    ("job policy", "backfill"),
+    ("job promote", "wait"),
+    ("job restart", "wait"),
+    ("job rollback", "to wait"),
+    ("job run", "wait"),
+    ("job scale", "wait"),
+    ("job submit", "dry-run"),
+    ("job wait", "deadline"),
+    ("login", "name join-token join-token-file"),
+    ("maintenance schedule", "start-in duration"),
+    ("migrate check", "from"),
+    ("migrate import", "from"),
+    ("quorum add", "learner"),
+    ("quorum promote", "force"),
+    ("quorum recover", "data-dir"),
+    ("quorum remove", "force"),
+    ("quorum replace", "with deadline"),
+    ("quorum transfer-leader", "to"),
+    ("quota set", "guarantees limits force"),
+    ("reservation create", "role resources label"),
+    ("reservation delete", "role resources label"),
+    ("secret delete", "force"),
+    ("secret set", "file"),
+    ("service resolve", "port"),
+    ("snapshot restore", "data-dir id quorum epoch key-file unlock-key-file new-ca \
+        without-secrets"),
+    ("snapshot save", "no-key stale"),
+    ("task cp", "framework"),
+    ("task exec", "interactive tty framework"),
+    ("task explain", "framework"),
+    ("task files", "framework"),
+    ("task kill", "framework grace-period deadline"),
+    ("task list", "all framework"),
+    ("task logs", "framework follow tail stderr"),
+    ("task run", "name command image count cpus mem disk role user env fetch deadline \
+        quiet"),
+    ("task status", "framework"),
+    ("task top", "agent sort"),
+    ("team add", "as"),
+    ("team create", "roles users"),
+    ("team update", "roles users"),
+    ("token create", "role name ttl uses"),
+    ("ui", "port ttl no-open"),
+    ("volume adopt", "role size container-path label"),
+    ("volume create", "role size container-path label"),
+    ("volume destroy", "role"),
+];
+
+enum Rule {
+    /// The flag is refused without this one.
+    Needs(&'static str),
+    /// The flag is refused together with each of these.
+    Excludes(&'static str),
+}
+
+/// A command, the arguments that it requires, and a flag that the parser refuses in some modes.
+#[rustfmt::skip]
+const RULES: &[(&str, &str, &str, Rule)] = &[
+    ("agent drain", "a", "deadline", Needs("wait")),
+    ("bench scale", "", "svg", Excludes("jobs")),
+    ("bench scale", "", "tasks-per-agent", Excludes("jobs")),
+    ("cluster events", "", "until", Excludes("follow")),
+    ("context set", "a", "no-team", Excludes("team")),
+    ("job logs", "a", "previous", Excludes("follow")),
+    ("job submit", "a", "wait", Excludes("dry-run")),
+    ("login", "", "data-dir", Excludes("join-token join-token-file")),
+    ("login", "--secret-file a", "principal",
+        Excludes("join-token join-token-file data-dir name")),
+    ("login", "", "secret-file", Needs("principal")),
+    ("login", "", "authority", Needs("principal")),
+    ("quorum add", "a", "deadline", Excludes("learner")),
+    ("snapshot save", "a", "key-file", Excludes("no-key")),
+    ("token create", "", "new-cluster", Excludes("role name uses")),
+];
+
+/// The flags that the command itself refuses in some modes. The end-to-end test `job_commands`
+/// tries these. The flags that describe a job are tested in `cmd/job/definition/tests.rs`.
+#[rustfmt::skip]
+const CHECKED: &[(&str, &str)] = &[
+    ("agent explain", "framework"),
+    ("framework explain", "framework"),
+    ("role explain", "framework"),
+    ("snapshot restore", "listen"),
+    ("job submit", "deadline"),
+    ("job scale", "deadline"),
+    ("job restart", "deadline"),
+    ("job rollback", "deadline"),
+    ("job promote", "deadline"),
+    ("job run", "deadline"),
+];
+
+fn commands(parent: &Command, words: &str) -> Vec<(String, Command)> {
+    let mut all = Vec::new();
+    for command in parent.get_subcommands() {
+        let words = format!("{words} {}", command.get_name());
+        all.push((words.trim_start().to_owned(), command.clone()));
+        all.extend(commands(command, &words));
+    }
+    all
+}
+
+fn flags(command: &Command) -> impl Iterator<Item = &str> {
+    command.get_arguments().filter_map(Arg::get_long)
+}
+
+#[test]
+fn every_flag_is_classified() {
+    let definition = DefinitionFlags::augment_args(Command::new("job"));
+    let mut classified = BTreeSet::new();
+    for (command, names) in ALWAYS.iter().chain(CHECKED) {
+        classified.extend(names.split(' ').map(|flag| format!("{command} --{flag}")));
+    }
+    classified.extend(
+        RULES
+            .iter()
+            .map(|(command, _, flag, _)| format!("{command} --{flag}")),
+    );
+    for command in ["job submit", "job plan"] {
+        classified.extend(flags(&definition).map(|flag| format!("{command} --{flag}")));
+    }
+    let mut unknown = Vec::new();
+    for (words, command) in commands(&Cli::command(), "") {
+        for flag in flags(&command).filter(|_| !PROCESSES.contains(&words.as_str())) {
+            let name = format!("{words} --{flag}");
+            let is_common = flag == "watch" || AMBIENT.split(' ').any(|it| it == flag);
+            if !classified.remove(&name) && !is_common {
+                unknown.push(name);
+            }
+        }
+    }
+    assert!(
+        unknown.is_empty(),
+        "classify these in {}: {unknown:#?}",
+        file!()
+    );
+    assert!(classified.is_empty(), "these do not exist: {classified:#?}");
+}
+
+/// Parses some arguments followed by flags, each with a value if it takes one.
+fn parse(command: &Command, required: &str, flags: &[&str]) -> Result<(), ErrorKind> {
+    let mut words = vec!["caprock".to_owned()];
+    words.extend(required.split_whitespace().map(str::to_owned));
+    for name in flags {
+        let flag = command
+            .get_arguments()
+            .find(|it| it.get_long() == Some(*name));
+        words.push(format!("--{name}"));
+        words.extend(
+            flag.unwrap()
+                .get_action()
+                .takes_values()
+                .then(|| "a".to_owned()),
+        );
+    }
+    let any_value = |flag: Arg| match flag.get_action().takes_values() {
+        true => flag.value_parser(value_parser!(String)),
+        false => flag,
+    };
+    let matches = command
+        .clone()
+        .mut_args(any_value)
+        .try_get_matches_from(words);
+    matches.map(drop).map_err(|error| error.kind())
+}
+
+#[test]
+fn flag_without_an_effect_is_refused() {
+    let (all, mut accepted) = (commands(&Cli::command(), ""), Vec::new());
+    for (words, required, flag, rule) in RULES {
+        let (_, command) = all.iter().find(|(name, _)| name == words).unwrap();
+        let parse = |others: &[&str]| parse(command, required, &[&[*flag][..], others].concat());
+        let others: Vec<&str> = match rule {
+            // Clap waives a requirement if another flag conflicts with the required one.
+            Needs(needed) => {
+                assert_eq!(parse(&[]), Err(ErrorKind::MissingRequiredArgument));
+                flags(command).filter(|it| it != needed).collect()
+            }
+            Excludes(excluded) => {
+                assert_eq!(parse(&[]), Ok(()), "{words} --{flag}");
+                excluded.split(' ').collect()
+            }
+        };
+        let others = others.into_iter().filter(|other| parse(&[*other]).is_ok());
+        accepted.extend(others.map(|other| format!("{words} --{flag} --{other}")));
+    }
+    assert!(accepted.is_empty(), "{accepted:#?}");
+}
