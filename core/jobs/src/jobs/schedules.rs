@@ -57,8 +57,8 @@ impl Jobs {
         }
     }
 
-    /// Replaces the runs of a changed schedule that have achieved nothing and only wait, with one run
-    /// of the new definition. They may never be able to start, and would then block it permanently.
+    /// Replaces the runs of a changed schedule that have achieved nothing and only wait, with a run
+    /// of the new definition. If they could never start, they would block it permanently.
     pub(super) fn replace_waiting_runs(&mut self, now: Millis, id: JobId) {
         // Before the runner knows its tasks, every run appears to wait.
         let parent = self.jobs.get(&id).filter(|_| self.hosts.are_known);
