@@ -116,8 +116,8 @@ const RULES: &[(&str, &str, &str, Rule)] = &[
     ("token create", "", "new-cluster", Excludes("role name uses")),
 ];
 
-/// The flags that the command itself refuses in some modes. The end-to-end test `job_commands`
-/// tries these. The flags that describe a job are tested in `cmd/job/definition/tests.rs`.
+/// The flags that the command itself refuses in some modes. The end-to-end tests in
+/// `jobs/commands.rs` try these. Those that describe a job are tested in `cmd/job/definition`.
 #[rustfmt::skip]
 const CHECKED: &[(&str, &str)] = &[
     ("agent explain", "framework"),

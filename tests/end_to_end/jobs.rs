@@ -1,5 +1,7 @@
 //! Tests that `caprock job` runs every job once, across leader changes.
 
+mod commands;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Output;
