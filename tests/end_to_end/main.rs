@@ -76,6 +76,7 @@ mod preemption;
 mod program;
 mod quorum_faults;
 mod quota;
+mod readiness;
 mod recovery;
 mod replication;
 mod reservations;
