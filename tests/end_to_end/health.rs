@@ -85,6 +85,8 @@ async fn readiness_and_failure_tolerance_follow_the_quorum() -> Result<()> {
     let forwarded = wire::get(&cluster.masters[last].address(), "/status").await?;
     assert!(forwarded.text().contains("member_down"));
     cluster.masters[leader].kill();
+    let early = wire::get(&cluster.masters[last].address(), "/status").await?;
+    assert_eq!(early.status, 200, "{}", early.text());
     wait_for_status(&cluster.masters[last], "/ready", 503).await;
     wait_for_problem(&cluster.masters[last], "critical", "no_leader").await;
     wait_for_status(&cluster.masters[last], "/health", 200).await;

@@ -164,7 +164,9 @@ impl Server {
         mut parts: Parts,
         mut body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
-        if !route.leader_only || wants_local_copy(&parts) || self.reports_itself(route, &parts) {
+        let can_report = can_report_itself(route, &parts);
+        let must_report = can_report && self.store.readiness().is_err();
+        if !route.leader_only || wants_local_copy(&parts) || must_report {
             return self
                 .dispatch(of_method?, principal, &parts, body, None)
                 .await;
@@ -193,6 +195,17 @@ impl Server {
                     .await
                     .map(mark_current);
             }
+            // The leader may have failed so recently that this member has not noticed.
+            Decision::Forward if can_report => {
+                let answer = self.through_gateway(route, parts.clone(), body).boxed();
+                let answer = answer.await?;
+                if answer.status() != http::StatusCode::SERVICE_UNAVAILABLE {
+                    return Ok(answer);
+                }
+                let body = Either::Right(Full::default());
+                let own = self.dispatch(of_method?, principal, &parts, body, None);
+                return own.boxed().await;
+            }
             Decision::Forward => {
                 drop(call);
                 return match small_body {
@@ -215,13 +228,6 @@ impl Server {
             Decision::Forward => self.gateway.forward(parts, bytes).boxed().await,
             Decision::Reply(answer) => *answer,
         })
-    }
-
-    /// Returns whether this member gives its own verdict, because there may be no leader to ask.
-    fn reports_itself(&self, route: &Route, parts: &Parts) -> bool {
-        route.endpoint == Endpoint::Console(ConsoleEndpoint::Status)
-            && self.store.readiness().is_err()
-            && !has_parameter(parts, LEADER)
     }
 
     async fn decide(&self, route: &Route, parts: &Parts, proof: Proof) -> Decision {
@@ -386,6 +392,13 @@ fn is_small_and_plain(parts: &Parts, body: &RequestBody) -> bool {
 
 fn wants_local_copy(parts: &Parts) -> bool {
     parts.method == Method::GET && has_parameter(parts, LOCAL)
+}
+
+/// Returns whether this member gives its own verdict if there is no leader to ask.
+fn can_report_itself(route: &Route, parts: &Parts) -> bool {
+    route.endpoint == Endpoint::Console(ConsoleEndpoint::Status)
+        && !parts.headers.contains_key(FORWARDED_BY)
+        && !has_parameter(parts, LEADER)
 }
 
 fn has_parameter(parts: &Parts, name: &str) -> bool {
