@@ -96,7 +96,7 @@ impl World {
                 };
                 self.send_container_input(agent, started);
                 match task {
-                    Some(_) if program == Some(Program::Serves) => {}
+                    Some(_) if matches!(program, Some(Program::Serves | Program::Hangs)) => {}
                     Some(_) => {
                         let tick = self.case.pace.tick();
                         let life = self.rngs.agents.between(tick / 10, tick * 30);

@@ -5,11 +5,13 @@ mod contention;
 mod gangs;
 mod receipts;
 mod runner;
+mod updates;
 mod user;
 
 pub use contention::TOO_MANY_PORTS;
 pub use gangs::{GPU_ROLE, plan_gangs};
 pub use runner::Runner;
+pub use updates::UNREADY;
 pub use user::{
     CANARY, LOST_AFTER_TICKS, PROGRESS_DEADLINE_TICKS, Program, Request, SERVICES, User, plan,
 };

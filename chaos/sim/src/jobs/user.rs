@@ -38,6 +38,8 @@ pub enum Program {
     Fails,
     /// Runs until it is killed.
     Serves,
+    /// Runs until it is killed, and never becomes ready.
+    Hangs,
 }
 
 impl Program {
@@ -47,6 +49,7 @@ impl Program {
             "succeed" => Some(Self::Succeeds),
             "fail" => Some(Self::Fails),
             "serve" => Some(Self::Serves),
+            super::UNREADY => Some(Self::Hangs),
             _ => None,
         }
     }
@@ -65,6 +68,9 @@ pub struct User {
 pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     if !rng.chance(PERCENT_WITH_JOBS) {
         return super::contention::plan(case, &mut Rng::new(case.seed, 22));
+    }
+    if let Some(requests) = super::updates::plan(case, &mut Rng::new(case.seed, 189)) {
+        return requests;
     }
     let count = 2 + rng.index(7);
     let mut times: Vec<i64> = (0..count).map(|_| rng.between(0, case.trouble)).collect();

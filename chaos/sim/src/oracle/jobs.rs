@@ -14,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::view::{Detail, RolloutState, State};
 use caprock_jobs::{JobId, Refusal, Spec};
 use caprock_leader::JobCall;
-use caprock_model::task::label_of;
 use caprock_model::{FrameworkId, Resources, Scalar};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Call;
 
 use super::property::JOBS;
 use crate::case::Planned;
-use crate::jobs::{LOST_AFTER_TICKS, Program, Request, TOO_MANY_PORTS};
+use crate::jobs::{LOST_AFTER_TICKS, Program, Request, TOO_MANY_PORTS, UNREADY};
 use crate::sizes::Sizing;
 use crate::world::World;
 
@@ -263,6 +262,7 @@ impl World {
     }
 
     /// Returns whether a member's registry has another task that has run in the place of this one.
+    /// A task with a health check never becomes ready here, so it does not count.
     fn has_replacement(&self, member: usize, task: &str) -> bool {
         let state = &self.members[member];
         let id = state.runner.as_ref().map(|it| it.core.jobs.framework_id());
@@ -278,11 +278,8 @@ impl World {
             .chain(framework.unreachable_tasks.values());
         let mut others = all.filter(|other| other.id.as_str() != task);
         others.any(|other| {
-            // A stand-in replaces the old instance beside a canary, and has an index of its own.
-            let info = other.info.without_resources();
-            let stands_in = label_of(&info, "caprock_job_index") == Some(&slot.1.to_string());
-            parse(other.id.as_str())
-                .is_some_and(|(_, other)| other == slot || (other.0 == slot.0 && stands_in))
+            parse(other.id.as_str()).is_some_and(|(_, other)| other == slot)
+                && other.info.without_resources().health_check.is_none()
                 && other
                     .statuses
                     .iter()
@@ -442,7 +439,7 @@ impl World {
                 "{accepted:?} was accepted, but the runner has {job:?}"
             ));
         }
-        if Program::of(&job.spec.command) != Some(Program::Serves) {
+        if Program::of(&job.spec.command) == Some(Program::Fails) {
             return Ok(());
         }
         let containers = self.agents.iter().flat_map(|host| host.containers.values());
@@ -453,6 +450,9 @@ impl World {
         });
         let mut instances: Vec<(u32, &str)> = instances.collect();
         instances.sort_unstable();
+        if job.spec.command == UNREADY {
+            return services::check_stuck_update(job, &instances);
+        }
         // An instance with a volume waits indefinitely for its agent, and may block an update
         // meanwhile.
         let mut needed = job
@@ -462,11 +462,9 @@ impl World {
         if needed.any(|volume| !usable.contains(volume.agent_id.as_str())) {
             return Ok(());
         }
-        if job
-            .rollout
-            .as_ref()
-            .is_some_and(|it| it.state == RolloutState::Canary)
-        {
+        let promotes_itself = job.spec.service.as_ref().is_some_and(|it| it.auto_promote);
+        let state = job.rollout.as_ref().map(|it| it.state);
+        if state == Some(RolloutState::Canary) && !promotes_itself {
             instances.retain(|(_, command)| *command == job.spec.command);
             return match instances[..] {
                 [(0, _)] => Ok(()),

@@ -1,15 +1,36 @@
-//! Properties of canaries and persistent volumes: an unpromoted version runs only as a canary, an
-//! instance starts only on the machine that has its data, and at most `parallel` instances are
-//! stopped at once.
+//! Properties of updates and persistent volumes: an unpromoted version runs only as a canary, a
+//! version that never becomes ready costs no instance, an instance starts only on the machine that
+//! has its data, and at most `parallel` instances are stopped at once.
 
 use caprock_jobs::Spec;
+use caprock_jobs::view::Detail;
 use caprock_leader::JobCall;
 use caprock_model::FrameworkId;
 use caprock_proto::mesos::v1::TaskInfo;
 
 use super::{JOBS, Slot, parse};
-use crate::jobs::{CANARY, Request};
+use crate::jobs::{CANARY, Request, UNREADY};
 use crate::world::World;
+
+/// Checks that the proven version has all its instances, and that the stuck one has not spread.
+pub(super) fn check_stuck_update(job: &Detail, instances: &[(u32, &str)]) -> Result<(), String> {
+    let is_proven = job.history.iter().any(|it| it.state == "deployed");
+    let Some(service) = job.spec.service.as_ref().filter(|_| is_proven) else {
+        return Ok(());
+    };
+    let old = instances.iter().filter(|it| it.1 != UNREADY);
+    let limit = match service.canaries {
+        0 => service.parallel,
+        canaries => canaries,
+    };
+    let is_complete = old.map(|it| it.0).eq(0..job.spec.count);
+    match is_complete && instances.len() <= (job.spec.count + limit) as usize {
+        true => Ok(()),
+        false => Err(format!(
+            "a stuck update has left the instances {instances:?}: {job:?}"
+        )),
+    }
+}
 
 impl World {
     pub(super) fn judge_launched_versions(&mut self, call: &JobCall) {
