@@ -169,18 +169,7 @@ fn fetch(app: &mut Source<'_>, job: &mut Job) {
             continue;
         };
         let is_executable = artifact.flag("executable") == Some(true);
-        let mut destination = artifact.text("destPath");
-        let leaves_sandbox =
-            |path: &mut String| path.starts_with('/') || path.split('/').any(|it| it == "..");
-        if destination.take_if(leaves_sandbox).is_some() {
-            let text = "not translated: a 'destination' must be a relative path in the sandbox";
-            artifact.note("destPath", text);
-        }
-        let file = destination.as_ref().unwrap_or(&uri);
-        let is_archive = !is_executable && ARCHIVES.iter().any(|end| file.ends_with(end));
-        if artifact.flag("extract") == Some(false) && is_archive {
-            artifact.note("extract", "not translated: the archive is also extracted");
-        }
+        let destination = destination(&mut artifact, &uri, is_executable);
         artifact.unsupported("cache", "each task downloads the file");
         let mut options = Job::new();
         set(&mut options, "executable", is_executable.then_some(true));
@@ -200,6 +189,36 @@ fn fetch(app: &mut Source<'_>, job: &mut Job) {
         .filter(|it| !uris.contains(it));
     fetched.extend(others.map(Value::from));
     set(job, "fetch", fetched);
+}
+
+/// Returns the name under which a job stores a download. A job never extracts such a file, while
+/// Mesos extracts it into the sandbox if its name is that of an archive.
+fn destination(artifact: &mut Source<'_>, uri: &str, is_executable: bool) -> Option<String> {
+    let is_archive = |name: &str| !is_executable && ARCHIVES.iter().any(|end| name.ends_with(end));
+    let extracts = artifact.flag("extract") != Some(false);
+    let mut path = artifact.text("destPath");
+    let is_outside =
+        |path: &mut String| path.starts_with('/') || path.split('/').any(|it| it == "..");
+    if path.take_if(is_outside).is_some() {
+        let text = "not translated: a 'destination' must be a relative path in the sandbox";
+        artifact.note("destPath", text);
+    }
+    let Some(path) = path else {
+        let name = uri.rsplit('/').next().map(str::to_owned);
+        return name.filter(|name| !extracts && is_archive(name));
+    };
+    if extracts && is_archive(&path) {
+        if is_archive(uri) {
+            let text = "not translated: the archive is extracted, but keeps the name in its URI";
+            artifact.note("destPath", text);
+            return None;
+        }
+        artifact.note(
+            "destPath",
+            "the archive is no longer extracted: do that in the command",
+        );
+    }
+    Some(path)
 }
 
 fn command(app: &mut Source<'_>, variables: &Variables, job: &mut Job) {

@@ -313,17 +313,12 @@ fn named_ports_keep_marathons_order_in_both_formats() {
 }
 
 #[test]
-fn checks_that_never_kill_and_download_paths_are_translated() {
+fn checks_that_never_kill_are_translated() {
     let mut app = json!({"id": "a", "cmd": "x", "portDefinitions": [{"name": "a"}, {"name": "b"}],
-        "fetch": [{"uri": "/x/1.tgz", "destPath": "conf/app", "extract": false}],
         "healthChecks": [{"protocol": "MESOS_HTTPS", "maxConsecutiveFailures": 0}],
         "readinessChecks": [{"path": "/ready", "portName": "b"}]});
     let (job, notes) = one(&app);
     assert_eq!(notes, ["readinessChecks[0]"]);
-    assert_eq!(
-        job["fetch"],
-        json!([{"uri": "/x/1.tgz", "destination": "conf/app"}])
-    );
     let health = json!({"http": "/", "tls": true, "port": "a", "restart": false, "grace": "300s",
         "interval": "60s", "timeout": "20s"});
     assert_eq!(job["service"]["health"], health);
@@ -404,4 +399,44 @@ fn differences_between_the_containers_of_a_pod_have_notes() {
         containers[0].volumeMounts[1].readOnly containers[1].resources.gpus containers[1].user \
         containers[1].volumeMounts[1] scheduling.killSelection volumes[1]";
     assert_eq!(notes.join(" "), expected);
+}
+
+#[test]
+fn download_is_stored_and_extracted_as_in_marathon_or_has_a_note() {
+    for (artifact, destination, has_note) in [
+        (
+            json!({"uri": "/1", "destPath": "conf/app"}),
+            json!("conf/app"),
+            false,
+        ),
+        (
+            json!({"uri": "/x/1.tgz", "extract": false}),
+            json!("1.tgz"),
+            false,
+        ),
+        (
+            json!({"uri": "/1.tgz", "destPath": "2.tgz", "extract": false}),
+            json!("2.tgz"),
+            false,
+        ),
+        (
+            json!({"uri": "/1.tgz", "destPath": "2.tgz"}),
+            Value::Null,
+            true,
+        ),
+        (
+            json!({"uri": "/1", "destPath": "2.tgz"}),
+            json!("2.tgz"),
+            true,
+        ),
+        (
+            json!({"uri": "/1", "destPath": "/etc/2"}),
+            Value::Null,
+            true,
+        ),
+    ] {
+        let (job, notes) = one(&json!({"id": "a", "cmd": "x", "fetch": [artifact]}));
+        assert_eq!(job["fetch"][0]["destination"], destination, "{artifact}");
+        assert_eq!(!notes.is_empty(), has_note, "{artifact}");
+    }
 }
