@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use caprock_client::ClientError;
 use caprock_client::http::Http;
+use caprock_pki::IdentityError;
 use http::StatusCode;
 use tokio::task::JoinSet;
 
@@ -42,14 +43,21 @@ pub fn after_failure(error: Option<&anyhow::Error>) -> Option<String> {
     if !masters.is_empty() {
         return advice(masters);
     }
+    if_nothing_listens(LOCAL_MASTER, error)
+}
+
+fn if_nothing_listens(address: &str, error: Option<&anyhow::Error>) -> Option<String> {
     let is_about_it = error.is_none_or(|it| it.chain().any(is_unreachable));
-    let address = LOCAL_MASTER.parse().ok().filter(|_| is_about_it)?;
+    let address = address.parse().ok().filter(|_| is_about_it)?;
     let error = std::net::TcpStream::connect_timeout(&address, TIMEOUT).err()?;
     (error.kind() == std::io::ErrorKind::ConnectionRefused).then(|| NO_CLUSTER.to_owned())
 }
 
 fn is_unreachable(cause: &(dyn std::error::Error + 'static)) -> bool {
-    matches!(cause.downcast_ref(), Some(ClientError::Unreachable { .. }))
+    matches!(
+        cause.downcast_ref(),
+        Some(ClientError::Unreachable { .. } | ClientError::Broken { .. })
+    ) || matches!(cause.downcast_ref(), Some(IdentityError::Unreachable(_)))
 }
 
 fn advice(addresses: &[String]) -> Option<String> {
@@ -81,4 +89,30 @@ async fn if_agent(address: String) -> Option<String> {
     }
     let (_, response) = http.get(&address, AGENT_PATH).await.ok()?;
     (response.status() != StatusCode::NOT_FOUND).then_some(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_cluster_is_blamed_only_for_a_failed_connection() {
+        // A bound socket keeps the port, and refuses connections until it listens.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = socket.local_addr().unwrap().to_string();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap().to_string();
+        let unreachable = anyhow::Error::new(IdentityError::Unreachable(closed.clone()));
+        let unrelated = anyhow::anyhow!("cannot read web.yaml");
+        for error in [None, Some(&unreachable)] {
+            assert!(
+                if_nothing_listens(&closed, error)
+                    .unwrap()
+                    .contains("caprock dev")
+            );
+            assert_eq!(if_nothing_listens(&open, error), None);
+        }
+        assert_eq!(if_nothing_listens(&closed, Some(&unrelated)), None);
+    }
 }

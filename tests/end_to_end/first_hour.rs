@@ -80,7 +80,7 @@ async fn change_reports_every_target_and_acts_on_no_guess() -> Result<()> {
     let cases: [(&str, bool, &[&str]); 6] = [
         ("task kill web --yes", false, &[similar]),
         ("framework teardown caprock --yes", false, &["If you mean caprock-jobs"]),
-        ("task status web", true, &["web-payments.1.0.1", "TASK_RUNNING"]),
+        ("task status web", true, &["using web-payments.1.0.1", "TASK_RUNNING"]),
         ("maintenance cancel a b", false, &["no machine was changed", "'a'", "'b'"]),
         ("task kill nobody db web web-payments.1 --yes", false, &[
             "no task 'nobody'", "db.2.0.1: killed", similar, "web-payments.1.0.1: killed",

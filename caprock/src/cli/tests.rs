@@ -79,8 +79,8 @@ fn every_released_command_and_flag_is_still_accepted() {
                 operands += 1;
                 command.get_positionals().count() >= operands
             }
-            // The default depends on the team now, and is still * without one.
-            Some("--role=*") => is_unchanged(command, "--role="),
+            // The default depends on the team now, and is the same without one.
+            Some("--role=*" | "--role=jobs") => is_unchanged(command, "--role="),
             Some(flag) => is_unchanged(command, flag),
         };
         if !is_kept {
@@ -94,7 +94,7 @@ fn every_released_command_and_flag_is_still_accepted() {
 fn other_spellings_parse_to_the_same_command() {
     let parse = |line| format!("{:?}", Cli::try_parse_from(expand(line)).expect(line));
     for (released, current) in [
-        ("agents -o json", "agent list -o json"),
+        ("tasks --all -o json", "task list --all -o json"),
         ("exec -it web ls -l", "task exec -it web ls -l"),
         ("explain role eng", "role explain eng"),
         (

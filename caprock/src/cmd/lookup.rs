@@ -194,7 +194,12 @@ fn only<'a, T: Named>(
 ) -> Result<&'a T, NoMatch> {
     let word = word.to_owned();
     match found {
-        [one] if is_meant(intent, &word, *one) => Ok(one),
+        [one] if is_meant(Intent::Change, &word, *one) => Ok(one),
+        [one] if intent == Intent::Read => {
+            let note = format!("there is no {kind} '{word}'; using {}", one.id());
+            eprintln!("note: {}", crate::output::visible(&note));
+            Ok(one)
+        }
         [one] => Err(NoMatch::Similar {
             kind,
             word,

@@ -74,7 +74,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("quota set db cpus:8", "--limits"),
     // Units and addresses
     ("events --since 10", "such as 30s"),
-    ("job submit --command true --time-limit 01:00:00", "such as 30s"),
+    ("run --command true --deadline 01:00:00", "such as 30s"),
     ("run --command true --mem 1gig", "512Mi or 2GB"),
     ("run --command true --cpus 50%", "0.5 or 500m"),
     ("status --masters 5050", "such as 10.0.0.1:5050"),
