@@ -152,7 +152,11 @@ impl Jobs {
         } else if job.fallback.is_some() {
             let job = self.jobs.get(&id);
             let waiting = job.and_then(|job| Explainer::new(self).why_waiting(job));
-            let cause = waiting.unwrap_or_else(|| "no new instance became healthy".to_owned());
+            let new = job.map(|job| job.live().filter(|it| it.version == job.version));
+            let unready = new.into_iter().flatten().find_map(|it| it.unready());
+            let detail = unready.map(|it| format!(" ({it})")).unwrap_or_default();
+            let cause =
+                waiting.unwrap_or_else(|| format!("no new instance became healthy{detail}"));
             self.fail_update(id, &format!("no progress for {limit}: {cause}"));
         }
     }

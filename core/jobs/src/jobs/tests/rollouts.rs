@@ -122,6 +122,8 @@ fn version_that_never_becomes_healthy_is_rolled_back_at_the_deadline() {
             .reason(id)
             .starts_with("version 2 was rolled back: no progress")
     );
+    let reason = world.reason(id);
+    assert!(reason.contains("(its health check fails)"), "{reason}");
     assert_eq!(world.lives(), ["web.1.0.1", "web.1.1.1"]);
 }
 
