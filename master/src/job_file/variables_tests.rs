@@ -159,6 +159,8 @@ fn errors_name_the_variable_and_its_line() {
         ("env:\n  ${{ var.v }}: 1", 6, "only in values"),
         ("args: [${{ var.v }}]", 5, "variable in quotes"),
         ("env: {A: ${{ var.v }}}", 5, "variable in quotes"),
+        ("---\n- name: b", 6, "'- variables: ...'"),
+        ("---\njobs:\n- name: b", 6, "no field 'jobs'"),
         ("cpu: 1", 5, "did you mean 'cpus'?"),
         ("---\nvariables: {v: 2}", 6, "another default in line 4"),
         ("---\nvariables: {}\ncommand: x", 6, "has no 'name'"),

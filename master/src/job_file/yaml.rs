@@ -8,6 +8,9 @@ use serde_saphyr::{Error, NonFiniteFloatPolicy, Options, Spanned};
 use super::literals;
 use super::variables::OPENING;
 
+const SEVERAL_JOBS: &str = "separate the jobs with '---', or make the whole file one list, whose \
+                            first element may be '- variables: ...'";
+
 /// A mistake in a file.
 #[derive(Debug, thiserror::Error)]
 #[error(":{line}: {text}")]
@@ -133,6 +136,17 @@ fn explain(text: &str, error: &Error) -> Mistake {
     // Remove the location that the parser appends, because it is reported separately.
     let message = message.split(" at line ").next().unwrap_or(message);
     let reason = match error {
+        Error::SerdeMissingField { field: "name", .. }
+            if text.lines().any(|it| it.starts_with("jobs:")) =>
+        {
+            let text = format!("there is no field 'jobs': {SEVERAL_JOBS}");
+            return Mistake { line, text };
+        }
+        Error::Unexpected { .. }
+            if source.starts_with("- ") && text.contains("\n---") && !is_list(text) =>
+        {
+            format!("a list of jobs must be the only document: {SEVERAL_JOBS}")
+        }
         Error::SerdeMissingField { field, .. } => {
             let owner = match *field {
                 "name" | "command" => "the job",
