@@ -97,7 +97,7 @@ groups:
         annotations:
           summary: The replicated state has used {{ $value | humanizePercentage }} of its quota
           description: >-
-            Run 'caprock clients' to see the largest owners. Kill tasks, cancel jobs, or raise
+            Run 'caprock client list' to see the largest owners. Kill tasks, cancel jobs, or raise
             --max-state-size if the masters have enough memory.
           runbook: docs/reference/limits.md#the-quota-of-the-state
 
@@ -112,7 +112,7 @@ groups:
           summary: The replicated state has nearly reached its quota
           description: >-
             Running tasks continue, but new work of the largest owners may be refused. Run
-            'caprock clients', or query caprock_state_owner_bytes, to see them. Kill tasks,
+            'caprock client list', or query caprock_state_owner_bytes, to see them. Kill tasks,
             cancel jobs, or raise --max-state-size if the masters have enough memory.
           runbook: docs/reference/limits.md#the-quota-of-the-state
 
@@ -175,8 +175,8 @@ groups:
         annotations:
           summary: 'Disconnected or unreachable agents: {{ $value }}'
           description: >-
-            `caprock agents` lists them. Restart them with the same command line to recover their
-            tasks. Mark agents that will not return as gone.
+            `caprock agent list` lists them. Restart them with the same command line to recover
+            their tasks. Mark agents that will not return as gone.
           runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
 
       - alert: CaprockAgentUnhealthy
@@ -187,8 +187,8 @@ groups:
         annotations:
           summary: 'Agents that are not offered because of a condition: {{ $value }}'
           description: >-
-            `caprock agents` names each condition, such as a full disk. Their tasks keep running,
-            and they are offered again once the cause is gone.
+            `caprock agent list` names each condition, such as a full disk. Their tasks keep
+            running, and they are offered again once the cause is gone.
           runbook: docs/guides/containers.md#when-an-agent-cannot-start-tasks
 
       - alert: CaprockNeedsAttention
@@ -219,7 +219,7 @@ groups:
         annotations:
           summary: Framework {{ $labels.framework }} gets no offers
           description: >-
-            `caprock explain framework {{ $labels.framework_id }}` shows the cause and the fix: a
+            `caprock framework explain {{ $labels.framework_id }}` shows the cause and the fix: a
             quota, a full cluster, offers that it holds, or its own filters.
           runbook: docs/operating/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
 

@@ -155,8 +155,8 @@ metadata:
 spec:
   selector:
     matchLabels: {app: caprock-agent}
-  # Tasks die with their agent's pod, so delete each pod only when `caprock tasks` shows none on its
-  # node.
+  # Tasks die with their agent's pod, so delete each pod only when `caprock task list` shows none on
+  # its node.
   updateStrategy: {type: OnDelete}
   template:
     metadata:

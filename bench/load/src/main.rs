@@ -68,7 +68,8 @@ enum Command {
         #[arg(long, value_name = "off|allow|require")]
         tls: Option<caprock_tls::Mode>,
     },
-    /// The launch rate with and without `caprock events -f` and the requests of an open console
+    /// The launch rate with and without `caprock cluster events -f` and the requests of an open
+    /// console
     Observers {
         #[command(flatten)]
         size: Size,

@@ -1,5 +1,5 @@
-//! Measures what `caprock events -f` and an open console cost the launch rate. Phases with and
-//! without them alternate on one cluster, so that other load on the machine affects both alike.
+//! Measures what `caprock cluster events -f` and an open console cost the launch rate. Phases with
+//! and without them alternate on one cluster, so that other load on the machine affects both alike.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -90,7 +90,7 @@ async fn observe(address: &str) -> Result<()> {
     let mut polls = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
-            status = command.wait() => anyhow::bail!("caprock events exited: {}", status?),
+            status = command.wait() => anyhow::bail!("caprock cluster events exited: {}", status?),
             _ = polls.tick() => for path in POLLED {
                 operator.get_path(path).await?;
             },

@@ -1,4 +1,4 @@
-//! `caprock agents`: lists the agents.
+//! `caprock agent list`: lists the agents.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `caprock audit`: who changed what.
+//! `caprock cluster audit`: who changed what.
 
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `caprock clients`: who causes the leader's load, and who holds what all share.
+//! `caprock client list`: who causes the leader's load, and who holds what all share.
 
 use std::process::ExitCode;
 

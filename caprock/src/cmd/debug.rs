@@ -1,5 +1,5 @@
-//! `caprock debug`: a support bundle. Each member is asked for its own copy of everything, so no
-//! leader is needed, and what cannot be collected is listed in the bundle instead.
+//! `caprock cluster debug`: a support bundle. Each member is asked for its own copy of everything,
+//! so no leader is needed, and what cannot be collected is listed in the bundle instead.
 
 mod redact;
 

@@ -1,4 +1,4 @@
-//! `caprock events`: what happened in the cluster.
+//! `caprock cluster events`: what happened in the cluster.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

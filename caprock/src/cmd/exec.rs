@@ -1,4 +1,4 @@
-//! `caprock exec`: a command in the container of a task.
+//! `caprock task exec`: a command in the container of a task.
 
 use std::io::{ErrorKind, IsTerminal, Read, Write};
 use std::os::unix::process::ExitStatusExt;

@@ -1,4 +1,4 @@
-//! `caprock frameworks`: lists the frameworks.
+//! `caprock framework list`: lists the frameworks.
 
 use std::process::ExitCode;
 

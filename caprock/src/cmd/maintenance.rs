@@ -81,7 +81,9 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
                 let name = machine_named(word, &agents)?;
                 if !agents.iter().any(|agent| is_on(agent, &new_id(name))) {
                     // It can be scheduled, but usually the name is mistyped.
-                    eprintln!("warning: no agent is registered on {name}: see 'caprock agents'");
+                    eprintln!(
+                        "warning: no agent is registered on {name}: see 'caprock agent list'"
+                    );
                 }
                 Ok(scheduled(&schedule, name).unwrap_or_else(|| new_id(name)))
             };
@@ -110,7 +112,7 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
                 .filter(|agent| machines.iter().any(|id| is_on(agent, id)));
             let subjects: Vec<_> = affected.map(|agent| ("shut_down", agent.id())).collect();
             if subjects.is_empty() {
-                eprintln!("warning: no agent is registered on {names}: see 'caprock agents'");
+                eprintln!("warning: no agent is registered on {names}: see 'caprock agent list'");
             }
             confirm_effects(confirmation.yes, &action, operator, &subjects).await?;
             call.set_type(call::Type::StartMaintenance);

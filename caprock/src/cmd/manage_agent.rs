@@ -123,7 +123,7 @@ async fn gone(flags: &OneAgent, yes: bool) -> anyhow::Result<ExitCode> {
     };
     match operator.call(call).await {
         Err(ClientError::Status { status: 404, .. }) => {
-            bail!("there is no agent '{name}': see 'caprock agents'")
+            bail!("there is no agent '{name}': see 'caprock agent list'")
         }
         answer => answer?,
     };
@@ -262,7 +262,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         for (name, value) in facts {
             document[name] = value.into();
         }
-        // As in `caprock agents`, `version` is that of the Mesos API.
+        // As in `caprock agent list`, `version` is that of the Mesos API.
         document["version"] = agent.version.as_str().into();
         document["software_version"] = version.into();
         document["limits_memory"] = limits_memory.into();

@@ -1,4 +1,4 @@
-//! `caprock offers`: the outstanding offers.
+//! `caprock offer list`: the outstanding offers.
 
 use std::process::ExitCode;
 

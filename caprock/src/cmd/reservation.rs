@@ -1,4 +1,4 @@
-//! `caprock reserve` and `caprock unreserve`: dynamic reservations.
+//! `caprock reservation create` and `caprock reservation delete`: dynamic reservations.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `caprock roles`: lists the roles with their weights.
+//! `caprock role list`: lists the roles with their weights.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! `caprock simulate`: simulates an allocation on the live cluster's state or on a snapshot.
+//! `caprock cluster simulate`: simulates an allocation on the live cluster's state or on a
+//! snapshot.
 
 use std::path::Path;
 use std::process::ExitCode;

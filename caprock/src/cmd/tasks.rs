@@ -1,4 +1,4 @@
-//! `caprock tasks`: lists the tasks.
+//! `caprock task list`: lists the tasks.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

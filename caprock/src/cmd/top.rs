@@ -1,4 +1,4 @@
-//! `caprock top`: the CPU and memory that containers use, measured by their agents.
+//! `caprock task top`: the CPU and memory that containers use, measured by their agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;

@@ -177,7 +177,8 @@ async fn create(flags: &CreateVolumeFlags) -> anyhow::Result<ExitCode> {
         let (name, size) = (agent.name(), flags.size);
         format!(
             "role {role} has less than {size} MB of reserved disk on {name}: run `caprock \
-             reserve {name} --role {role} --resources disk:{size}` first, with the same labels"
+             reservation create {name} --role {role} --resources disk:{size}` first, with the same \
+             labels"
         )
     })?;
     create_from(&operator, &agent, disk, flags).await?;

@@ -1,5 +1,6 @@
-// Runs a command in a task's container, with the calls that `caprock exec` sends, so the same ACLs
-// and records apply. Browsers cannot stream a request body, so each piece of input is one request.
+// Runs a command in a task's container, with the calls that `caprock task exec` sends, so the same
+// ACLs and records apply. Browsers cannot stream a request body, so each piece of input is one
+// request.
 
 import { getJson, onAgent, request } from "./api.js";
 import { session } from "./session.js";
@@ -66,7 +67,7 @@ async function credentialsForOutput(signal) {
   // This fails if the cause is the master and not the browser.
   await getJson("console/session", { signal });
   throw new Error(
-    `A browser allows six terminals for ${location.host}. Close one, or use caprock exec.`,
+    `A browser allows six terminals for ${location.host}. Close one, or use caprock task exec.`,
   );
 }
 

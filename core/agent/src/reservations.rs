@@ -28,7 +28,7 @@ impl Agent {
         let message = missing.ok().filter(|it| !it.is_empty()).map(|missing| {
             format!(
                 "its reservations need {missing} more than it has: restore those resources, or \
-                 release reservations with 'caprock unreserve'"
+                 release reservations with 'caprock reservation delete'"
             )
         });
         self.health.conditions.set(Kind::ResourcesMissing, message);

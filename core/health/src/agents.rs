@@ -39,7 +39,7 @@ impl Agents {
             .iter()
             .filter(|it| *it.0 != "active" && *it.1 > 0)
         {
-            // `caprock agents` uses Mesos' word.
+            // `caprock agent list` uses Mesos' word.
             parts.push(format!(
                 "{count} {}",
                 state.replace("disconnected", "inactive")

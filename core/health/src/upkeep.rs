@@ -123,7 +123,7 @@ impl StateSize {
         }
         // A full state has both problems, because the end of an alarm is reported as a recovery.
         // Their messages name no owner, because every user may read alarms.
-        let advice = "see 'caprock clients', and kill tasks, cancel jobs or raise the quota";
+        let advice = "see 'caprock client list', and kill tasks, cancel jobs or raise the quota";
         if sizes::is_nearly_full(used, quota) {
             check.mention(
                 "new work of large owners may be refused: kill tasks, cancel jobs or raise \

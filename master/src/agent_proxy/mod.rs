@@ -190,7 +190,7 @@ fn address_of(proxy: &AgentProxy, id: &AgentId) -> Result<String, Refusal> {
             Err(error(StatusCode::GONE, text))
         }
         (None, None) => {
-            let text = format!("unknown agent '{id}': see 'caprock agents'");
+            let text = format!("unknown agent '{id}': see 'caprock agent list'");
             Err(error(StatusCode::NOT_FOUND, text))
         }
     }

@@ -112,7 +112,7 @@ impl MemberRow {
             return "stopped because its disk was rolled back; replace this member".to_owned();
         }
         if self.state_differs {
-            return "its state differs from the others'; see `caprock events`".to_owned();
+            return "its state differs from the others'; see `caprock cluster events`".to_owned();
         }
         if let Some(error) = &self.error {
             return error.clone();
