@@ -48,6 +48,7 @@ impl World {
         self.judge_views(leader);
         self.judge_volumes(leader);
         self.judge_conditions_cleared(leader);
+        self.judge_withdrawals_cleared(leader);
         self.judge_frameworks(leader);
         self.judge_agents(leader);
         self.judge_deadlines(leader);

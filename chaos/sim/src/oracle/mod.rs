@@ -133,6 +133,7 @@ impl World {
         match command {
             Some(Command::RemoveFramework(removal)) => self.judge_removal(removal),
             Some(Command::MarkAgentUnreachable(mark)) => self.judge_mark(&mark.agent_id),
+            Some(Command::WriteJobs(write)) => self.judge_withdrawals(&write.records),
             _ => {}
         }
     }
