@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(values, ["8080", "true", "1.10", "", "~", "no"]);
         let spec = job(
             "command: x\ncount: &n 010\nenv: &env {A: *n, B: null, C: 8e12345, D: {template: 1.10}}\n\
-             sidecars:\n- {name: b, command: y, env: {<<: *env, E: 0x1F, F: , G: -.5}}",
+             sidecars:\n- {name: b, command: z, env: {<<: *env, E: 0x1F, F: , G: -.5}}",
         );
         let values = spec.sidecars[0]
             .env
@@ -259,6 +259,14 @@ mod tests {
         assert_eq!(
             Vec::from_iter(values),
             ["010", "null", "8e12345", "1.10", "0x1F", "", "-.5"]
+        );
+        let shared = job(
+            "command: x\nenv: {A: &port 80, B: &gang true}\ngang: *gang\nnetwork: bridge\n\
+             named_ports: {a: auto}\ncontainer_ports: {a: *port}",
+        );
+        assert_eq!(
+            (shared.env["A"].text(), shared.container_ports["a"]),
+            ("80", 80)
         );
         assert_eq!(spec.user, "me");
         assert_eq!(job("command: x\nuser: null").user, "me");

@@ -199,6 +199,18 @@ impl<'de> Deserialize<'de> for Variable {
                 self.visit_str("")
             }
 
+            fn visit_bool<E: Error>(self, value: bool) -> Result<Variable, E> {
+                Ok(value.to_string().into())
+            }
+
+            fn visit_i64<E: Error>(self, value: i64) -> Result<Variable, E> {
+                Ok(value.to_string().into())
+            }
+
+            fn visit_u64<E: Error>(self, value: u64) -> Result<Variable, E> {
+                Ok(value.to_string().into())
+            }
+
             fn visit_str<E: Error>(self, text: &str) -> Result<Variable, E> {
                 Ok(Variable::Text(text.to_owned()))
             }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -19,8 +20,8 @@ pub(super) struct Untyped {
 }
 
 enum Node {
-    /// A boolean or a number.
-    Literal,
+    /// A boolean or a number, with the text that a variable gets from it unless it is quoted.
+    Literal(Option<String>),
     Null,
     Text,
     List(Vec<Node>),
@@ -45,37 +46,41 @@ impl Node {
 }
 
 impl Untyped {
-    fn literals(&self) -> impl Iterator<Item = &Spanned<Node>> {
+    /// Returns the places in the file that need quotes.
+    fn literals<'a>(&'a self, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
         let fields = [&self.command, &self.after, &self.fetch]
             .into_iter()
             .flatten();
+        let fields = fields.filter(|it| matches!(it.value, Node::Literal(_)));
         let sidecars = self.sidecars.iter().flat_map(Node::items);
         let of_sidecars = sidecars.flat_map(Node::entries).filter(|it| it.0 == "env");
         let maps = self.env.iter().chain(of_sidecars.map(|it| &it.1.value));
         let variables = maps.flat_map(Node::entries).map(|(_, value)| value);
-        let variables = variables.filter(|it| matches!(it.value, Node::Literal | Node::Null));
-        fields
-            .filter(|it| matches!(it.value, Node::Literal))
-            .chain(variables)
+        let variables = variables.filter(|it| {
+            let written = place(it).and_then(|range| text.get(range));
+            match &it.value {
+                // An alias may use the same value in a field that accepts no quotes.
+                Node::Literal(unquoted) => unquoted.as_deref() != written,
+                Node::Null => matches!(written, Some("~" | "null" | "Null" | "NULL")),
+                Node::Text | Node::List(_) | Node::Map(_) => false,
+            }
+        });
+        fields.chain(variables).filter_map(place)
     }
+}
+
+fn place(node: &Spanned<Node>) -> Option<Range<usize>> {
+    let span = node.defined.span();
+    let start = usize::try_from(span.byte_offset()?).ok()?;
+    Some(start..start + usize::try_from(span.byte_len()?).ok()?)
 }
 
 /// Puts quotes around the values that must stay text. Line numbers do not change.
 pub(super) fn quote(text: &str, jobs: &[Untyped]) -> String {
-    let ranges = jobs
-        .iter()
-        .flat_map(Untyped::literals)
-        .filter_map(|literal| {
-            let span = literal.defined.span();
-            let start = usize::try_from(span.byte_offset()?).ok()?;
-            let end = start + usize::try_from(span.byte_len()?).ok()?;
-            // An empty value has no text of its own.
-            let is_written = matches!(literal.value, Node::Literal)
-                || matches!(text.get(start..end)?, "~" | "null" | "Null" | "NULL");
-            is_written.then_some([start, end])
-        });
+    let ranges = jobs.iter().flat_map(|job| job.literals(text));
+    let positions = ranges.flat_map(|range| [range.start, range.end]);
     let (mut quoted, mut copied) = (String::with_capacity(text.len()), 0);
-    for position in ranges.flatten().collect::<BTreeSet<usize>>() {
+    for position in positions.collect::<BTreeSet<usize>>() {
         let Some(part) = text.get(copied..position) else {
             return text.to_owned();
         };
@@ -95,8 +100,8 @@ struct Shape;
 
 macro_rules! literal {
     ($($method:ident($type:ty))*) => {$(
-        fn $method<E: Error>(self, _: $type) -> Result<Node, E> {
-            Ok(Node::Literal)
+        fn $method<E: Error>(self, value: $type) -> Result<Node, E> {
+            Ok(Node::Literal(Some(value.to_string())))
         }
     )*};
 }
@@ -108,9 +113,18 @@ impl<'de> Visitor<'de> for Shape {
         f.write_str("any value")
     }
 
-    literal! {
-        visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_i128(i128) visit_u128(u128)
-        visit_f64(f64)
+    literal! { visit_bool(bool) visit_i64(i64) visit_u64(u64) }
+
+    fn visit_i128<E: Error>(self, _: i128) -> Result<Node, E> {
+        Ok(Node::Literal(None))
+    }
+
+    fn visit_u128<E: Error>(self, _: u128) -> Result<Node, E> {
+        Ok(Node::Literal(None))
+    }
+
+    fn visit_f64<E: Error>(self, _: f64) -> Result<Node, E> {
+        Ok(Node::Literal(None))
     }
 
     fn visit_unit<E: Error>(self) -> Result<Node, E> {
