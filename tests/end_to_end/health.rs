@@ -51,8 +51,8 @@ async fn wait_for_problem(master: &Process, status: &str, kind: &str) {
         }
         ensure!(!shown.success);
         let metrics = wire::get(&address, "/metrics").await?.text();
-        ensure!(metrics.contains(&format!("caprock_health_status {number}\n")));
-        ensure!(metrics.contains(&format!("caprock_health_problems{{kind=\"{kind}\"}} 1\n")));
+        ensure!(metrics.contains(&format!("caprock_health_status {number}.0\n")));
+        ensure!(metrics.contains(&format!("caprock_health_problems{{kind=\"{kind}\"}} 1.0\n")));
         Ok(())
     })
     .await;
