@@ -14,11 +14,13 @@ mod error;
 mod ftp;
 mod http;
 mod merge;
+mod own_files;
 mod saving;
 mod source;
 mod sparse;
 mod tls;
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
@@ -47,6 +49,9 @@ pub struct FetchSpec {
     /// The cache directory of the user; none if the cache is disabled or not needed.
     #[serde(default)]
     pub cache: Option<PathBuf>,
+    /// The links to the task's own files, which downloads must not replace.
+    #[serde(default)]
+    pub own_files: BTreeSet<PathBuf>,
 }
 
 /// One URI to fetch, with its options.
@@ -80,9 +85,11 @@ impl From<&Uri> for Item {
 /// Fetches all items in order, and stops at the first failure.
 pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
     for item in &spec.items {
-        fetch_item(spec, item).map_err(|source| FetchError {
-            uri: source::without_password(checksum::split(&item.uri).1),
-            source,
+        own_files::keep(&spec.own_files, || fetch_item(spec, item)).map_err(|source| {
+            FetchError {
+                uri: source::without_password(checksum::split(&item.uri).1),
+                source,
+            }
         })?;
     }
     Ok(())

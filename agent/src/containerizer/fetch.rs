@@ -48,6 +48,7 @@ impl Containerizer {
             account: prepared.launch_info.account.clone(),
             stall_timeout: self.settings().fetcher_stall_timeout,
             cache,
+            own_files: prepared.own_files.clone(),
         })
         .map_err(|error| failed(error.into()))?;
         let mut command = tokio::process::Command::from(self.launcher_command([FETCH.into()]));

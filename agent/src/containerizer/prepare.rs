@@ -1,6 +1,7 @@
 //! The first phase of a launch: creates the sandbox, and computes everything that does not depend
 //! on URIs, images or networks.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub(super) struct Prepared {
     /// `None` for a plain container, which runs without an OCI runtime.
     pub root: Option<OciContainer>,
     pub items: Vec<Item>,
+    /// The links in the sandbox to the files and secrets of a plain container.
+    pub own_files: BTreeSet<PathBuf>,
     pub stdout: File,
     pub stderr: File,
 }
@@ -83,6 +86,7 @@ impl Containerizer {
             log_rotation: tools.log_rotation,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
+        let mut own_files = BTreeSet::new();
         if config.needs_root.is_none() {
             let host_address = self.settings().environment.address();
             let location = Location {
@@ -107,6 +111,7 @@ impl Containerizer {
             };
             let described =
                 volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
+            own_files = volumes::described::secret_links(&info, &sandbox.path);
             let inherited = [config.read_only.as_slice(), &described].concat();
             let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
             launch_info.read_only = read_only.map_err(Error::Volumes)?;
@@ -122,6 +127,7 @@ impl Containerizer {
             launch_info,
             group: config.group.clone(),
             items: config.command.uris.iter().map(Item::from).collect(),
+            own_files,
             root: config.needs_root.map(|_| OciContainer {
                 gpus,
                 ..OciContainer::from(config)

@@ -24,14 +24,19 @@ fn item(uri: impl Into<String>) -> Item {
 }
 
 fn fetch_into(sandbox: &Path, items: &[Item]) -> Result<(), FetchError> {
-    fetch(&FetchSpec {
+    fetch(&spec_of(sandbox, items))
+}
+
+fn spec_of(sandbox: &Path, items: &[Item]) -> FetchSpec {
+    FetchSpec {
         directory: sandbox.to_path_buf(),
         items: items.to_vec(),
         frameworks_home: None,
         account: None,
         cache: None,
         stall_timeout: DurationMs::from_secs(60),
-    })
+        own_files: BTreeSet::new(),
+    }
 }
 
 fn sandbox_and_source() -> (TempDir, TempDir) {

@@ -3,6 +3,7 @@
 //! src/slave/containerizer/mesos/isolators/volume/{host_path,sandbox_path,secret}.cpp).
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -168,6 +169,13 @@ impl Place<'_> {
         let inner = inner.to_string_lossy();
         link_one(self.sandbox, &inner, target, self.account)
     }
+}
+
+/// Returns the links that [`attach`] creates for secrets.
+pub fn secret_links(info: &ContainerInfo, sandbox: &Path) -> BTreeSet<PathBuf> {
+    let is_secret = |it: &&Volume| it.source.iter().any(|it| it.r#type() == Type::Secret);
+    let secrets = info.volumes.iter().filter(is_secret);
+    secrets.map(|it| sandbox.join(&it.container_path)).collect()
 }
 
 /// Resolves a path in a sandbox. Links are rejected, because tasks can create them.

@@ -52,12 +52,8 @@ fn archive_that_cannot_be_extracted_does_not_stay_in_the_cache() {
         let mut wanted = item(format!("http://{address}/{name}"));
         wanted.cache = true;
         let fetched = fetch(&FetchSpec {
-            directory: sandbox.path().into(),
-            items: vec![wanted],
-            frameworks_home: None,
-            account: None,
             cache: Some(cache.path().into()),
-            stall_timeout: DurationMs::from_secs(60),
+            ..super::spec_of(sandbox.path(), &[wanted])
         });
         assert_eq!(fetched.is_ok(), is_kept, "{fetched:?}");
         let entries = fs::read_dir(cache.path()).unwrap().count();
@@ -134,12 +130,8 @@ fn stalled_download_times_out() {
             let _ = stream.read(&mut [0]);
         });
         let text = fetch(&FetchSpec {
-            directory: sandbox.path().to_path_buf(),
-            items: vec![item(format!("http://{address}/f"))],
-            frameworks_home: None,
-            account: None,
-            cache: None,
             stall_timeout: DurationMs(300),
+            ..super::spec_of(sandbox.path(), &[item(format!("http://{address}/f"))])
         });
         let text = text.unwrap_err().to_string();
         assert!(text.ends_with("no data received for 0.3 s"), "{text}");
