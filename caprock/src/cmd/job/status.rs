@@ -115,6 +115,7 @@ fn instances(detail: &Detail) -> Vec<Task> {
                 (Some(it), Some(_)) if it == detail.version => format!("canary (version {it})"),
                 (Some(it), Some(promoted)) if it == promoted => format!("version {it}"),
                 (Some(it), _) if is_replaced => format!("being replaced (version {it})"),
+                (Some(it), _) if it != detail.version => format!("version {it}"),
                 _ => String::new(),
             };
             let unready = task
@@ -198,7 +199,15 @@ fn facts(detail: &Detail) -> Vec<Fact> {
         if let Some(rollout) = &detail.rollout {
             let (ready, desired) = (rollout.ready, rollout.desired);
             facts.push(Fact::new("version", &detail.version));
-            facts.push(Fact::new("ready", &format!("{ready} of {desired}")));
+            let mut ready = format!("{ready} of {desired}");
+            let is_other = |it: &&Task| it.version.is_some_and(|it| it != detail.version);
+            let tasks = instances(detail);
+            let others = tasks.iter().filter(is_other);
+            match others.filter(|it| it.ready == Some(true)).count() {
+                0 => {}
+                others => ready = format!("{ready}, and {others} of another version"),
+            }
+            facts.push(Fact::new("ready", &ready));
         }
         let tasks = list::tasks(&job.tasks);
         facts.extend((!tasks.is_empty()).then(|| Fact::new("tasks", &tasks)));
