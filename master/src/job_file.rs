@@ -248,10 +248,9 @@ mod tests {
             .map(caprock_jobs::spec::Variable::text)
             .collect();
         assert_eq!(values, ["8080", "true", "1.10", "", "~", "no"]);
-        let spec = job(
-            "command: x\ncount: &n 010\nenv: &env {A: *n, B: null, C: 8e12345, D: {template: 1.10}}\n\
-             sidecars:\n- {name: b, command: z, env: {<<: *env, E: 0x1F, F: , G: -.5}}",
-        );
+        let spec = job("command: x\ncount: &n 010\n\
+             env: &env {A: *n, B: null, C: 8e12345, D: {template: 1.10}}\n\
+             sidecars:\n- {name: b, command: z, env: {<<: *env, E: 0x1F, F: , G: -.5}}");
         let values = spec.sidecars[0]
             .env
             .values()

@@ -19,7 +19,8 @@ const ACLS: &str = r#"--acls={"role_bindings":[{"role":"admin","principals":["ad
 const JOB: &str = r#"
 name: app
 command: |
-  test "$(head -n 1 app.conf)" = "\$host $PORT0 127.0.0.1 0 $MESOS_SANDBOX" && test $PORT0 = $PORT_HTTP &&
+  test "$(head -n 1 app.conf)" = "\$host $PORT0 127.0.0.1 0 $MESOS_SANDBOX" &&
+    test $PORT0 = $PORT_HTTP &&
     ! env | grep caprock:template && tail -n 1 app.conf | cksum && echo "$URL" | cksum &&
     cat shared/copy in/a plain && sleep 900
 named_ports: {http: auto, admin: auto}

@@ -9,8 +9,9 @@ use super::source;
 
 pub(super) const PREFIX: &str = "destination:";
 
-/// Returns the path of the file, and the directory into which an archive is extracted. A destination
-/// that ends with a slash is a directory. Any other names the file, which is not extracted.
+/// Returns the path of the file, and the directory into which an archive is extracted. A
+/// destination that ends with a slash is a directory. Any other names the file, which is not
+/// extracted.
 pub(super) fn resolve(
     sandbox: &Path,
     destination: &str,
