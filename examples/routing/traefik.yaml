@@ -77,7 +77,7 @@ files:
         masters:
           failover: {service: ready, fallback: running}
         # Each change of the routes resets the health checks. They must run again before the next
-        # poll, or it could reach a master that is cut off and has outdated routes.
+        # poll, or it could fail at a master that is cut off.
         ready:
           loadBalancer:
             healthCheck: {path: /ready, interval: 250ms, timeout: 900ms}

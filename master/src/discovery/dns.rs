@@ -11,7 +11,7 @@ use caprock_discovery::Cluster;
 use caprock_discovery::dns::{Response, Server, Transport};
 use caprock_http::server;
 use caprock_process::open_files::Rank;
-use caprock_process::{clock, supervise};
+use caprock_process::supervise;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -136,7 +136,7 @@ impl Responder {
         }
         match response {
             Response::Send(bytes) if stale::is_stale(&discovery.published) => {
-                let is_superseded = discovery.published.superseded.holds_at(clock::now());
+                let is_superseded = discovery.is_superseded();
                 let Some(bytes) = stale::weaken(bytes).filter(|_| !is_superseded) else {
                     return stale::failure(&self.server, query, transport);
                 };

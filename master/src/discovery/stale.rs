@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use caprock_discovery::dns::{Response, Server, Transport};
+use caprock_process::clock;
 
 use crate::published::Published;
 
@@ -17,6 +18,13 @@ const TRUNCATED: u8 = 0b10;
 
 /// Stale records are sent this late, so that a client which asks all masters takes current ones.
 pub(super) const DELAY: Duration = Duration::from_millis(250);
+
+impl super::Discovery {
+    /// Returns whether this master's state is stale while other masters have a current one.
+    pub(crate) fn is_superseded(&self) -> bool {
+        is_stale(&self.published) && self.published.superseded.holds_at(clock::now())
+    }
+}
 
 pub(super) fn is_stale(published: &Published) -> bool {
     published.age_ms() > AGE_MAX_MS

@@ -19,6 +19,7 @@ use crate::discovery::Discovery;
 use crate::published::Published;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
+const CUT_OFF: &str = "This master is cut off and has outdated routes: ask another master\n";
 const PARAMETERS: [&str; 4] = ["all", "format", "port", "team"];
 
 /// Answers from this member's own state.
@@ -45,6 +46,10 @@ pub async fn handle(
         acls: Arc::clone(acls),
         principal,
     };
+    // Traefik cannot check the age of a response, but after an error it keeps its routes.
+    if request.is_for_traefik() && discovery.is_superseded() {
+        return reply::text(StatusCode::SERVICE_UNAVAILABLE, CUT_OFF);
+    }
     let applied = catalog.registry().applied();
     match tokio::task::spawn_blocking(move || request.answer(&catalog)).await {
         Ok(mut answer) => {
@@ -107,6 +112,12 @@ struct Request {
 }
 
 impl Request {
+    fn is_for_traefik(&self) -> bool {
+        self.parameters
+            .get("format")
+            .is_some_and(|it| it == "traefik")
+    }
+
     fn answer(&self, catalog: &Catalog) -> Reply {
         let mut names = self.parameters.keys();
         if let Some(unknown) = names.find(|name| !PARAMETERS.contains(&name.as_str())) {
@@ -114,11 +125,7 @@ impl Request {
             return reply::bad_request(format!("Unknown parameter '{unknown}': use {known}\n"));
         }
         let name = self.target.name.as_str();
-        if self
-            .parameters
-            .get("format")
-            .is_some_and(|it| it == "traefik")
-        {
+        if self.is_for_traefik() {
             return self.traefik(catalog);
         }
         let mut entries: Vec<&Entry> = match name {

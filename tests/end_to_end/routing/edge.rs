@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{Net, free_addresses};
-use caprock_tests::cluster::{free_ports, test_dir};
+use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::{Cluster, Process, eventually, wire};
 
 use super::{DNS_HOST, HAPROXY, TRAEFIK, start_agents, submit, task_logs};
 
 pub struct Edge {
     pub cluster: Cluster,
-    /// The links between the masters.
-    pub net: Net,
     /// The job files of Traefik and HAProxy.
     pub recipes: [String; 2],
     /// Their addresses for HTTP.
@@ -28,21 +26,35 @@ pub struct Edge {
 impl Edge {
     /// Starts the cluster. A test can change the recipes before it starts the proxies.
     pub async fn start(masters: usize, traefik: &str) -> Result<Self> {
-        let (listen, peers) = (free_addresses(masters)?, free_addresses(masters)?);
+        Self::start_behind(None, masters, traefik).await
+    }
+
+    /// Starts a cluster whose masters reach each other through `net`, if there is one. Its relays
+    /// are slow on a busy machine, and a test that cuts off a follower needs it to stay one.
+    pub async fn start_behind(net: Option<&Net>, masters: usize, traefik: &str) -> Result<Self> {
+        let listen = free_addresses(masters)?;
+        let peers = net.map_or(Ok(listen.clone()), |_| free_addresses(masters))?;
         let mut cluster = Cluster::start_masters(test_dir()?, &[], &[])?;
-        let (net, mut haproxy) = (Net::default(), HAPROXY.to_owned());
+        let mut haproxy = HAPROXY.to_owned();
         for (place, master) in cluster
             .launcher()
             .masters(&listen, &peers)
             .into_iter()
             .enumerate()
         {
-            net.serve(&master.name, peers[place], listen[place]).await?;
             let dns = format!("{DNS_HOST}:{}", free_ports(1)?[0]);
             haproxy = haproxy.replace(&format!("10.0.0.{}:8600", place + 1), &dns);
-            let master = master.args([format!("--dns-listen={dns}")]);
+            let mut master = master.args([format!("--dns-listen={dns}")]);
+            if let Some(net) = net {
+                net.serve(&master.name, peers[place], listen[place]).await?;
+                master = master
+                    .args(LASTING_LEADER)
+                    .args(["--heartbeat-interval=200ms"]);
+            }
             let master = Process::launch(master, listen[place].port())?;
-            net.know(master.pid().context("it runs")?, &master.name);
+            if let Some(net) = net {
+                net.know(master.pid().context("it runs")?, &master.name);
+            }
             cluster.masters.push(master);
         }
         let unused = |line: &&str| line.contains("10.0.0.");
@@ -60,7 +72,6 @@ impl Edge {
         let proxies = http.map(|port| format!("127.0.0.1:{port}"));
         Ok(Self {
             cluster,
-            net,
             recipes,
             proxies,
             ports,

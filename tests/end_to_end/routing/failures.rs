@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use caprock_local_cluster::Net;
 use caprock_tests::process::{Signal, signal_process};
 use caprock_tests::{Cluster, Process, eventually, wire};
 use serde_json::{Value, json};
@@ -143,21 +144,27 @@ async fn master_that_is_cut_off_sends_no_request_to_a_stopped_instance() -> Resu
     let Some(traefik) = traefik() else {
         return Ok(());
     };
-    let mut edge = Edge::start(3, &traefik).await?;
+    let net = Net::default();
+    net.postpone_identification(true);
+    let mut edge = Edge::start_behind(Some(&net), 3, &traefik).await?;
     edge.deploy(&[spread("v1")])?;
     edge.expect(200, "v1").await;
     let old = proxies(&edge.cluster.addresses(), "web", "http").await?;
     // From now on, only the proxies ask this master.
     let follower = edge.cluster.follower().await;
     let cut_off = edge.cluster.masters.remove(follower);
+    net.postpone_identification(false);
     for other in &edge.cluster.masters {
-        edge.net
-            .change(&cut_off.name, &other.name, |rules| rules.cut = true);
-        edge.net
-            .change(&other.name, &cut_off.name, |rules| rules.cut = true);
+        net.change(&cut_off.name, &other.name, |rules| rules.cut = true);
+        net.change(&other.name, &cut_off.name, |rules| rules.cut = true);
     }
     let seen = edge.under_load(async |edge| {
-        wait_for_age(&cut_off, 5).await;
+        eventually("the refusal of outdated routes", async || {
+            let answer = wire::get(&cut_off.address(), "/services?format=traefik").await?;
+            ensure!(answer.status == 503, "{}", answer.status);
+            Ok(())
+        })
+        .await;
         submit(&edge.cluster, &spread("v2").to_string())?;
         for address in &old {
             eventually("the exit of an old instance", async || {
