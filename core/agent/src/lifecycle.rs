@@ -86,6 +86,7 @@ impl Agent {
             let found = self.executor(&framework, &executor);
             let destroyed = found.and_then(|found| found.termination.clone());
             let termination = destroyed.unwrap_or(termination);
+            self.release_task_of_pod(&framework, &executor, container);
             self.process_failed(&framework, &executor, &task, &termination);
             return;
         }
@@ -112,12 +113,26 @@ impl Agent {
             return;
         };
         if let Some(task) = task {
+            self.release_task_of_pod(&framework, &executor, container);
             return self.process_exited(&framework, &executor, &task, wait_status, cause);
         }
         if let (Some(found), Some(cause)) = (self.executor_mut(&framework, &executor), cause) {
             found.termination.get_or_insert(cause);
         }
         self.executor_gone(&framework, &executor, wait_status);
+    }
+
+    /// Releases the files of a container that is not its executor's. They include its secrets.
+    fn release_task_of_pod(
+        &mut self,
+        framework: &FrameworkId,
+        executor: &ExecutorId,
+        container: &ContainerId,
+    ) {
+        let found = self.executor(framework, executor);
+        if found.is_none_or(|found| found.container != *container) {
+            self.emit(Effect::CollectSandbox(container.clone()));
+        }
     }
 
     fn orphan_gone(&mut self, container: &ContainerId) {

@@ -4,7 +4,7 @@ use caprock_model::{ContainerId, DurationMs};
 use caprock_proto::caprock::session::{ShutdownExecutor, from_agent, order::Order};
 use caprock_proto::mesos::v1::{TaskState, executor_info};
 
-use caprock_agent_core::{Effects, Input, Signal};
+use caprock_agent_core::{Effect, Effects, Input, Signal};
 use caprock_core_testing::agent::*;
 
 const TIME_LIMIT_MS: i64 = 10_000;
@@ -67,6 +67,24 @@ fn group_runs_in_containers_nested_under_the_executor() {
     assert_eq!(exited, Some(0));
     rig.acknowledge_all(&effects);
     assert!(rig.agent.view().frameworks.is_empty());
+}
+
+#[test]
+fn each_container_of_a_group_is_released_when_it_exits() {
+    let mut rig = AgentRig::attached();
+    let effects = rig.launch_group(default_executor(), vec![task("a"), task("b")]);
+    let (tasks, pod) = (containers(&effects), launches(&effects)[0].parent.clone());
+    let released = |effects: Effects| -> Vec<ContainerId> {
+        let container = |effect: &Effect| match effect {
+            Effect::CollectSandbox(container) => Some(container.clone()),
+            _ => None,
+        };
+        effects.iter().filter_map(container).collect()
+    };
+    tasks.iter().for_each(|it| drop(rig.started(it)));
+    assert_eq!(released(rig.exited(&tasks[0], 0)), tasks[..1]);
+    let last = released(rig.exited(&tasks[1], 0));
+    assert_eq!(last, [tasks[1].clone(), pod.unwrap()]);
 }
 
 #[test]
