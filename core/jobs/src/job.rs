@@ -237,6 +237,11 @@ impl Job {
         index.position() >= self.width()
     }
 
+    /// Returns whether the service was scaled to 0 during an update, which then proves nothing.
+    pub fn is_suspended_update(&self) -> bool {
+        self.fallback.is_some() && self.spec.count == 0 && !self.spec.every_agent
+    }
+
     /// Returns whether an update may replace only its canaries.
     pub fn awaits_promotion(&self) -> bool {
         let has_canaries = self.spec.service.as_ref().is_some_and(|it| it.canaries > 0);

@@ -348,7 +348,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
                 "run 'caprock job promote {name}' or 'caprock job rollback {name}'"
             ));
         }
-    } else if job.fallback.is_some() {
+    } else if job.fallback.is_some() && !job.is_suspended_update() {
         let Rollout { ready, desired, .. } = rollout(job);
         parts.push(format!(
             "rolling update: {ready} of {desired} instances ready"
@@ -447,7 +447,7 @@ fn rollout(job: &Job) -> Rollout {
     let keeps_failing = |run: &Run| {
         run.failures >= FAILURES_MAX && !run.live.as_ref().is_some_and(Live::is_healthy)
     };
-    let is_replacing = job.fallback.is_some()
+    let is_replacing = (job.fallback.is_some() && !job.is_suspended_update())
         || runs().any(|run| run.tasks().count() > 1)
         || kept_surplus(job).next().is_some();
     // A service with `every_agent` has no runs until it is evaluated for the first time.

@@ -126,6 +126,10 @@ impl Jobs {
             (job.progress.since, job.progress.stalled) = (None, false);
             return;
         }
+        if job.is_suspended_update() {
+            (job.progress.since, job.progress.stalled) = (None, false);
+            return;
+        }
         if ready == job.used_runs().count() {
             (job.progress.since, job.progress.stalled) = (None, false);
             let has_completed = job.fallback.take().is_some();

@@ -86,6 +86,9 @@ impl Jobs {
         let (spec, version) = (std::mem::replace(&mut job.spec, spec), job.version);
         // An update that interrupts an unfinished one falls back to the version that preceded both.
         job.fallback.get_or_insert(Fallback { spec, version });
+        // Users scale to 0 before an update precisely so that the old version never runs again.
+        let is_stopped = job.is_suspended_update();
+        job.fallback.take_if(|_| is_stopped);
         job.before_routes = None;
         job.versions = job.versions.max(version) + 1;
         (job.version, job.update_failed) = (job.versions, String::new());

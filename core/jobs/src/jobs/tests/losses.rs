@@ -43,6 +43,32 @@ fn crashes_and_scaling_start_the_proven_version() {
 }
 
 #[test]
+fn scaling_to_zero_does_not_prove_a_version() {
+    let (mut world, id) = stuck(&[8], |command| web(command, 2));
+    world.act(id, Action::Scale(0)).unwrap();
+    world.run(3_600);
+    assert!(world.lives().is_empty());
+    assert_eq!(state(&world, id), RolloutState::Complete);
+    world.elect();
+    world.act(id, Action::Scale(2)).unwrap();
+    world.run(30);
+    assert_eq!(world.commands("web"), [OLD; 2]);
+    world.run(700);
+    assert_eq!(state(&world, id), RolloutState::Failed);
+    assert_eq!(world.lives().len(), 2);
+}
+
+#[test]
+fn update_at_a_count_of_zero_never_starts_the_old_version() {
+    let (mut world, id) = stuck(&[8], |command| web(command, 2));
+    deploy(&mut world, web(NEW, 0));
+    world.act(id, Action::Scale(3)).unwrap();
+    world.run(5);
+    assert_eq!(world.commands("web"), [NEW; 3]);
+    assert_eq!(world.lives().len(), 3);
+}
+
+#[test]
 fn drain_moves_the_proven_version_across_any_failover() {
     for calls in 0..5 {
         let (mut world, _) = stuck(&[8], |command| web(command, 1));
