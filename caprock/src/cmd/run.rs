@@ -42,7 +42,7 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
     let (deadline, format) = (flags.deadline, flags.output);
     let mut framework = Framework::new(flags)?;
     let verdict = block_on(async {
-        let interrupted = tokio::signal::ctrl_c();
+        let interrupted = crate::stop::stop_signal().context("cannot handle Ctrl-C")?;
         let work = async {
             match deadline {
                 Some(limit) => tokio::time::timeout(limit, framework.run()).await.ok(),
@@ -51,9 +51,7 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
         };
         let result = tokio::select! {
             result = work => result.unwrap_or(Ok(Verdict::TimedOut)),
-            interrupted = interrupted => {
-                interrupted.context("cannot handle Ctrl-C").map(|()| Verdict::Interrupted)
-            }
+            () = interrupted => Ok(Verdict::Interrupted),
         };
         framework.end().await;
         result
