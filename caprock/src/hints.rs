@@ -47,6 +47,12 @@ pub fn add(mut error: clap::Error, arguments: impl Iterator<Item = OsString>) ->
         _ if is_unknown && word.starts_with('-') => line.flag_tip(word),
         _ if is_unknown => line.word_tip(word),
         ErrorKind::MissingRequiredArgument => line.habit(habits::NOTHING),
+        ErrorKind::ArgumentConflict
+            if word.starts_with("--command")
+                && text(ContextKind::PriorArg) == Some("[FILE]...") =>
+        {
+            Some(habits::QUOTE.to_owned())
+        }
         _ => habits::value_tip(word, text(ContextKind::InvalidValue)?).map(str::to_owned),
     });
     if is_unknown {

@@ -395,6 +395,7 @@ mod tests {
             ("command: x\n\ncpus: 0", 4, "cpus: "),
             ("command: x\ntime_limit: 90", 3, "such as 90s"),
             ("command: x\ncount: many", 3, "write a whole number"),
+            ("command: x\nports: ['8080:80']", 3, "'container_ports"),
             ("command: x\noverlap: maybe", 3, "write true or false"),
             ("command: x\ncommand: y", 3, "set twice"),
             ("command: echo \"a: b\"", 2, "contains ': ' in quotes"),

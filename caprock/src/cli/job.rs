@@ -6,6 +6,7 @@ mod sourced;
 use std::time::Duration;
 
 use caprock_jobs::Order;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 pub use definition::{DefinitionFlags, FieldFlags};
@@ -60,6 +61,7 @@ pub enum JobCommand {
     /// Show a job, its tasks, and why it is waiting or has failed
     Status {
         /// Job ID or name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         job: String,
         #[command(flatten)]
         query: QueryFlags,
@@ -69,7 +71,7 @@ pub enum JobCommand {
     /// Cancel jobs and kill their tasks
     Cancel {
         /// Job IDs or names
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
         #[command(flatten)]
         query: QueryFlags,
@@ -77,7 +79,7 @@ pub enum JobCommand {
     /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
     Wait {
         /// Job IDs or names
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
         /// Exit with status 124 after this time; the jobs keep running
         #[arg(long, value_parser = duration, value_name = "DURATION")]
@@ -157,6 +159,7 @@ pub enum JobCommand {
 #[derive(Debug, Args)]
 pub struct JobTarget {
     /// Job ID or name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub job: String,
     #[command(flatten)]
     pub query: QueryFlags,
@@ -253,6 +256,7 @@ docs/reference/jobs.md describes every field.";
 #[derive(Debug, Args)]
 pub struct LogsFlags {
     /// Job ID or name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub job: String,
     /// Keep printing until the job has finished
     #[arg(short, long)]

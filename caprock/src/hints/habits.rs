@@ -6,6 +6,7 @@ pub const OPERAND: &str = "<operand>";
 pub const NOTHING: &str = "<nothing>";
 
 pub const SUBMIT: &str = "to run a job file, use 'caprock job submit FILE'";
+pub const QUOTE: &str = "quote a command that has arguments, as in --command 'sleep 100'";
 const STOP: &str = "'caprock job cancel JOB' stops a job. 'caprock job scale JOB 0' stops a \
                     service and keeps its definition";
 const LIST: &str = "use 'caprock job list', 'caprock task list' or 'caprock agent list'";
@@ -70,6 +71,7 @@ pub(super) const TIPS: &[(&str, &[&str], &str)] = &[
     ("job submit", &["-v", "--volume", "--mount"], VOLUMES),
     ("job submit", &["-p", "--publish"], PORTS),
     ("job submit", &["--partition", "--nodelist"], "select agents with --constraint 'rack == r1'"),
+    ("job logs", &["--since"], "logs have no timestamps; select the last lines with --tail N"),
     ("job plan", &["-f", "--file", "--filename"], FILE),
     ("job run", &["-f", "--file"], SUBMIT),
     ("job run", &["--command", "--image"], "to run a command, use 'caprock job submit --command'"),
@@ -155,7 +157,8 @@ pub fn verbs_meant_by(word: &str) -> impl Iterator<Item = &'static str> {
 
 /// Returns a tip for a value that a flag, given as `--timeout <DURATION>`, has rejected.
 pub fn value_tip(flag: &str, value: &str) -> Option<&'static str> {
-    match flag.split_once(' ')? {
+    match flag.split_once(' ').unwrap_or((flag, "")) {
+        ("<COUNT>", _) => Some("write the number last: 'caprock job scale web 3'"),
         (_, "<DURATION>") => Some("write a number with one unit, such as 30s, 90m, 12h or 7d"),
         ("--output", _) if matches!(value, "yaml" | "wide") => Some("'-o json' has every field"),
         ("--listen", _) => Some("write an IP address and a port, such as 0.0.0.0:5050"),

@@ -18,6 +18,8 @@ const MISTAKES: &[(&str, &str)] = &[
     ("context use-context prod", "'caprock context use'"),
     ("job submit -f web.yaml", "without a flag"),
     ("job scale web --replicas=3", "'caprock job scale web 3'"),
+    ("job scale 3 web", "'caprock job scale web 3'"),
+    ("job submit --command sleep 100", "quote a command"),
     ("job list -n shop", "'--team'"),
     ("task list -A", "'--all'"),
     ("task list -w", "'--watch'"),

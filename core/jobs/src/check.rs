@@ -120,9 +120,10 @@ fn check_resources(spec: &Spec) -> Result<(), Problem> {
     ];
     for (field, amount, least) in amounts {
         if !amount.is_finite() || amount < least || amount > 1e12 {
+            let unit = if field == "cpus" { "" } else { " MB" };
             return problem(
                 field,
-                format!("{amount} is out of range: use {least} or more, up to 10^12"),
+                format!("{amount}{unit} is out of range: use {least}{unit} or more, up to 10^12"),
             );
         }
     }

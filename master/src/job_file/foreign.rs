@@ -24,6 +24,12 @@ pub(super) fn advice(text: &str) -> Option<String> {
             "this is a Marathon app, not a job file. Convert it with 'caprock job convert FILE'"
                 .to_owned(),
         );
+    } else if text.starts_with("#!") && !has("name") {
+        return Some(
+            "this is a script, not a job file. Run it with --command \"$(cat FILE)\", and use flags \
+             such as --cpus and --time-limit in place of #SBATCH lines"
+                .to_owned(),
+        );
     } else {
         return None;
     };
