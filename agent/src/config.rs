@@ -235,9 +235,18 @@ impl AgentConfig {
             ("port", self.listen.port().to_string()),
             ("work_dir", self.work_dir.display().to_string()),
             ("isolation", containers.isolation.to_string()),
-            ("fetcher_cache_size", format!("{}B", containers.fetcher_cache_size)),
-            ("http_command_executor", self.http_command_executor.to_string()),
-            ("max_completed_executors_per_framework", remembered.to_string()),
+            (
+                "fetcher_cache_size",
+                format!("{}B", containers.fetcher_cache_size),
+            ),
+            (
+                "http_command_executor",
+                self.http_command_executor.to_string(),
+            ),
+            (
+                "max_completed_executors_per_framework",
+                remembered.to_string(),
+            ),
         ];
         let launcher = containers.launcher.map(|launcher| match launcher {
             Launcher::Linux => ("launcher", "linux".to_owned()),
@@ -289,7 +298,10 @@ mod tests {
             config.recovery_timeout,
             config.gc_delay,
         ];
-        assert_eq!(defaults.map(format_duration), ["1mins", "5secs", "15mins", "1weeks"]);
+        assert_eq!(
+            defaults.map(format_duration),
+            ["1mins", "5secs", "15mins", "1weeks"]
+        );
         config.validate().unwrap();
     }
 
