@@ -200,7 +200,7 @@ mod tests {
         spec.command.visit_secrets(&mut |it| {
             it.value = Some(secret::Value {
                 data: key.to_vec().into(),
-            })
+            });
         });
         templates.take_secrets(&mut spec);
         assert_eq!(spec.command.environment.unwrap().variables, []);

@@ -111,10 +111,10 @@ mod tests {
         let (mut now, mut reports) = (Millis(0), Vec::new());
         while now.0 < 100_000 {
             let (started, cause) = (now, fails(now.0 / 1_000).then(|| "503".to_owned()));
-            now = now + DurationMs(if cause.is_some() { slow * 1_000 } else { 0 });
+            now += DurationMs(if cause.is_some() { slow * 1_000 } else { 0 });
             let (status, pause) = check.judge((started, now), cause);
             reports.extend(status.map(|it| (now.0 / 1_000, it.healthy)));
-            now = now + pause;
+            now += pause;
         }
         reports
     }

@@ -157,7 +157,7 @@ fn missing_agents_are_a_warning_and_a_mass_loss_is_critical() {
         });
     }
     expect(Warning, "no_active_agent", |it| {
-        it.agents = Some(Agents::default())
+        it.agents = Some(Agents::default());
     });
 }
 

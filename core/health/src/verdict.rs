@@ -66,8 +66,8 @@ impl Verdict {
     /// does not count, so that callers with few permissions also get a verdict.
     pub fn of(checks: Vec<Check>) -> Self {
         let statuses = checks.iter().map(|check| check.status);
-        let worst = statuses.clone().filter(|it| *it != Status::Unknown).max();
-        let status = worst.max(statuses.take(1).last());
+        let worst = statuses.filter(|it| *it != Status::Unknown).max();
+        let status = worst.max(checks.first().map(|check| check.status));
         Self {
             status: status.unwrap_or(Status::Unknown),
             checks,

@@ -63,7 +63,7 @@ pub(super) fn command(
         match value {
             Filled::Text(text) => drop(variables.insert(name.clone(), text)),
             Filled::Template(rest) => {
-                drop(secrets.insert(name.clone(), templates::reference(rest)))
+                secrets.insert(name.clone(), templates::reference(rest));
             }
         }
     }
