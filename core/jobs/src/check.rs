@@ -399,7 +399,10 @@ mod tests {
             ),
             (|spec| spec.user.clear(), "user: it is missing"),
             (|spec| spec.cpus = f64::NAN, "cpus: NaN is out of range"),
-            (|spec| spec.mem = Megabytes(0.0), "mem: 0 is out of range"),
+            (
+                |spec| spec.mem = Megabytes(0.0),
+                "mem: 0 MB is out of range",
+            ),
             (|spec| spec.count = 0, "count: 0 is not between 1 and 10000"),
             (
                 |spec| spec.time_zone = Some("UTC".to_owned()),
