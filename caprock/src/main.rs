@@ -14,7 +14,7 @@ mod config_file;
 mod connection;
 mod contexts;
 #[cfg(test)]
-mod flag_effects;
+mod flag_effects_test;
 mod hints;
 mod json_lines;
 mod logging;

@@ -6,7 +6,7 @@ mod literals;
 mod schema;
 mod variables;
 #[cfg(test)]
-mod variables_tests;
+mod variables_test;
 mod yaml;
 
 use std::io::ErrorKind;

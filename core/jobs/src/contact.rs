@@ -67,7 +67,7 @@ fn silent(
     let overdue = overdue.map(|(id, _)| id.as_str());
     let mut all = still.clone();
     all.extend(overdue.filter(|id| watched.contains(id)));
-    // If most agents are silent, their tasks are probably fine, and the rest could not take the load.
+    // If most agents are silent, their tasks are probably fine, and the rest would be overloaded.
     let is_mass = all.len() >= MASS_MIN && 2 * all.len() > watched.len();
     let silent = if is_mass { still } else { all };
     silent.into_iter().map(str::to_owned).collect()

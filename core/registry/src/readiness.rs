@@ -1,6 +1,6 @@
-//! Whether an instance of a service is ready, and if not, why. Service discovery, and with it routes
-//! and DNS, supplies the facts from the registry. The job runner supplies them from its status
-//! updates, for rolling updates and for the status of jobs.
+//! Whether an instance of a service is ready, and if not, why. Service discovery, and with it
+//! routes and DNS, supplies the facts from the registry. The job runner supplies them from its
+//! status updates, for rolling updates and for the status of jobs.
 
 use std::fmt;
 
