@@ -96,6 +96,11 @@ pub(crate) const JOB: &[Field] = &[
     ("sidecars", R6, List(&Fields("Sidecar")), "Containers that start before each task."),
     ("gang", R6, Flag, "Starts all tasks together or not at all, and retries them together."),
     ("preemptible", R6, Flag, "Lets the tasks borrow idle resources and be evicted."),
+    ("work_dir", R7, Text, "The directory in which the command starts, instead of the sandbox."),
+    ("output", R7, Text, "The file to which standard output and standard error are appended."),
+    ("ends_with_rank_0", R7, Flag,
+        "The result of task 0 is the result of the gang, and stops the other tasks."),
+    ("identity", R7, Flag, "Gives each task a short-lived token that names its team, job and task."),
 ];
 
 #[rustfmt::skip]

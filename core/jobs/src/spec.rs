@@ -185,6 +185,18 @@ pub struct Spec {
     /// The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preemptible: bool,
+    /// The directory in which the command starts, instead of the sandbox.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub work_dir: Option<String>,
+    /// The file to which standard output and standard error are appended.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub output: Option<String>,
+    /// The result of task 0 is the result of the gang, and stops the other tasks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ends_with_rank_0: bool,
+    /// Gives each task a short-lived token that names its team, job and task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub identity: bool,
 }
 
 /// A container beside each task of a job. Fields mean the same as in the job.
@@ -401,6 +413,10 @@ impl Spec {
             sidecars: Vec::new(),
             gang: false,
             preemptible: false,
+            work_dir: None,
+            output: None,
+            ends_with_rank_0: false,
+            identity: false,
         }
     }
 

@@ -325,6 +325,10 @@ impl JobAccess {
             port_variables: _,
             gang: _,
             preemptible: _,
+            work_dir: _,
+            output: _,
+            ends_with_rank_0: _,
+            identity: _,
         } = spec;
         let (acls, principal, team) = (self.acls.common(), self.principal.as_deref(), spec.team());
         let denies = |action, object: &str| !acls.allows_in(action, principal, team, Some(object));

@@ -126,6 +126,10 @@ class Job(_Named, total=False):
     priority: int
     gang: bool
     preemptible: bool
+    work_dir: str
+    output: str
+    ends_with_rank_0: bool
+    identity: bool
     retries: int
     backoff: Duration
     time_limit: Duration

@@ -162,6 +162,14 @@ pub(crate) struct SpecRecord {
     template_env: Texts,
     #[serde(default, skip_serializing_if = "is_default")]
     template_files: Texts,
+    #[serde(default, skip_serializing_if = "is_default")]
+    work_dir: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    output: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    ends_with_rank_0: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    identity: bool,
 }
 
 type Texts = BTreeMap<String, String>;
@@ -316,6 +324,10 @@ impl Stored for Arc<Spec> {
             stop_signal: spec.stop_signal,
             gang: spec.gang,
             preemptible: spec.preemptible,
+            work_dir: spec.work_dir,
+            output: spec.output,
+            ends_with_rank_0: spec.ends_with_rank_0,
+            identity: spec.identity,
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -391,6 +403,10 @@ impl Stored for Arc<Spec> {
             stop_signal: record.stop_signal,
             gang: record.gang,
             preemptible: record.preemptible,
+            work_dir: record.work_dir,
+            output: record.output,
+            ends_with_rank_0: record.ends_with_rank_0,
+            identity: record.identity,
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {
