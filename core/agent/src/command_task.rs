@@ -2,6 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
+use caprock_model::exit::ExitReport;
 use caprock_model::owner::RunOwner;
 use caprock_model::task::{eviction_priority, is_job_runner};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
@@ -386,11 +387,14 @@ impl Agent {
         let termination = destroyed
             .or(outside_cause)
             .or_else(|| lost.then(Termination::launcher_killed));
+        let exit = wait_status.filter(|_| is_job_runner(framework.as_str()));
+        let exit = exit.map(ExitReport::of_wait_status).unwrap_or_default();
         self.stop_checks(framework, id);
         if over {
             // The terminal state was already reported.
         } else if let Some(termination) = termination {
-            let status = self.termination_status(framework, executor, id, &termination);
+            let mut status = self.termination_status(framework, executor, id, &termination);
+            exit.write(&mut status);
             self.apply_status(framework, executor, status);
         } else {
             let state = end_state(cause, wait_status);
@@ -408,6 +412,7 @@ impl Agent {
                 }
                 Some(KillCause::Requested) | None => {}
             }
+            exit.write(&mut status);
             self.apply_status(framework, executor, status);
         }
         self.after_process_exit(framework, executor, id, wait_status);

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::Millis;
+use caprock_model::exit::ExitReport;
 
 pub use crate::ids::{Index, JobId};
 use crate::spec::Spec;
@@ -451,5 +452,6 @@ pub struct Ended {
     /// For example `TASK_FAILED`.
     pub state: String,
     pub message: String,
+    pub exit: ExitReport,
     pub has_sidecars: bool,
 }

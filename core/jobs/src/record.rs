@@ -19,6 +19,7 @@ mod spec;
 
 use std::sync::Arc;
 
+use caprock_model::exit::ExitReport;
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -589,6 +590,11 @@ pub(crate) struct EndedRecord {
     message: String,
     #[serde(default, skip_serializing_if = "is_default")]
     has_sidecars: bool,
+    // The following fields were added in log revision 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    exit_code: Option<u8>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    signal: Option<u8>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -610,6 +616,8 @@ impl Stored for Ended {
             state: self.state.clone(),
             message: self.message.clone(),
             has_sidecars: self.has_sidecars,
+            exit_code: self.exit.code,
+            signal: self.exit.signal,
         }
     }
 
@@ -622,6 +630,10 @@ impl Stored for Ended {
             ended_at: Millis(record.ended_at),
             state: record.state,
             message: record.message,
+            exit: ExitReport {
+                code: record.exit_code,
+                signal: record.signal,
+            },
             has_sidecars: record.has_sidecars,
         }
     }

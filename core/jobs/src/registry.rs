@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_leader::LeaderView;
+use caprock_model::exit::ExitReport;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
@@ -55,6 +56,7 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
         let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
         let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
         let last = task.statuses.last();
+        let terminal = last.filter(|last| is_terminal(last.state()));
         KnownTask {
             info: Arc::new(task.info.whole()),
             agent: crate::job::Agent {
@@ -63,6 +65,9 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
             },
             state,
             message: last.map(PackedStatus::message).unwrap_or_default(),
+            exit: terminal
+                .map(|it| ExitReport::read(&it.whole()))
+                .unwrap_or_default(),
             launched_at: task.launched_at,
             running_since: since.map(Millis::from_seconds_f64),
             healthy: last.and_then(|last| last.healthy),

@@ -196,6 +196,13 @@ pub struct Attempt {
     /// For example `TASK_FAILED`.
     pub state: String,
     pub message: String,
+    /// The exit code of the command. It is absent if a signal terminated the command, or if the
+    /// command did not start or its agent was lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<u8>,
+    /// The number of the signal that terminated the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<u8>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_sidecars: bool,
 }

@@ -23,6 +23,7 @@ pub mod account;
 pub mod attribute;
 pub mod capabilities;
 pub mod constraints;
+pub mod exit;
 pub mod faults;
 pub mod framework;
 pub mod ids;

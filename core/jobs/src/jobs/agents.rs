@@ -113,10 +113,8 @@ impl Jobs {
         if let Some(live) = run.live.take_if(|_| is_killed || !keeps_lost) {
             self.live.remove(&(id, index));
             self.kill(&live.task, &live.agent.id);
-            let end = End {
-                state: TaskState::TaskUnreachable,
-                message: format!("its agent was unreachable for {timeout}"),
-            };
+            let message = format!("its agent was unreachable for {timeout}");
+            let end = End::unreported(TaskState::TaskUnreachable, message);
             self.task_ended(now, id, index, &live, &end);
         }
     }

@@ -233,10 +233,8 @@ impl Jobs {
             Some(live) => {
                 self.live.remove(&(id, index));
                 self.kill(&live.task, &live.agent.id);
-                let end = End {
-                    state: TaskState::TaskUnreachable,
-                    message: "it was detached from its volumes".to_owned(),
-                };
+                let message = "it was detached from its volumes".to_owned();
+                let end = End::unreported(TaskState::TaskUnreachable, message);
                 self.task_ended(now, id, index, &live, &end);
             }
             None => self.kill_live(id, index, Killed::Replaced),

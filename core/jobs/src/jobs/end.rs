@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::exit::ExitReport;
 use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
@@ -33,6 +34,18 @@ const ATTEMPTS_KEPT: usize = 5;
 pub(super) struct End {
     pub state: TaskState,
     pub message: String,
+    pub exit: ExitReport,
+}
+
+impl End {
+    /// Creates the end of a task whose agent has not reported how it exited.
+    pub fn unreported(state: TaskState, message: String) -> Self {
+        Self {
+            state,
+            message,
+            exit: ExitReport::default(),
+        }
+    }
 }
 
 impl Jobs {
@@ -85,6 +98,7 @@ impl Jobs {
             ended_at: now,
             state: end.state.as_str_name().to_owned(),
             message: end.message.clone(),
+            exit: end.exit,
             has_sidecars: task.has_sidecars,
         });
         if let Some(before) = before {
@@ -161,6 +175,7 @@ impl Jobs {
             if let Some(last) = &mut run.last {
                 last.state = end.state.as_str_name().to_owned();
                 (last.message, last.ended_at) = (end.message.clone(), now);
+                last.exit = end.exit;
             }
         }
         self.changed.insert(Key::Run(id, index));

@@ -180,6 +180,10 @@ impl Jobs {
             _ => eviction.reason.clone(),
         };
         let state = TaskState::TaskKilled;
-        Some(End { state, message })
+        Some(End {
+            state,
+            message,
+            exit: end.exit,
+        })
     }
 }

@@ -108,6 +108,7 @@ impl Jobs {
         Some(End {
             state: TaskState::TaskLost,
             message: format!("{cause} ({})", end.message),
+            exit: end.exit,
         })
     }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_model::exit::ExitReport;
 use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{Millis, Resources};
@@ -23,6 +24,7 @@ pub struct KnownTask {
     pub state: TaskState,
     /// The message of the latest status.
     pub message: String,
+    pub exit: ExitReport,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,
     pub healthy: Option<bool>,
@@ -50,6 +52,7 @@ impl KnownTask {
         End {
             state: self.state,
             message: self.message.clone(),
+            exit: self.exit,
         }
     }
 }
@@ -103,10 +106,10 @@ impl Jobs {
         for (id, index, task) in self.missing(&seen) {
             let end = match terminal.get(&(id, index)) {
                 Some((_, known)) if known.info.task_id.value == task => known.end(),
-                _ => End {
-                    state: TaskState::TaskLost,
-                    message: "the master no longer knows the task".to_owned(),
-                },
+                _ => End::unreported(
+                    TaskState::TaskLost,
+                    "the master no longer knows the task".to_owned(),
+                ),
             };
             self.record_end(now, id, index, &task, &end);
         }

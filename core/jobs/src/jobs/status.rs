@@ -1,6 +1,7 @@
 //! Status updates from the master, and killing tasks.
 
 use caprock_model::Millis;
+use caprock_model::exit::ExitReport;
 use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::scheduler::call;
@@ -45,8 +46,7 @@ impl Jobs {
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
             if has_ended {
-                let message = message(status);
-                self.accept_late_success(now, &place, &End { state, message });
+                self.accept_late_success(now, &place, &end(status));
             } else if state != TaskState::TaskUnreachable {
                 let agent = status.agent_id.as_ref();
                 self.kill(id, agent.map_or("", |agent| agent.value.as_str()));
@@ -71,8 +71,7 @@ impl Jobs {
             self.evicted_by_agent(now, &place, &message(status));
         }
         if has_ended {
-            let message = message(status);
-            self.record_end(now, job, index, id, &End { state, message });
+            self.record_end(now, job, index, id, &end(status));
         }
     }
 
@@ -162,6 +161,14 @@ impl Jobs {
             ..call::Kill::default()
         });
         self.calls.push(call);
+    }
+}
+
+fn end(status: &TaskStatus) -> End {
+    End {
+        state: status.state(),
+        message: message(status),
+        exit: ExitReport::read(status),
     }
 }
 

@@ -43,6 +43,13 @@ pub struct Task {
     pub next_try: Option<Millis>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The exit code of the command. It is absent if a signal terminated the command, or if the
+    /// command did not start or its agent was lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<u8>,
+    /// The number of the signal that terminated the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<u8>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_ports: BTreeMap<String, u64>,
     /// The version of the service that a live task runs.
@@ -75,6 +82,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         failures: run.failures,
         next_try: run.not_before.filter(|_| run.live.is_none()),
         message: String::new(),
+        exit_code: None,
+        signal: None,
         named_ports: BTreeMap::new(),
         version: None,
         has_sidecars: None,
@@ -87,6 +96,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         ended_at: ended.ended_at,
         state: ended.state.clone(),
         message: ended.message.clone(),
+        exit_code: ended.exit.code,
+        signal: ended.exit.signal,
         has_sidecars: ended.has_sidecars,
     };
     let show = |live: &Live| {
@@ -132,6 +143,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
             started_at: last.started_at,
             ended_at: Some(last.ended_at),
             message: last.message.clone(),
+            exit_code: last.exit.code,
+            signal: last.exit.signal,
             has_sidecars: Some(last.has_sidecars),
             attempts: run.earlier.iter().map(attempt).collect(),
             ..empty

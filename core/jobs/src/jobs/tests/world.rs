@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply};
+use caprock_model::exit::ExitReport;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
 use caprock_proto::mesos::v1::offer::Operation;
@@ -342,6 +343,7 @@ impl World {
                 false => task.state,
             },
             message: task.message.clone(),
+            exit: ExitReport::default(),
             launched_at: task.launched_at,
             running_since: task.running_since,
             healthy: task.healthy,

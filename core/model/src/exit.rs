@@ -1,0 +1,83 @@
+//! What an agent reports about the process of a job's task when it has exited.
+//!
+//! The report travels in the labels of the terminal status. Every release stores and forwards
+//! labels, so it survives failovers and needs no new log revision. Other frameworks receive the
+//! same statuses as from Mesos.
+
+use std::str::FromStr;
+
+use caprock_proto::mesos::v1::{Label, TaskStatus};
+
+const CODE_LABEL: &str = "caprock_exit_code";
+const SIGNAL_LABEL: &str = "caprock_exit_signal";
+
+/// How a process exited. It is empty if the process never started, or its agent was lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExitReport {
+    /// The exit code, unless a signal terminated the process.
+    pub code: Option<u8>,
+    /// The number of the signal that terminated the process.
+    pub signal: Option<u8>,
+}
+
+impl ExitReport {
+    /// Decodes a wait(2) status.
+    pub fn of_wait_status(wait_status: i32) -> Self {
+        let [low, code, ..] = wait_status.to_le_bytes();
+        let signal = low & 0x7f;
+        Self {
+            code: (signal == 0).then_some(code),
+            signal: (signal != 0).then_some(signal),
+        }
+    }
+
+    /// Reads the report from a terminal status.
+    pub fn read(status: &TaskStatus) -> Self {
+        Self {
+            code: label(status, CODE_LABEL),
+            signal: label(status, SIGNAL_LABEL),
+        }
+    }
+
+    /// Adds the report to a terminal status.
+    pub fn write(&self, status: &mut TaskStatus) {
+        add_label(status, CODE_LABEL, self.code);
+        add_label(status, SIGNAL_LABEL, self.signal);
+    }
+}
+
+fn label<T: FromStr>(status: &TaskStatus, key: &str) -> Option<T> {
+    let mut labels = status.labels.as_ref()?.labels.iter();
+    labels.find(|label| label.key == key)?.value().parse().ok()
+}
+
+fn add_label(status: &mut TaskStatus, key: &str, value: Option<impl ToString>) {
+    if let Some(value) = value {
+        status.labels.get_or_insert_default().labels.push(Label {
+            key: key.to_owned(),
+            value: Some(value.to_string()),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_carries_either_the_code_or_the_signal() {
+        let core_dumped = 0x80;
+        for (wait_status, expected) in [
+            (0, (Some(0), None)),
+            (255 << 8, (Some(255), None)),
+            (9, (None, Some(9))),
+            (11 | core_dumped, (None, Some(11))),
+        ] {
+            let mut status = TaskStatus::default();
+            assert_eq!(ExitReport::read(&status), ExitReport::default());
+            ExitReport::of_wait_status(wait_status).write(&mut status);
+            let report = ExitReport::read(&status);
+            assert_eq!((report.code, report.signal), expected);
+        }
+    }
+}
