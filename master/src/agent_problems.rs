@@ -4,13 +4,14 @@ use caprock_http::{Reply, reply};
 use caprock_leader::LeaderView;
 use caprock_registry::Agent;
 use http::request::Parts;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Acls;
 use crate::published::Published;
 
 /// The problems of one agent. The response lists only agents that have any.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AgentProblems {
     pub agent_id: String,
     pub hostname: String,
@@ -26,7 +27,7 @@ pub struct AgentProblems {
 }
 
 /// A persistent volume whose tasks wait, or whose data remains although it was destroyed.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UnusableVolume {
     pub role: String,
     pub id: String,
@@ -35,14 +36,16 @@ pub struct UnusableVolume {
 }
 
 /// A reason why an agent cannot start tasks.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AgentCondition")]
 pub struct Condition {
     pub kind: String,
     pub message: String,
 }
 
 /// A persistent volume.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AgentVolume")]
 pub struct Volume {
     pub role: String,
     pub id: String,

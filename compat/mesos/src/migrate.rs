@@ -19,6 +19,7 @@ use caprock_proto::mesos::v1::master::response::{
 };
 use caprock_proto::mesos::v1::quota::QuotaStatus;
 use caprock_proto::mesos::v1::{MachineId, MasterInfo, WeightInfo};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use check::{Assessment, Finding, Level, NO_REGISTRY, check};
@@ -54,7 +55,8 @@ fn address_in(pid: &str) -> &str {
 }
 
 /// The response to `GET /migration`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MigrationProgress")]
 pub struct Progress {
     /// The phase of the migration: `none`, `imported`, `switched` or `finished`.
     pub phase: String,
@@ -76,7 +78,7 @@ pub struct Progress {
 }
 
 /// A framework that is known only from an import or from agents.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AwaitedFramework {
     pub id: String,
     pub name: String,

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use caprock_model::team;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Entry;
 
 /// Whether clients should use an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "InstanceState")]
 pub enum State {
     /// The instance is not running yet, or has not passed its first health check.
     Starting,
@@ -32,7 +34,7 @@ impl State {
 }
 
 /// A port at the address of an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Port {
     pub name: Option<String>,
     pub number: u16,
@@ -41,7 +43,7 @@ pub struct Port {
 }
 
 /// One task of a service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Instance {
     pub task_id: String,
     /// The name of its framework.
@@ -79,7 +81,7 @@ impl Instance {
 }
 
 /// The response of `GET /services/NAME`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Service {
     pub name: String,
     /// `None` is the default team.
@@ -89,7 +91,8 @@ pub struct Service {
 }
 
 /// One entry in the response of `GET /services`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ServiceSummary")]
 pub struct Summary {
     pub name: String,
     /// `None` is the default team.
@@ -103,7 +106,7 @@ pub struct Summary {
 }
 
 /// The response of `GET /services`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Services {
     pub services: Vec<Summary>,
 }
@@ -131,7 +134,7 @@ impl Services {
 }
 
 /// A target group in the format of Prometheus' `http_sd_configs`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct TargetGroup {
     pub targets: [String; 1],
     pub labels: BTreeMap<String, String>,

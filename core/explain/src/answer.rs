@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The answer to a question.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "about", rename_all = "snake_case")]
+#[schemars(rename = "Explanation")]
 pub enum Answer {
     Framework(FrameworkAnswer),
     Role(RoleAnswer),
@@ -18,7 +20,7 @@ pub enum Answer {
 pub type Amounts = BTreeMap<String, f64>;
 
 /// Explains why a framework gets no offers, or what it would get.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FrameworkAnswer {
     pub framework_id: String,
     pub name: String,
@@ -33,7 +35,7 @@ pub struct FrameworkAnswer {
 }
 
 /// A framework's state in one of its roles.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RoleOfFramework {
     pub role: String,
     pub suppressed: bool,
@@ -52,7 +54,7 @@ pub struct RoleOfFramework {
 }
 
 /// A quota and its consumption.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaLine {
     /// The role on which the quota is set.
     pub role: String,
@@ -66,7 +68,7 @@ pub struct QuotaLine {
 }
 
 /// Resources on one agent.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentLine {
     pub agent_id: String,
     pub hostname: String,
@@ -74,7 +76,7 @@ pub struct AgentLine {
 }
 
 /// A reason and the number of agents that it applies to.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReasonLine {
     /// The machine-readable name of the reason.
     pub reason: String,
@@ -87,7 +89,7 @@ pub struct ReasonLine {
 }
 
 /// An outstanding offer.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OfferLine {
     pub offer_id: String,
     pub framework_id: String,
@@ -99,7 +101,7 @@ pub struct OfferLine {
 }
 
 /// An active offer filter.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusalLine {
     pub role: String,
     pub agent_id: String,
@@ -109,7 +111,7 @@ pub struct RefusalLine {
 }
 
 /// Explains the allocation within a role.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RoleAnswer {
     pub role: String,
     pub summary: String,
@@ -121,7 +123,7 @@ pub struct RoleAnswer {
 }
 
 /// One of a role's frameworks. They are listed in share order.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FrameworkInRole {
     pub framework_id: String,
     pub name: String,
@@ -137,7 +139,7 @@ pub struct FrameworkInRole {
 }
 
 /// Explains which frameworks are offered an agent.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentAnswer {
     pub agent_id: String,
     pub hostname: String,
@@ -152,7 +154,7 @@ pub struct AgentAnswer {
 }
 
 /// The result for one framework on the agent.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
     pub framework_id: String,
     pub name: String,
@@ -166,7 +168,7 @@ pub struct Candidate {
 }
 
 /// Explains a task's state.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskAnswer {
     pub task_id: String,
     pub name: String,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_allocator::{Grant, Reason};
 use caprock_model::{FrameworkId, Invalid, Quantities, Role};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::advice::{amounts, line};
@@ -21,7 +22,7 @@ pub struct Start {
 }
 
 /// The result of a simulation.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Simulation {
     /// The changes, as they were requested.
     pub changes: Vec<String>,
@@ -33,7 +34,7 @@ pub struct Simulation {
 }
 
 /// The resources that a framework would be offered for a role.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShareLine {
     pub role: String,
     pub framework_id: String,

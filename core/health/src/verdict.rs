@@ -1,10 +1,14 @@
 //! The response of `GET /status`. It is a public API: fields may be added but not changed.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The result of a check. The values are the exit statuses of a monitoring plugin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "CheckStatus")]
 pub enum Status {
     /// The feature is not configured, which does not affect the verdict.
     Off = -1,
@@ -16,14 +20,14 @@ pub enum Status {
 }
 
 /// The health of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Verdict {
     pub status: Status,
     pub checks: Vec<Check>,
 }
 
 /// The health of one part of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
     pub name: String,
     pub status: Status,
@@ -36,7 +40,8 @@ pub struct Check {
 }
 
 /// Something that needs an operator's attention.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CheckProblem")]
 pub struct Problem {
     /// A stable name for programs, such as `member_down`.
     pub kind: String,

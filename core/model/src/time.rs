@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 use caprock_proto::mesos::v1::{DurationInfo, TimeInfo};
+use schemars::JsonSchema;
 
 /// A wall-clock time in milliseconds since the Unix epoch, as read by some process.
 #[derive(
@@ -18,8 +19,10 @@ use caprock_proto::mesos::v1::{DurationInfo, TimeInfo};
     Hash,
     serde::Serialize,
     serde::Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
+#[schemars(inline)]
 pub struct Millis(pub i64);
 
 /// A length of time in milliseconds.
@@ -35,8 +38,10 @@ pub struct Millis(pub i64);
     Hash,
     serde::Serialize,
     serde::Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
+#[schemars(inline)]
 pub struct DurationMs(pub i64);
 
 /// The error for text that is not a valid duration.

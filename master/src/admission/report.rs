@@ -7,6 +7,7 @@ use caprock_admission::Source;
 use caprock_model::FrameworkId;
 use caprock_process::metrics::{Family, Values};
 use caprock_registry::Registry;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Admission, lock};
@@ -29,7 +30,7 @@ static PROCESSED: Family = Family {
 };
 
 /// One row of `GET /clients`: a client, or an owner.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClientLoad {
     pub principal: Option<String>,
@@ -52,7 +53,7 @@ pub struct ClientLoad {
 }
 
 /// What one owner holds of the limits that all share.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OwnerLoad {
     pub name: String,

@@ -8,6 +8,7 @@ use caprock_proto::caprock::registry::AuditRecord;
 use clap::ValueEnum;
 use http::StatusCode;
 use http::request::Parts;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
@@ -15,7 +16,8 @@ use crate::acl::Acls;
 use crate::published::Published;
 
 /// A record as the endpoint shows it.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditRecord")]
 pub struct Shown {
     pub index: u64,
     pub time_ms: i64,

@@ -6,13 +6,25 @@ use std::collections::BTreeMap;
 use caprock_proto::caprock::registry::{AuditRecord, event_details};
 use caprock_registry::FAILURES_KIND;
 use clap::ValueEnum;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::KIND_PREFIX;
 
 /// How much attention an event needs.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    ValueEnum,
+    JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -29,7 +41,7 @@ impl std::fmt::Display for Severity {
 }
 
 /// One event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// The log index. Several events can share one.
     pub index: u64,
@@ -45,7 +57,8 @@ pub struct Event {
 }
 
 /// Indicates that older events of a kind have been evicted from the requested range.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EvictedEvents")]
 pub struct Incomplete {
     pub kind: String,
     pub before_index: u64,
@@ -53,7 +66,8 @@ pub struct Incomplete {
 }
 
 /// A response of `GET /events`, or one line of its stream.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventPage")]
 pub struct Page {
     /// The events, oldest first.
     pub events: Vec<Event>,
