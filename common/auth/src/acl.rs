@@ -7,6 +7,7 @@
 
 mod action;
 mod file;
+mod groups;
 mod roles;
 mod teams;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde::Deserialize;
 pub use action::Action;
 use file::File;
 pub use file::{BadAcls, Invalid, read, reload};
+pub use groups::Groups;
 pub use roles::reference;
 pub use teams::{permissions_name, permissions_named};
 
@@ -30,12 +32,16 @@ pub use teams::{permissions_name, permissions_named};
 pub struct Common {
     file: Arc<File>,
     teams: Arc<Teams>,
+    groups: Arc<Groups>,
 }
 
 impl From<File> for Common {
     fn from(file: File) -> Self {
-        let (file, teams) = (Arc::new(file), Arc::default());
-        Self { file, teams }
+        let file = Arc::new(file);
+        Self {
+            file,
+            ..Self::default()
+        }
     }
 }
 
@@ -52,8 +58,12 @@ impl Common {
     /// Returns the same file with other teams.
     #[must_use]
     pub fn with_teams(&self, teams: Arc<Teams>) -> Self {
-        let file = Arc::clone(&self.file);
-        Self { file, teams }
+        let (file, groups) = (Arc::clone(&self.file), Arc::clone(&self.groups));
+        Self {
+            file,
+            teams,
+            groups,
+        }
     }
 
     pub fn teams(&self) -> &Teams {
@@ -104,13 +114,13 @@ impl Common {
 
     /// Returns whether the principal may perform the action on every object of every team.
     pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
-        self.file.allows_all(action, principal)
+        self.file.allows_all(action, self.subject(principal))
             && (self.teams.is_empty() || self.file_reaches_teams(action, principal))
     }
 
     /// Returns whether the file lets the principal perform the action on an object that it lists.
     pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
-        self.file.allows_some(action, principal)
+        self.file.allows_some(action, self.subject(principal))
     }
 
     /// Returns whether the principal may do something under `before` that it may not do now.
@@ -119,19 +129,19 @@ impl Common {
             let mut objects = before.file.objects(action).chain(self.file.objects(action));
             let mut users = before.file.named_users().map(Some).chain([principal]);
             let is_lost = |object| {
-                before.file.allows(action, principal, object)
-                    && !self.file.allows(action, principal, object)
+                before
+                    .file
+                    .allows(action, before.subject(principal), object)
+                    && !self.file.allows(action, self.subject(principal), object)
             };
             objects.any(is_lost) || users.any(is_lost)
         };
-        let in_teams = |principal| {
-            before.teams.of_member(principal).any(|team| {
-                let name = Some(team.name.as_str());
-                self.teams.permissions(name, principal) < before.teams.permissions(name, principal)
-            })
-        };
-        (!Arc::ptr_eq(&self.file, &before.file) && Action::ALL.iter().any(in_file))
-            || principal.is_some_and(in_teams)
+        let in_teams = before.teams_of(principal).any(|team| {
+            self.permissions(Some(&team.name), principal) < before.permissions_in(team, principal)
+        });
+        let is_same = Arc::ptr_eq(&self.file, &before.file)
+            && self.groups_of(principal) == before.groups_of(principal);
+        in_teams || (!is_same && Action::ALL.iter().any(in_file))
     }
 
     /// Returns the operating system users that `run_tasks` and the role bindings name.

@@ -107,12 +107,19 @@ impl Credentials {
 
     /// Parses Mesos' JSON format, or its older format with one principal and secret per line.
     pub fn parse(text: &str) -> Result<Self, BadCredentials> {
-        let secrets = match text.trim_start().chars().next() {
+        let mut secrets = match text.trim_start().chars().next() {
             None => BTreeMap::new(),
             Some('{') => by_principal(serde_json::from_str::<List>(text)?.credentials),
             Some('[') => by_principal(serde_json::from_str(text)?),
             Some(_) => by_line(text)?,
         };
+        secrets.retain(|principal, _| {
+            let is_external = crate::names::is_external(principal);
+            if is_external {
+                tracing::warn!(principal, "ignoring a credential with a reserved prefix");
+            }
+            !is_external
+        });
         Ok(Self { secrets })
     }
 
@@ -233,6 +240,12 @@ mod tests {
             Credentials::parse(array).unwrap().secrets["alice"],
             "wonder"
         );
+    }
+
+    #[test]
+    fn no_password_stands_for_a_name_of_a_provider() {
+        let parsed = Credentials::parse("oidc:ann a\ngroup:ops b\nci:deploy c").unwrap();
+        assert!(parsed.is_empty());
     }
 
     #[test]

@@ -1,12 +1,19 @@
 //! The headers with which masters and agents tell each other about callers, owners and teams.
 
+use std::collections::BTreeSet;
+
 use caprock_model::owner::RunOwner;
 use caprock_proto::caprock::registry::Origin;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+use crate::acl::Groups;
+use crate::names::PERSON;
+
 /// In a proxied request, the caller's principal. It is absent for an anonymous caller.
 pub const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
+/// In a proxied request, the groups of a person who logged in through the provider.
+const GROUPS: HeaderName = HeaderName::from_static("caprock-groups");
 /// In a proxied request, the caller as the audit trail names it.
 const REQUESTER: HeaderName = HeaderName::from_static("caprock-requester");
 /// In an agent's response, says that the agent adds the session to the audit trail.
@@ -27,6 +34,19 @@ pub fn insert(headers: &mut HeaderMap, name: HeaderName, text: &str) {
 pub fn text(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
     let decoded = percent_decode_str(headers.get(name)?.to_str().ok()?).decode_utf8();
     Some(decoded.ok()?.into_owned())
+}
+
+/// Adds the caller's groups to a proxied request.
+pub fn insert_groups(headers: &mut HeaderMap, groups: &BTreeSet<String>) {
+    insert(headers, GROUPS, &serde_json::json!(groups).to_string());
+}
+
+/// Returns the groups in a proxied request. Only a master can vouch for a person, so the header is
+/// ignored for every other principal.
+pub fn groups(headers: &HeaderMap, principal: Option<&str>) -> Option<Groups> {
+    let person = principal.filter(|name| name.starts_with(PERSON))?;
+    let groups = serde_json::from_str(&text(headers, &GROUPS)?).ok()?;
+    Some([(person.to_owned(), groups)].into())
 }
 
 /// Returns the owner that an agent's response names.

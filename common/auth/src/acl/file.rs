@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::Action;
+use super::groups::Subject;
 use super::roles::Binding;
 
 /// Mesos' lists for features that Caprock does not have. They are accepted without a warning.
@@ -188,19 +189,17 @@ impl Entry {
 impl File {
     /// Returns whether a principal may perform an action on an object. `None` is the anonymous
     /// principal, or an object that only the types `ANY` and `NONE` match.
-    pub fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
-        let is_granted = |principal: &str| {
-            let mut bindings = self.bindings.iter();
-            bindings.any(|binding| binding.allows(action, principal, object))
-        };
-        if principal.is_some_and(is_granted) {
+    pub fn allows(&self, action: Action, principal: Subject<'_>, object: Option<&str>) -> bool {
+        let mut bindings = self.bindings.iter();
+        if bindings.any(|binding| binding.allows(action, principal, object)) {
             return true;
         }
-        let matching = self.list(action).iter().find(|entry| {
-            entry.principals.matches(principal, false) && entry.objects.matches(object, true)
-        });
+        let matching = self
+            .list(action)
+            .iter()
+            .find(|entry| entry.principals.names(principal) && entry.objects.matches(object));
         match matching {
-            Some(entry) => entry.principals.allows(principal) && entry.objects.allows(object),
+            Some(entry) => entry.principals.allows(principal.name) && entry.objects.allows(object),
             // An ACL file that does not mention secrets must not grant everyone access to them.
             None if matches!(action, Action::UseSecrets | Action::ManageSecrets)
                 && !self.has_list(action) =>
@@ -218,7 +217,7 @@ impl File {
     /// files written for Mesos do not mention them. Administrators in those files must keep their
     /// access, but restricted principals must not bypass their restrictions with a token or a
     /// snapshot.
-    fn allows_unlisted_administration(&self, action: Action, principal: Option<&str>) -> bool {
+    fn allows_unlisted_administration(&self, action: Action, principal: Subject<'_>) -> bool {
         if self.mentions(action) {
             return false;
         }
@@ -232,20 +231,20 @@ impl File {
 
     /// Returns whether the principal may run and see tasks as every user, and no list denies it
     /// anything.
-    fn is_unrestricted(&self, principal: Option<&str>) -> bool {
+    fn is_unrestricted(&self, principal: Subject<'_>) -> bool {
         let listed = self.lists.keys().copied();
         let mut actions = listed.chain([Action::RunTasks, Action::ViewTasks]);
         actions.all(|action| action == Action::RegisterAgents || self.allows_all(action, principal))
     }
 
     /// Returns whether the principal may perform the action on every object.
-    pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
+    pub fn allows_all(&self, action: Action, principal: Subject<'_>) -> bool {
         self.objects(action)
             .all(|object| self.allows(action, principal, object))
     }
 
     /// Returns whether the action's list lets the principal perform it on at least one object.
-    pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
+    pub fn allows_some(&self, action: Action, principal: Subject<'_>) -> bool {
         self.objects(action)
             .any(|object| self.allows(action, principal, object))
     }
@@ -293,7 +292,7 @@ impl File {
     }
 
     /// Returns whether no role, framework or task is hidden from this principal.
-    fn may_view_everything(&self, principal: Option<&str>) -> bool {
+    fn may_view_everything(&self, principal: Subject<'_>) -> bool {
         [Action::ViewRoles, Action::ViewFrameworks, Action::ViewTasks]
             .into_iter()
             .all(|action| self.allows_all(action, principal))
@@ -301,13 +300,18 @@ impl File {
 }
 
 impl Entity {
-    fn matches(&self, wanted: Option<&str>, hierarchical: bool) -> bool {
+    fn names(&self, principal: Subject<'_>) -> bool {
+        self.r#type != EntityType::Some || principal.is_in(&self.values)
+    }
+
+    fn matches(&self, wanted: Option<&str>) -> bool {
         match (self.r#type, wanted) {
             (EntityType::Any | EntityType::None, _) => true,
             (EntityType::Some, None) => false,
-            (EntityType::Some, Some(wanted)) => self.values.iter().any(|value| {
-                value == wanted || hierarchical && is_below(wanted, value.strip_suffix("/%"))
-            }),
+            (EntityType::Some, Some(wanted)) => self
+                .values
+                .iter()
+                .any(|value| value == wanted || is_below(wanted, value.strip_suffix("/%"))),
         }
     }
 

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::action::{Action, Grant};
+use super::groups::Subject;
 
 /// The paths of `get_endpoints` that every role may read.
 pub(super) const MONITORING_PATHS: [&str; 4] = [
@@ -45,10 +46,15 @@ impl Binding {
     }
 
     /// Returns whether this binding allows the action.
-    pub(super) fn allows(&self, action: Action, principal: &str, object: Option<&str>) -> bool {
-        if !self.principals.iter().any(|bound| bound == principal) {
+    pub(super) fn allows(
+        &self,
+        action: Action,
+        subject: Subject<'_>,
+        object: Option<&str>,
+    ) -> bool {
+        let Some(principal) = subject.name.filter(|_| subject.is_in(&self.principals)) else {
             return false;
-        }
+        };
         let is_own_user = |user: &str| match &self.users {
             Some(users) => users.iter().any(|own| own == user),
             None => user == principal,

@@ -58,15 +58,15 @@ impl Common {
         team: Option<&str>,
         object: Option<&str>,
     ) -> bool {
-        let (Some(principal), Some(needed)) = (principal, action.needed_in_team()) else {
+        let Some(needed) = action.needed_in_team() else {
             return false;
         };
         if action.is_cluster_wide() {
             let is_covered = action != Action::GetEndpoints
                 || object.is_some_and(|path| MONITORING_PATHS.contains(&path));
-            return is_covered && self.teams.of_member(principal).next().is_some();
+            return is_covered && self.teams_of(principal).next().is_some();
         }
-        self.teams.permissions(team, principal) >= Some(needed)
+        self.permissions(team, principal) >= Some(needed)
     }
 
     /// Returns whether the file alone allows an action on an object of this team.
@@ -77,7 +77,7 @@ impl Common {
         team: Option<&str>,
         object: Option<&str>,
     ) -> bool {
-        self.file.allows(action, principal, object)
+        self.file.allows(action, self.subject(principal), object)
             && (team.is_none() || self.file_reaches_teams(action, principal))
     }
 
@@ -85,7 +85,7 @@ impl Common {
     /// default one. A grant for some users does not, because teams may share a user. Neither does
     /// one that every `submitter` has.
     pub(super) fn file_reaches_teams(&self, action: Action, principal: Option<&str>) -> bool {
-        let for_all = |action| self.file.allows_all(action, principal);
+        let for_all = |action| self.file.allows_all(action, self.subject(principal));
         match action.grant() {
             // Without a list, the file gives every priority to everyone.
             _ if action == Action::UsePriorities => {
@@ -102,13 +102,13 @@ impl Common {
 
     /// Returns whether a principal may add and remove the members of a team.
     pub fn may_manage_members(&self, principal: Option<&str>, team: Option<&str>) -> bool {
-        let own = principal.and_then(|it| self.teams.permissions(team, it));
+        let own = self.permissions(team, principal);
         own == Some(Permissions::Admin) || self.allows(Action::ManageTeams, principal, None)
     }
 
     /// Returns whether a principal may see a team and its members.
     pub fn may_view_team(&self, principal: Option<&str>, team: &Team) -> bool {
-        principal.is_some_and(|it| team.members.contains_key(it))
+        self.permissions_in(team, principal).is_some()
             || self.may_view_everything(principal)
             || self.allows(Action::ManageTeams, principal, None)
     }
@@ -116,14 +116,17 @@ impl Common {
     /// Returns whether the file lets a principal run tasks in the default team as some user.
     pub fn file_lets_run(&self, principal: Option<&str>) -> bool {
         let mut users = self.file.named_users().map(Some).chain([principal, None]);
-        users.any(|user| self.file.allows(Action::RunTasks, principal, user))
+        users.any(|user| {
+            self.file
+                .allows(Action::RunTasks, self.subject(principal), user)
+        })
     }
 
     /// Returns the team in which a principal acts if it selects none: its only team, or else the
     /// default team. A principal that the file lets work there stays there. Otherwise the
     /// administrator of any team could add it, and would receive its next job or secret.
     pub fn usual_team<'a>(&'a self, principal: Option<&'a str>) -> Option<&'a str> {
-        let mut teams = self.teams.of_member(principal?);
+        let mut teams = self.teams_of(principal);
         let only = teams.next().filter(|_| teams.next().is_none())?;
         caprock_model::team::stored(&only.name).filter(|_| !self.file_lets_run(principal))
     }
