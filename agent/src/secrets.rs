@@ -72,6 +72,7 @@ impl Resolver {
             framework_id: owner.framework,
             executor_id: owner.executor,
             names: names.into_iter().collect(),
+            identity: None,
         };
         // The future is large, and most containers do not need it.
         let values = Box::pin(self.ask_until_answered(&request)).await?;

@@ -69,6 +69,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     fetch::check(spec)?;
     sidecars::check(spec)?;
     routes::check(spec)?;
+    crate::identity::check(spec)?;
     let lengths = [
         ("time_limit", spec.time_limit),
         ("duration", spec.duration),

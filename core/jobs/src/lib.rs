@@ -28,6 +28,7 @@ mod constraint;
 mod contact;
 mod cron;
 mod fields;
+pub mod identity;
 mod ids;
 pub mod job;
 mod jobs;

@@ -100,7 +100,8 @@ pub(crate) const JOB: &[Field] = &[
     ("output", R7, Text, "The file to which standard output and standard error are appended."),
     ("ends_with_rank_0", R7, Flag,
         "The result of task 0 is the result of the gang, and stops the other tasks."),
-    ("identity", R7, Flag, "Gives each task a short-lived token that names its team, job and task."),
+    ("identity", R7, Either(&Flag, &Fields("Identity")),
+        "Gives each task a short-lived token that names its team, job and task."),
 ];
 
 #[rustfmt::skip]
@@ -171,6 +172,13 @@ const FETCH: &[Field] = &[
 ];
 
 #[rustfmt::skip]
+const IDENTITY: &[Field] = &[
+    ("audiences", R7, PAIRS, "The audiences of tokens for outside services, by file name."),
+    ("ttl", R7, Duration, "How long a token is valid. The default is 10 minutes."),
+    ("all_teams", R7, Flag, "Lets the tasks discover the services of all teams."),
+];
+
+#[rustfmt::skip]
 const VOLUME: &[Field] = &[
     ("path", R5, Text, "The path in the sandbox, or the absolute path in the container."),
     ("name", R5, Text, "Identifies a persistent volume across the versions of a service."),
@@ -195,6 +203,7 @@ pub(crate) const DEFINITIONS: &[(&str, &[Field])] = &[
     ("Route", ROUTE),
     ("Fetch", FETCH),
     ("Volume", VOLUME),
+    ("Identity", IDENTITY),
     ("File", FILE),
     ("Template", &[TEMPLATE]),
 ];
@@ -219,6 +228,7 @@ pub fn json_schema() -> Value {
             "Route": definition(ROUTE, &[], &Value::Null),
             "Fetch": definition(FETCH, &["uri"], &Value::Null),
             "Volume": definition(VOLUME, &["path"], &Value::Null),
+            "Identity": definition(IDENTITY, &[], &Value::Null),
             "File": file,
             "Template": definition(&[TEMPLATE], &["template"], &Value::Null),
             "Text": {"type": ["string", "number", "boolean"]},
@@ -302,6 +312,7 @@ mod tests {
             ("fetch", json!([{"?": 1}]), FETCH),
             ("volumes", json!([{"?": 1}]), VOLUME),
             ("service", json!({"routes": [{"?": 1}]}), ROUTE),
+            ("identity", json!({"?": 1}), IDENTITY),
             ("files", json!({"a": {"?": 1}}), FILE),
             ("env", json!({"a": {"?": 1}}), &[TEMPLATE]),
         ] {

@@ -8,6 +8,7 @@ use serde::de::Deserializer;
 
 use crate::fields::{self, number};
 pub use crate::fields::{Megabytes, Span, parse_cpus};
+pub use crate::identity::Identity;
 pub use crate::named_ports::NamedPorts;
 pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
 pub use crate::routes::Route;
@@ -196,7 +197,8 @@ pub struct Spec {
     pub ends_with_rank_0: bool,
     /// Gives each task a short-lived token that names its team, job and task.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub identity: bool,
+    #[serde(deserialize_with = "fields::section")]
+    pub identity: Option<Identity>,
 }
 
 /// A container beside each task of a job. Fields mean the same as in the job.
@@ -416,7 +418,7 @@ impl Spec {
             work_dir: None,
             output: None,
             ends_with_rank_0: false,
-            identity: false,
+            identity: None,
         }
     }
 
@@ -433,6 +435,7 @@ impl Spec {
             container_ports: self.container_ports.clone(),
             port_variables: self.port_variables.clone(),
             network: self.network.clone(),
+            identity: self.identity.clone(),
             force_pull: self.force_pull && has_image,
             image_secret: self.image_secret.clone().filter(|_| has_image),
             image: sidecar.image,

@@ -52,6 +52,11 @@ pub enum Forbidden {
          remove it, or ask an administrator to submit the job"
     )]
     HostPath,
+    #[error(
+        "Not authorized to use 'identity.all_teams', which shows the services of all teams: remove \
+         it, or ask an administrator to submit the job"
+    )]
+    AllTeams,
     #[error("Not authorized to use the secret '{0}': ask for the ACL action 'use_secrets'")]
     Secret(String),
     #[error("Not authorized to use priority {0}: ask for the ACL action 'use_priorities'")]
@@ -277,6 +282,7 @@ impl JobAccess {
             image_user,
             priority,
             volumes,
+            identity,
             // `check_user` covers these fields.
             user: _,
             team: _,
@@ -328,7 +334,6 @@ impl JobAccess {
             work_dir: _,
             output: _,
             ends_with_rank_0: _,
-            identity: _,
         } = spec;
         let (acls, principal, team) = (self.acls.common(), self.principal.as_deref(), spec.team());
         let denies = |action, object: &str| !acls.allows_in(action, principal, team, Some(object));
@@ -343,6 +348,12 @@ impl JobAccess {
             && !may_reach_host(&acls, principal, owners::of_spec(spec))
         {
             return Err(Forbidden::HostPath);
+        }
+        let is_administrator = || {
+            acls.allows(Action::ManageTeams, principal, None) && acls.may_view_everything(principal)
+        };
+        if identity.as_ref().is_some_and(|it| it.all_teams) && !is_administrator() {
+            return Err(Forbidden::AllTeams);
         }
         let mut secrets = spec.secret_names().map(|(_, it)| spec.qualified_secret(it));
         if let Some(name) = secrets.find(|name| denies(Action::UseSecrets, name)) {

@@ -122,7 +122,8 @@ impl Secrets for SecretService {
             })?;
             values.insert(name.clone(), value);
         }
-        Ok(Response::new(ResolveResponse { values }))
+        let identity = None;
+        Ok(Response::new(ResolveResponse { values, identity }))
     }
 
     async fn hold_key(

@@ -66,6 +66,12 @@ class Volume(TypedDict, total=False):
     read_only: bool
 
 
+class Identity(TypedDict, total=False):
+    audiences: dict[str, str]
+    ttl: Duration
+    all_teams: bool
+
+
 class SecretFile(TypedDict):
     secret: str
 
@@ -129,7 +135,7 @@ class Job(_Named, total=False):
     work_dir: str
     output: str
     ends_with_rank_0: bool
-    identity: bool
+    identity: bool | Identity
     retries: int
     backoff: Duration
     time_limit: Duration

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::routes::RouteRecord;
 use super::{Stored, is_default};
 use crate::spec::{
-    Fetch, File, Health, Megabytes, NamedPorts, Pool, Service, Sidecar, Span, Spec, Variable,
-    Volume,
+    Fetch, File, Health, Identity, Megabytes, NamedPorts, Pool, Service, Sidecar, Span, Spec,
+    Variable, Volume,
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
@@ -169,7 +169,34 @@ pub(crate) struct SpecRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     ends_with_rank_0: bool,
     #[serde(default, skip_serializing_if = "is_default")]
-    identity: bool,
+    identity: Option<IdentityRecord>,
+}
+
+#[derive(Serialize, Deserialize, PartialEq)]
+struct IdentityRecord {
+    audiences: Texts,
+    ttl: Option<Duration>,
+    all_teams: bool,
+}
+
+impl From<Identity> for IdentityRecord {
+    fn from(identity: Identity) -> Self {
+        Self {
+            audiences: identity.audiences,
+            ttl: identity.ttl.map(store),
+            all_teams: identity.all_teams,
+        }
+    }
+}
+
+impl From<IdentityRecord> for Identity {
+    fn from(record: IdentityRecord) -> Self {
+        Self {
+            audiences: record.audiences,
+            ttl: record.ttl.map(load),
+            all_teams: record.all_teams,
+        }
+    }
 }
 
 type Texts = BTreeMap<String, String>;
@@ -327,7 +354,7 @@ impl Stored for Arc<Spec> {
             work_dir: spec.work_dir,
             output: spec.output,
             ends_with_rank_0: spec.ends_with_rank_0,
-            identity: spec.identity,
+            identity: spec.identity.map(Into::into),
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -406,7 +433,7 @@ impl Stored for Arc<Spec> {
             work_dir: record.work_dir,
             output: record.output,
             ends_with_rank_0: record.ends_with_rank_0,
-            identity: record.identity,
+            identity: record.identity.map(Into::into),
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

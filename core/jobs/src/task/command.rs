@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::secrets::IDENTITY_VARIABLE;
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
 use caprock_template::Filled;
 
@@ -67,6 +68,8 @@ pub(super) fn command(
             }
         }
     }
+    let identity = crate::identity::reference(spec, job);
+    secrets.extend(identity.map(|it| (IDENTITY_VARIABLE.to_owned(), it)));
     variables.retain(|name, _| !secrets.contains_key(name));
     let secrets = secrets.into_iter();
     let secrets = secrets.map(|(name, secret)| container::secret_variable(name, secret));

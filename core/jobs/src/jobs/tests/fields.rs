@@ -75,7 +75,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("work_dir", r#""/a""#, ANY, &[Replaces]),
     ("output", r#""/a""#, ANY, &[Replaces]),
     ("ends_with_rank_0", "true", ANY, &[Replaces]),
-    ("identity", "true", ANY, &[Replaces]),
+    ("identity", "true", r#"{"ttl":"1s"}"#, &[Replaces, Sidecar]),
     ("service.health", "null", "{}", &[Replaces]),
     ("service.parallel", "2", "0", &[]),
     ("service.stop_first", "true", ANY, &[]),

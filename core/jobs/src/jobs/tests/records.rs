@@ -187,6 +187,7 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         r#""work_dir":"/a","output":"b-%j.out""#,
         r#""gang":true,"ends_with_rank_0":true"#,
         r#""identity":true"#,
+        r#""identity":{"audiences":{"a":"b"},"ttl":"1m","all_teams":true}"#,
         r#""service":{"canaries":1,"auto_promote":true}"#,
         r#""service":{"keep_count":true}"#,
         r#""ports":1,"service":{"health":{"http":"/","tls":true}}"#,

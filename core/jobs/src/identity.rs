@@ -1,0 +1,172 @@
+//! The field `identity` of a job, and the grant with which a task carries it to the masters.
+
+use std::collections::BTreeMap;
+
+use caprock_model::secrets::{IDENTITY_PREFIX, IDENTITY_VARIABLE};
+use caprock_model::team;
+use caprock_proto::mesos::v1::{Secret, secret};
+use serde::{Deserialize, Serialize};
+
+use crate::check::Problem;
+use crate::job::JobId;
+use crate::spec::{Span, Spec};
+
+/// The prefix of the audience of Caprock's own API. The ID of the cluster follows it.
+pub const OWN_AUDIENCE: &str = "urn:caprock:";
+const AUDIENCES_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 32;
+const AUDIENCE_BYTES_MAX: usize = 256;
+
+/// The tokens that each task of a job gets.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Identity {
+    /// The audiences of tokens for outside services, each under the name of its file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::fields::environment")]
+    pub audiences: BTreeMap<String, String>,
+    /// How long a token is valid. The default is 10 minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Span>,
+    /// Lets the tasks discover the services of all teams. Only an administrator may set it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_teams: bool,
+}
+
+impl Identity {
+    /// The default of `ttl`.
+    pub const TTL: Span = Span::secs(10 * 60);
+    pub const TTL_MIN: Span = Span::secs(10);
+    pub const TTL_MAX: Span = Span::secs(60 * 60);
+}
+
+/// What the tokens of a task state. It is the name of a reference to a secret, because the leader
+/// clears the names that an agent reports but the log does not have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub team: String,
+    pub job: String,
+    pub job_id: u64,
+    pub user: String,
+    pub ttl_ms: i64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_teams: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub audiences: BTreeMap<String, String>,
+}
+
+impl Grant {
+    /// Reads the name of a reference. Only the job runner's tasks can be trusted with one.
+    pub fn parse(reference: &str) -> Option<Self> {
+        serde_json::from_str(reference.strip_prefix(IDENTITY_PREFIX)?).ok()
+    }
+}
+
+/// Returns the reference with which a task asks for its tokens, if its job has an identity.
+pub(crate) fn reference(spec: &Spec, job: JobId) -> Option<Secret> {
+    let identity = spec.identity.as_ref()?;
+    let grant = Grant {
+        team: spec.team().unwrap_or(team::DEFAULT).to_owned(),
+        job: spec.name.clone(),
+        job_id: job.0,
+        user: spec.user.clone(),
+        ttl_ms: identity.ttl.unwrap_or(Identity::TTL).0.0,
+        all_teams: identity.all_teams,
+        audiences: identity.audiences.clone(),
+    };
+    let name = format!("{IDENTITY_PREFIX}{}", serde_json::json!(grant));
+    Some(Secret {
+        r#type: Some(secret::Type::Reference as i32),
+        reference: Some(secret::Reference { name, key: None }),
+        value: None,
+    })
+}
+
+pub(crate) fn check(spec: &Spec) -> Result<(), Problem> {
+    let Some(identity) = &spec.identity else {
+        return Ok(());
+    };
+    let problem = |field, text| Err(Problem { field, text });
+    let allowed = Identity::TTL_MIN.0..=Identity::TTL_MAX.0;
+    if identity.ttl.is_some_and(|ttl| !allowed.contains(&ttl.0)) {
+        let text = "it must be between 10s and 1h".to_owned();
+        return problem("identity.ttl", text);
+    }
+    let sidecars = spec.sidecars.iter().map(|it| (&it.env, &it.secrets));
+    let mut containers = sidecars.chain([(&spec.env, &spec.secrets)]);
+    let name = IDENTITY_VARIABLE;
+    if containers.any(|(env, secrets)| env.contains_key(name) || secrets.contains_key(name)) {
+        let text = format!("it sets the variable {name}: remove that from 'env' or 'secrets'");
+        return problem("identity", text);
+    }
+    if identity.audiences.len() > AUDIENCES_MAX {
+        let text = format!("a job can have up to {AUDIENCES_MAX}");
+        return problem("identity.audiences", text);
+    }
+    for (name, audience) in &identity.audiences {
+        let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        let is_printable = audience.chars().all(|c| c.is_ascii_graphic());
+        let text = if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(fits) {
+            format!("invalid name '{name}': use 1 to {NAME_BYTES_MAX} letters, digits, '-' and '_'")
+        } else if !(1..=AUDIENCE_BYTES_MAX).contains(&audience.len()) || !is_printable {
+            format!("'{name}' needs 1 to {AUDIENCE_BYTES_MAX} ASCII characters without spaces")
+        } else if audience.starts_with(OWN_AUDIENCE) {
+            format!("'{name}' is an audience of Caprock's API: use the file 'token' for that")
+        } else {
+            continue;
+        };
+        return problem("identity.audiences", text);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn job(mut fields: Value) -> Spec {
+        for (name, value) in [("name", "web"), ("command", "x"), ("user", "www")] {
+            fields[name] = value.into();
+        }
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn reference_carries_the_grant_and_names_no_secret() {
+        let identity = json!({"audiences": {"vault": "https://vault"}, "all_teams": true});
+        let spec = job(json!({"team": "shop", "identity": identity}));
+        let name = reference(&spec, JobId(7)).unwrap().reference.unwrap().name;
+        let expected = json!({"team": "shop", "job": "web", "job_id": 7, "user": "www",
+            "ttl_ms": 600_000, "all_teams": true, "audiences": {"vault": "https://vault"}});
+        assert_eq!(json!(Grant::parse(&name)), expected);
+        assert_eq!(reference(&job(json!({"identity": false})), JobId(7)), None);
+        // Otherwise a job could write its own grant.
+        for fields in [
+            json!({"secrets": {"A": name}}),
+            json!({"files": {"a": {"secret": name}}}),
+            json!({"sidecars": {"name": "a", "command": "x", "secrets": {"A": name}}}),
+        ] {
+            assert!(crate::check(&job(fields)).is_err());
+        }
+    }
+
+    #[test]
+    fn invalid_settings_name_their_field() {
+        let field = |fields| crate::check(&job(fields)).unwrap_err().field;
+        for ttl in ["9s", "61m"] {
+            assert_eq!(field(json!({"identity": {"ttl": ttl}})), "identity.ttl");
+        }
+        for audiences in [
+            json!({"../a": "b"}),
+            json!({"a": ""}),
+            json!({"a": "urn:caprock:other"}),
+        ] {
+            let fields = json!({"identity": {"audiences": audiences}});
+            assert_eq!(field(fields), "identity.audiences");
+        }
+        let fields = json!({"identity": true, "env": {"CAPROCK_TOKENS": "a"}});
+        assert_eq!(field(fields), "identity");
+    }
+}
