@@ -3,8 +3,9 @@
 //! them when the command exits, unless the agent has started a grace period.
 //!
 //! `caprock launch SPEC` is synchronous. It has one thread until the command runs, because
-//! namespaces and credentials are per thread. Later threads copy output and watch for OOM kills.
-//! `caprock launch --reusable` runs plain commands one after another, until its agent exits.
+//! namespaces and credentials are per thread. Later threads copy output, watch for OOM kills and
+//! sample the memory. `caprock launch --reusable` runs plain commands one after another, until its
+//! agent exits.
 
 mod bundle;
 mod children;
@@ -13,6 +14,7 @@ mod error;
 mod fetch;
 mod group;
 mod inside;
+mod meter;
 mod output;
 mod pod_init;
 mod terminal;
@@ -38,6 +40,7 @@ use children::{end_descendants, end_leftovers, signal_descendants, wait_for};
 use command::BECOME;
 use error::Error;
 use group::Group;
+use meter::Meter;
 use output::Output;
 use pod_init::POD_INIT;
 
@@ -182,6 +185,7 @@ fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
     if let Some(Err(error)) = &watch {
         eprintln!("caprock launch: cannot watch for OOM kills: {error}");
     }
+    let meter = Meter::start(&run, group.as_ref());
     let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
     if let Some(group) = &group
         && let Err(error) = record_limitation(&run, group)
@@ -191,7 +195,8 @@ fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
     // A running agent checkpoints the exit with the task's status, so no sync is needed.
     let recorded = run.record_status(status, rustix::process::getppid() != agent);
     end_leftovers(&run);
-    drop(watch);
+    // Dropping the meter records the consumption, for which the cgroup must still exist.
+    drop((watch, meter));
     if let Some(running) = running {
         running.finish();
     }

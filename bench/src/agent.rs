@@ -306,6 +306,7 @@ impl Simulated {
             container,
             wait_status: Some(word),
             limitation: None,
+            used: Default::default(),
         });
     }
 

@@ -54,6 +54,8 @@ const SECRETS: &str = "secrets.json";
 
 /// The disk limit of a container with its own sandbox.
 pub const DISK: &str = "disk.json";
+/// What the container has used. The agent creates an empty record to have the launcher measure it.
+pub const CONSUMPTION: &str = "consumption.json";
 /// The GPUs that are assigned to the container.
 pub const GPUS: &str = "gpus.json";
 /// The PID and IPC namespaces of a pod.
@@ -223,7 +225,7 @@ impl RunDir {
         self.path.join(BUNDLE_DIR)
     }
 
-    /// Writes one of the records [`DISK`], [`GPUS`] and [`NAMESPACES`].
+    /// Writes one of the records [`CONSUMPTION`], [`DISK`], [`GPUS`] and [`NAMESPACES`].
     pub fn write_record(&self, name: &str, record: &impl Serialize) -> io::Result<()> {
         self.make()?;
         self.write_atomically(name, &serde_json::to_string(record)?)
@@ -333,6 +335,7 @@ impl RunDir {
             RESERVED_STATUS,
             GRACE,
             LIMITATION,
+            CONSUMPTION,
             DISK,
         ])
     }

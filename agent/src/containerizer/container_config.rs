@@ -4,6 +4,8 @@
 use std::path::PathBuf;
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
+use caprock_model::exit::Consumption;
+use caprock_model::task::is_job_runner;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::error::Error;
@@ -14,7 +16,7 @@ use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::account::{self, Account};
 use crate::container::run_dir::ExecSpec;
-use crate::container::run_dir::RunDir;
+use crate::container::run_dir::{CONSUMPTION, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::volumes;
 
@@ -78,6 +80,10 @@ impl Containerizer {
             // A pod task's sandbox is removed with the pod's, so it is not recorded.
             run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
             self.record_disk_limit(&run, &spec.resources, &spec.volumes)?;
+        }
+        if is_job_runner(&spec.framework_id) {
+            run.write_record(CONSUMPTION, &Consumption::default())
+                .map_err(Error::Sandbox)?;
         }
         let info = spec.container_info.clone().unwrap_or_else(plain);
         let pod = spec.parent.as_ref().map(|pod| Pod {

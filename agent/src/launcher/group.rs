@@ -150,6 +150,13 @@ impl Group {
         }))
     }
 
+    /// Returns the cgroup of the container's pod, or else the container's own.
+    pub fn outermost(&self) -> io::Result<Cgroup> {
+        let (root, own) = (self.launchers.path().parent(), self.container.path());
+        let path = own.ancestors().find(|path| path.parent() == root);
+        Ok(hierarchies()?.group(path.unwrap_or(own)))
+    }
+
     /// Returns the cgroup whose memory limit applies: the container's own, or that of its pod.
     fn limiting(&self) -> io::Result<Cgroup> {
         let root = self.launchers.path().parent();

@@ -156,6 +156,7 @@ impl Harness {
                 container,
                 wait_status,
                 limitation: None,
+                used: Default::default(),
             });
         }
     }

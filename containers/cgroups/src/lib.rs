@@ -39,6 +39,7 @@
 
 mod allowance;
 mod cgroup;
+mod consumption;
 mod controller;
 mod detect;
 mod devices;
@@ -57,6 +58,7 @@ mod usage;
 
 pub use allowance::Allowance;
 pub use cgroup::{Cgroup, LEAF};
+pub use consumption::Memory;
 pub use controller::Controller;
 pub use hierarchies::Hierarchies;
 pub use limits::{Limits, UNLIMITED, UNPROTECTED, shown_memory};

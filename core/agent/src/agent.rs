@@ -186,7 +186,9 @@ impl Agent {
                 container,
                 wait_status,
                 limitation,
+                used,
             } => {
+                self.note_consumption(&container, used);
                 let cause = limitation.map(|it| self.termination_by(&container, it));
                 self.container_exited(&container, wait_status, cause);
             }

@@ -2,7 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
-use caprock_model::exit::ExitReport;
+use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::owner::RunOwner;
 use caprock_model::task::{eviction_priority, is_job_runner};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
@@ -353,6 +353,19 @@ impl Agent {
         self.after_process_exit(framework, executor, id, None);
     }
 
+    /// Keeps what an exited container has used for the terminal status of its task.
+    pub(crate) fn note_consumption(&mut self, container: &ContainerId, used: Consumption) {
+        let owner = self.owners.get(container);
+        let task = owner.and_then(|it| {
+            self.frameworks
+                .get_mut(&it.framework)?
+                .task_mut(it.task.as_ref()?)
+        });
+        if let Some(process) = task.and_then(|task| task.process.as_mut()) {
+            process.used = used;
+        }
+    }
+
     /// Handles the exit of a task's process. The cause determines the task's terminal state.
     pub(crate) fn process_exited(
         &mut self,
@@ -370,6 +383,7 @@ impl Agent {
             return self.executor_gone(framework, executor, wait_status);
         };
         let over = task.is_terminal();
+        let used = task.process.as_ref().map(|it| it.used).unwrap_or_default();
         let cause = task
             .process
             .as_ref()
@@ -388,7 +402,10 @@ impl Agent {
             .or(outside_cause)
             .or_else(|| lost.then(Termination::launcher_killed));
         let exit = wait_status.filter(|_| is_job_runner(framework.as_str()));
-        let exit = exit.map(ExitReport::of_wait_status).unwrap_or_default();
+        let exit = exit.map_or_else(ExitReport::default, |status| ExitReport {
+            used,
+            ..ExitReport::of_wait_status(status)
+        });
         self.stop_checks(framework, id);
         if over {
             // The terminal state was already reported.

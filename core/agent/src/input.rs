@@ -1,5 +1,6 @@
 //! The inputs that the I/O shell passes to the agent. Nothing else can affect it.
 
+use caprock_model::exit::Consumption;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Millis};
 use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -112,6 +113,7 @@ pub enum Input {
         wait_status: Option<i32>,
         /// The resource limit for which the container was killed, if any.
         limitation: Option<Limitation>,
+        used: Consumption,
     },
     /// A check of a task that the agent runs itself produced a result that needs a status update.
     /// Only `reason`, `message`, `healthy` and `check_status` are used. The agent fills in the

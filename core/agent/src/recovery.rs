@@ -6,6 +6,7 @@ mod reconfigure;
 mod start;
 
 use bytes::Bytes;
+use caprock_model::exit::Consumption;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::checkpoint::record::Record;
 use caprock_proto::mesos::v1::{AgentInfo, NetworkInfo};
@@ -37,6 +38,8 @@ pub struct ContainerProbe {
     pub wait_status: Option<i32>,
     /// The resource limit for which an exited container was killed, if known.
     pub limitation: Option<Limitation>,
+    /// What an exited container has used.
+    pub used: Consumption,
     /// The networks of a running container, as in [`crate::Input::ContainerStarted`].
     pub networks: Vec<NetworkInfo>,
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::exit::Consumption;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
@@ -41,6 +42,8 @@ pub(crate) struct Process {
     pub kill: Option<Kill>,
     /// The number of consecutive failed health checks.
     pub unhealthy: u32,
+    /// What the process has used, once it has exited. Its terminal status stores this.
+    pub used: Consumption,
 }
 
 /// A kill in progress.
@@ -147,6 +150,7 @@ impl Process {
             started_at: None,
             kill: None,
             unhealthy: 0,
+            used: Consumption::default(),
         }
     }
 
@@ -183,6 +187,7 @@ impl Process {
             started_at: Some(Millis(record.started_at_ms)).filter(|at| at.0 != 0),
             kill,
             unhealthy: 0,
+            used: Consumption::default(),
         }
     }
 }

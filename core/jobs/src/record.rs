@@ -19,7 +19,7 @@ mod spec;
 
 use std::sync::Arc;
 
-use caprock_model::exit::ExitReport;
+use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -595,6 +595,12 @@ pub(crate) struct EndedRecord {
     exit_code: Option<u8>,
     #[serde(default, skip_serializing_if = "is_default")]
     signal: Option<u8>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    cpu_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    peak_mem_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    mem_mb_ms: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -618,6 +624,9 @@ impl Stored for Ended {
             has_sidecars: self.has_sidecars,
             exit_code: self.exit.code,
             signal: self.exit.signal,
+            cpu_ms: self.exit.used.cpu_ms,
+            peak_mem_bytes: self.exit.used.peak_mem_bytes,
+            mem_mb_ms: self.exit.used.mem_mb_ms,
         }
     }
 
@@ -633,6 +642,11 @@ impl Stored for Ended {
             exit: ExitReport {
                 code: record.exit_code,
                 signal: record.signal,
+                used: Consumption {
+                    cpu_ms: record.cpu_ms,
+                    peak_mem_bytes: record.peak_mem_bytes,
+                    mem_mb_ms: record.mem_mb_ms,
+                },
             },
             has_sidecars: record.has_sidecars,
         }

@@ -203,6 +203,14 @@ pub struct Attempt {
     /// The number of the signal that terminated the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<u8>,
+    /// The CPU time that the attempt has used, with its sidecars. It is absent while the attempt
+    /// runs, and if it was not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_ms: Option<u64>,
+    /// The most memory that the attempt has used, without the file cache. It is absent like
+    /// `cpu_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peak_mem_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_sidecars: bool,
 }

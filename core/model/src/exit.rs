@@ -7,9 +7,23 @@
 use std::str::FromStr;
 
 use caprock_proto::mesos::v1::{Label, TaskStatus};
+use serde::{Deserialize, Serialize};
 
 const CODE_LABEL: &str = "caprock_exit_code";
 const SIGNAL_LABEL: &str = "caprock_exit_signal";
+const CPU_LABEL: &str = "caprock_cpu_ms";
+const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
+const MEM_LABEL: &str = "caprock_mem_mb_ms";
+
+/// What a task has used from its start to its exit. `None` means that it was not measured.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Consumption {
+    /// The CPU time, in user and system mode.
+    pub cpu_ms: Option<u64>,
+    pub peak_mem_bytes: Option<u64>,
+    /// The memory in use, integrated over time.
+    pub mem_mb_ms: Option<u64>,
+}
 
 /// How a process exited. It is empty if the process never started, or its agent was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +32,7 @@ pub struct ExitReport {
     pub code: Option<u8>,
     /// The number of the signal that terminated the process.
     pub signal: Option<u8>,
+    pub used: Consumption,
 }
 
 impl ExitReport {
@@ -28,6 +43,7 @@ impl ExitReport {
         Self {
             code: (signal == 0).then_some(code),
             signal: (signal != 0).then_some(signal),
+            used: Consumption::default(),
         }
     }
 
@@ -36,6 +52,11 @@ impl ExitReport {
         Self {
             code: label(status, CODE_LABEL),
             signal: label(status, SIGNAL_LABEL),
+            used: Consumption {
+                cpu_ms: label(status, CPU_LABEL),
+                peak_mem_bytes: label(status, PEAK_LABEL),
+                mem_mb_ms: label(status, MEM_LABEL),
+            },
         }
     }
 
@@ -43,6 +64,9 @@ impl ExitReport {
     pub fn write(&self, status: &mut TaskStatus) {
         add_label(status, CODE_LABEL, self.code);
         add_label(status, SIGNAL_LABEL, self.signal);
+        add_label(status, CPU_LABEL, self.used.cpu_ms);
+        add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
+        add_label(status, MEM_LABEL, self.used.mem_mb_ms);
     }
 }
 

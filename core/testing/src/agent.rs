@@ -296,6 +296,7 @@ impl AgentRig {
             container: container.clone(),
             wait_status,
             limitation: None,
+            used: Default::default(),
         })
     }
 
@@ -547,6 +548,7 @@ pub fn alive(stored: &StoredContainer) -> ContainerProbe {
         pid: Some(42),
         wait_status: None,
         limitation: None,
+        used: Default::default(),
         networks: Vec::new(),
     }
 }

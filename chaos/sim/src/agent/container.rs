@@ -134,6 +134,7 @@ impl World {
             container: id.clone(),
             wait_status: Some(status),
             limitation: None,
+            used: Default::default(),
         };
         self.send_container_input(agent, input);
     }
@@ -177,6 +178,7 @@ impl World {
                     container: id.clone(),
                     wait_status: None,
                     limitation: None,
+                    used: Default::default(),
                 };
                 self.send_container_input(agent, input);
             }

@@ -42,6 +42,7 @@ impl World {
                     _ => None,
                 },
                 limitation: None,
+                used: Default::default(),
                 networks: Vec::new(),
             }
         };

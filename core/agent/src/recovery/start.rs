@@ -356,6 +356,7 @@ impl Agent {
         self.set_owner(framework, executor, Some(id), container);
         let probe = probes.get(container);
         if probe.is_none_or(|probe| !probe.alive) {
+            self.note_consumption(container, probe.map(|it| it.used).unwrap_or_default());
             let (wait_status, cause) = probes.end_of(container);
             let process = self
                 .task_in(container)

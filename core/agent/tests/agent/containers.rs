@@ -46,6 +46,7 @@ fn out_of_memory(rig: &mut AgentRig, container: &ContainerId) -> Effects {
         container: container.clone(),
         wait_status: Some(9),
         limitation: Some(limitation),
+        used: Default::default(),
     })
 }
 

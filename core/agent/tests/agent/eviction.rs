@@ -206,6 +206,7 @@ fn oom_kill_below_the_limit_is_an_eviction() {
             container,
             wait_status: Some(9),
             limitation,
+            used: Default::default(),
         });
         assert_eq!(ends(&effects), [expected]);
     }

@@ -50,6 +50,14 @@ pub struct Task {
     /// The number of the signal that terminated the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<u8>,
+    /// The CPU time that the attempt has used, with its sidecars. It is absent while the attempt
+    /// runs, and if it was not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_ms: Option<u64>,
+    /// The most memory that the attempt has used, without the file cache. It is absent like
+    /// `cpu_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peak_mem_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_ports: BTreeMap<String, u64>,
     /// The version of the service that a live task runs.
@@ -84,6 +92,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         message: String::new(),
         exit_code: None,
         signal: None,
+        cpu_ms: None,
+        peak_mem_bytes: None,
         named_ports: BTreeMap::new(),
         version: None,
         has_sidecars: None,
@@ -98,6 +108,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         message: ended.message.clone(),
         exit_code: ended.exit.code,
         signal: ended.exit.signal,
+        cpu_ms: ended.exit.used.cpu_ms,
+        peak_mem_bytes: ended.exit.used.peak_mem_bytes,
         has_sidecars: ended.has_sidecars,
     };
     let show = |live: &Live| {
@@ -145,6 +157,8 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
             message: last.message.clone(),
             exit_code: last.exit.code,
             signal: last.exit.signal,
+            cpu_ms: last.exit.used.cpu_ms,
+            peak_mem_bytes: last.exit.used.peak_mem_bytes,
             has_sidecars: Some(last.has_sidecars),
             attempts: run.earlier.iter().map(attempt).collect(),
             ..empty

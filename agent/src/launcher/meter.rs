@@ -1,0 +1,200 @@
+//! Measures the CPU time and the memory of a container. The launcher does that, because it sees the
+//! container from its start to its exit, however often the agent restarts.
+
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use caprock_cgroups::{Cgroup, Memory};
+use caprock_model::exit::Consumption;
+use procfs::process::Process;
+
+use super::group::Group;
+use crate::container::run_dir::{CONSUMPTION, RunDir};
+use crate::processes;
+
+/// The interval between samples is a quarter of the container's age, within these bounds.
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// Without a cgroup, each sample reads all of `/proc`.
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// The thread that measures. Dropping this records the result in the run directory.
+#[derive(Debug)]
+pub(super) struct Meter(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+
+impl Meter {
+    /// Starts measuring if the agent has asked for that. After an error the consumption is unknown.
+    pub fn start(run: &RunDir, group: Option<&Group>) -> Self {
+        // Of a container in a Docker engine, the launcher sees only the client.
+        if run.read_record::<Consumption>(CONSUMPTION).is_none() || run.engine().is_some() {
+            return Self(None);
+        }
+        Self(spawn(run.clone(), group).inspect_err(report).ok())
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            // A panic has already been printed.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn report(error: &io::Error) {
+    eprintln!("caprock launch: cannot measure CPU time and memory: {error}");
+}
+
+fn spawn(run: RunDir, group: Option<&Group>) -> io::Result<(mpsc::Sender<()>, JoinHandle<()>)> {
+    // The resources of an attempt include those of its sidecars, so its consumption does too.
+    let cgroup = group.map(Group::outermost).transpose()?;
+    let reaped_before = reaped_cpu_time()?;
+    let (stop, stopped) = mpsc::channel();
+    let work = move || {
+        let used = measure(cgroup.as_ref(), reaped_before, &stopped);
+        if let Err(error) = used.and_then(|used| run.write_record(CONSUMPTION, &used)) {
+            report(&error);
+        }
+    };
+    let thread = std::thread::Builder::new().name("meter".into());
+    Ok((stop, thread.spawn(work)?))
+}
+
+/// Takes samples until the channel closes.
+fn measure(
+    cgroup: Option<&Cgroup>,
+    reaped_before: Duration,
+    stopped: &mpsc::Receiver<()>,
+) -> io::Result<Consumption> {
+    let (start, mut samples) = (Instant::now(), Samples::default());
+    let longest = cgroup.map_or(SCAN_INTERVAL_MAX, |_| INTERVAL_MAX);
+    let mut is_running = true;
+    while is_running {
+        let interval = (start.elapsed() / 4).clamp(INTERVAL_MIN, longest);
+        is_running = stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout);
+        let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
+        let memory = memory.or_else(|| is_running.then(memory_of_descendants)?);
+        samples.add(start.elapsed(), memory, is_running);
+    }
+    let cpu = match cgroup.map_or(Ok(None), Cgroup::cpu_time)? {
+        Some(cpu) => cpu,
+        None => reaped_cpu_time()?.saturating_sub(reaped_before),
+    };
+    Ok(samples.with_cpu(cpu))
+}
+
+/// Returns the CPU time of the processes that the launcher, or one of them, has waited for.
+fn reaped_cpu_time() -> io::Result<Duration> {
+    let stat = Process::myself().and_then(|process| process.stat());
+    let stat = stat.map_err(io::Error::other)?;
+    let ticks = u64::try_from(stat.cutime + stat.cstime).unwrap_or_default();
+    Ok(Duration::from_millis(
+        ticks * 1000 / rustix::param::clock_ticks_per_second(),
+    ))
+}
+
+/// Adds up the resident memory of the container's processes, if it has any.
+fn memory_of_descendants() -> Option<Memory> {
+    let below = processes::descendants(&processes::all(), std::process::id());
+    // A process may exit at any point, so errors are skipped.
+    let sizes = below.iter().filter_map(|process| {
+        let status = Process::new(process.pid.try_into().ok()?)
+            .ok()?
+            .status()
+            .ok()?;
+        Some((status.vmrss? << 10, status.vmhwm? << 10))
+    });
+    let (held, peak) = sizes.reduce(|sum, one| (sum.0 + one.0, sum.1.max(one.1)))?;
+    let (cache, peak) = (0, Some(peak));
+    Some(Memory { held, cache, peak })
+}
+
+/// The summary of the samples so far.
+#[derive(Debug, Default)]
+struct Samples {
+    /// The container's age at the last sample, and the memory that it held.
+    last: (Duration, u64),
+    /// The highest value of each field.
+    highest: Option<Memory>,
+    byte_ms: u128,
+}
+
+impl Samples {
+    fn add(&mut self, age: Duration, memory: Option<Memory>, is_running: bool) {
+        // After the exit the memory is free, so the last interval counts like the one before it.
+        let running = memory.filter(|_| is_running);
+        let held = running.map_or(self.last.1, |memory| memory.held);
+        self.byte_ms += u128::from(held) * age.saturating_sub(self.last.0).as_millis();
+        self.last = (age, held);
+        if let Some(memory) = memory {
+            let before = self.highest.unwrap_or(memory);
+            self.highest = Some(Memory {
+                held: before.held.max(memory.held),
+                cache: before.cache.max(memory.cache),
+                peak: before.peak.max(memory.peak),
+            });
+        }
+    }
+
+    fn with_cpu(&self, cpu: Duration) -> Consumption {
+        // Samples miss short peaks. The kernel's peak does not, but it includes the file cache,
+        // which grows to the limit of any task that reads or writes enough.
+        let has_run = self.byte_ms > 0;
+        let peak = self.highest.and_then(|highest| {
+            let of_kernel = highest.peak.map(|peak| peak.saturating_sub(highest.cache));
+            of_kernel.max(has_run.then_some(highest.held))
+        });
+        Consumption {
+            cpu_ms: cpu.as_millis().try_into().ok(),
+            peak_mem_bytes: peak,
+            mem_mb_ms: peak.and_then(|_| (self.byte_ms >> 20).try_into().ok()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes a sample of held memory, cache and peak each second, and the last one after the exit.
+    fn megabytes(series: &[(u64, u64, Option<u64>)]) -> (Option<u64>, Option<u64>) {
+        let mut samples = Samples::default();
+        for (second, (held, cache, peak)) in (1..).zip(series) {
+            let (held, cache, peak) = (held << 20, cache << 20, peak.map(|it| it << 20));
+            let memory = Some(Memory { held, cache, peak });
+            samples.add(
+                Duration::from_secs(second),
+                memory,
+                second < series.len() as u64,
+            );
+        }
+        let used = samples.with_cpu(Duration::ZERO);
+        (used.peak_mem_bytes.map(|it| it >> 20), used.mem_mb_ms)
+    }
+
+    #[test]
+    fn peak_between_samples_is_found_and_the_file_cache_is_left_out() {
+        let spike = [(10, 0, Some(10)), (10, 0, Some(300)), (0, 0, Some(300))];
+        assert_eq!(megabytes(&spike), (Some(300), Some(30_000)));
+        let copy = [
+            (10, 500, Some(510)),
+            (20, 1000, Some(1020)),
+            (0, 0, Some(1020)),
+        ];
+        assert_eq!(megabytes(&copy), (Some(20), Some(50_000)));
+    }
+
+    #[test]
+    fn memory_is_unknown_without_a_sample_or_a_peak_from_the_kernel() {
+        assert_eq!(megabytes(&[]), (None, None));
+        assert_eq!(megabytes(&[(0, 5, None)]), (None, None));
+        assert_eq!(
+            megabytes(&[(7, 5, None), (0, 5, None)]),
+            (Some(7), Some(14_000))
+        );
+    }
+}
