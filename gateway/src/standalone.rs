@@ -113,7 +113,8 @@ impl Service {
         if let Err(rejected) = access::admit(&request) {
             return *rejected;
         }
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        caprock_master_api::headers::adopt_standard_key(&mut parts.headers);
         let endpoint = route::find(parts.uri.path()).map(|route| route.endpoint);
         // This reports the gateway's own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {

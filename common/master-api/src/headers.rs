@@ -28,6 +28,8 @@ pub const TERM: HeaderName = HeaderName::from_static("caprock-term");
 /// Identifies all attempts of one call, so that it is applied once. Gateways generate a key for
 /// each call, and a scheduler that retries may supply its own.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempotency-key");
+/// The standard name of [`IDEMPOTENCY_KEY`].
+const STANDARD_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks a SUBSCRIBE with which a gateway resumes a stream that it holds.
 pub const RESUMES: HeaderName = HeaderName::from_static("caprock-resumes");
 /// In the response to SUBSCRIBE, the reason why the stream ends after an ERROR event.
@@ -50,6 +52,19 @@ pub fn term(headers: &HeaderMap) -> Option<u64> {
     text(headers, &TERM)?.parse().ok()
 }
 
+/// Renames an `Idempotency-Key` header, so that all later code and older leaders see one name. It
+/// replaces a key under Caprock's name, which an older gateway may have generated.
+pub fn adopt_standard_key(headers: &mut HeaderMap) {
+    let Some(value) = headers.remove(STANDARD_KEY) else {
+        return;
+    };
+    let unquoted = value.to_str().ok().and_then(|text| {
+        let inner = text.strip_prefix('"')?.strip_suffix('"')?;
+        HeaderValue::from_str(&inner.replace("\\\"", "\"")).ok()
+    });
+    headers.insert(IDEMPOTENCY_KEY, unquoted.unwrap_or(value));
+}
+
 /// Returns the request's idempotency key, if it has one.
 ///
 /// # Errors
@@ -59,7 +74,7 @@ pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Box<Reply>> 
         return Ok(None);
     };
     parse_key(value).map(Some).map_err(|error| {
-        let text = format!("Invalid 'Caprock-Idempotency-Key' header: {error}");
+        let text = format!("Invalid idempotency key: {error}");
         Box::new(reply::bad_request(text))
     })
 }
@@ -115,6 +130,18 @@ pub fn certified_principal(parts: &Parts) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn standard_key_is_unquoted_and_replaces_a_generated_one() {
+        for (sent, key) in [("a-1", "a-1"), (r#""a-1""#, "a-1"), (r#""a\"b""#, "a\"b")] {
+            let sent = HeaderValue::from_static(sent);
+            let mut headers =
+                HeaderMap::from_iter([(STANDARD_KEY, sent), (IDEMPOTENCY_KEY, next_key())]);
+            adopt_standard_key(&mut headers);
+            assert_eq!(text(&headers, &IDEMPOTENCY_KEY), Some(key));
+            assert_eq!(headers.len(), 1);
+        }
+    }
 
     #[test]
     fn invalid_key_is_rejected_with_its_reason() {

@@ -11,7 +11,7 @@ use caprock_http::logging_level::LoggingLevel;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_api::batch::CALL_BYTES_MAX;
-use caprock_master_api::headers::FORWARDED_BY;
+use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
 use caprock_master_api::route::{self, ConsoleEndpoint, Endpoint, Route};
 use caprock_master_api::table::ROUTES;
 use caprock_proto::mesos::v1::master::Call;
@@ -85,6 +85,7 @@ impl Server {
     async fn answer_and_count(&self, request: Request<RequestBody>) -> Reply {
         let in_flight = self.requests.begin();
         let (mut parts, body) = request.into_parts();
+        adopt_standard_key(&mut parts.headers);
         let is_from_console = console::session::is_from_console(&parts.headers);
         console::session::resolve(&self.authenticator, &self.published, &mut parts.headers);
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
