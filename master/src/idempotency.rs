@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_http::problem::ErrorCode;
 use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::idempotency_key;
@@ -88,7 +89,9 @@ impl Claim {
     /// Returns the response to a key that has been used: the first response again, or 409.
     pub fn replay(&self, first: &Remembered, is_same: bool, parts: &Parts) -> Reply {
         match (&first.rejection, self.endpoint) {
-            _ if !is_same => reply::text(StatusCode::CONFLICT, KEY_REUSED),
+            _ if !is_same => {
+                ErrorCode::IdempotencyKeyReused.mark(reply::text(StatusCode::CONFLICT, KEY_REUSED))
+            }
             (Some(text), _) => reply::text(StatusCode::CONFLICT, &**text),
             (None, Endpoint::KillTask) => reply::empty(StatusCode::ACCEPTED),
             (None, _) if first.response.is_empty() => reply::empty(StatusCode::OK),

@@ -27,7 +27,7 @@ pub fn allows(headers: &HeaderMap, media_type: &str) -> bool {
     allowed || !present
 }
 
-fn range_allows(range: &str, media_type: &str) -> bool {
+pub(crate) fn range_allows(range: &str, media_type: &str) -> bool {
     let mut parts = range.split(';');
     let name = parts.next().unwrap_or_default().trim();
     let family = media_type.split('/').next().unwrap_or_default();

@@ -19,7 +19,7 @@ const MAX_AGE_SECONDS: &str = "600";
 const METHODS: &str = "GET, HEAD, POST, PUT, DELETE";
 /// The response headers that scripts may read in addition to the safelisted ones.
 const EXPOSED: &str = "Mesos-Stream-Id, Message-Content-Type, Location, Allow, Retry-After, \
-                       Content-Disposition, WWW-Authenticate, \
+                       Content-Disposition, WWW-Authenticate, ETag, \
                        Caprock-Applied-Index, Caprock-Age-Ms";
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";

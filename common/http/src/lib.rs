@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Reading order: [`server`] with [`limits`], [`tally`] and [`cors`]; [`path`], [`query`],
-//! [`accept`], [`body`], [`call`], [`reply`]; [`stream`]; [`outbox`] with [`backlog`] and
-//! [`account`] (clients that do not read). [`prometheus`] and [`logging_level`] implement
+//! [`accept`], [`body`], [`call`], [`reply`], [`problem`]; [`stream`]; [`outbox`] with [`backlog`]
+//! and [`account`] (clients that do not read). [`prometheus`] and [`logging_level`] implement
 //! endpoints that masters and agents share.
 
 pub mod accept;
@@ -24,6 +24,7 @@ pub mod limits;
 pub mod logging_level;
 pub mod outbox;
 pub mod path;
+pub mod problem;
 pub mod prometheus;
 pub mod query;
 pub mod reply;

@@ -6,11 +6,15 @@ use percent_encoding::percent_decode_str;
 
 /// Returns the decoded parameters by name. If a name is repeated, the last value is used.
 pub fn parse(query: &str) -> BTreeMap<String, String> {
+    pairs(query).collect()
+}
+
+/// Returns the decoded names and values in their order, including repeated names.
+pub fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     query
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(parse_pair)
-        .collect()
 }
 
 fn parse_pair(pair: &str) -> (String, String) {

@@ -33,11 +33,11 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::accept;
 use crate::account::Account;
 use crate::cors::Cors;
 use crate::limits::Limits;
 use crate::tally::{Place, Tally};
+use crate::{accept, problem};
 use header_guard::{HeaderGuard, Requests};
 pub use metered::Uncharged;
 use metered::{MayStall, Metered};
@@ -346,7 +346,16 @@ impl<S: Service> Connections<S> {
         }
     }
 
-    async fn answer(
+    async fn answer(&self, request: Request<Incoming>, probation: &Probation) -> Response<AnyBody> {
+        let wants_problems = problem::is_wanted(request.headers());
+        let mut answer = self.admit_and_answer(request, probation).await;
+        if wants_problems {
+            answer = Box::pin(problem::convert(answer)).await;
+        }
+        answer
+    }
+
+    async fn admit_and_answer(
         &self,
         mut request: Request<Incoming>,
         probation: &Probation,

@@ -1,5 +1,6 @@
 //! Finds the team in which a request acts.
 
+use caprock_http::problem::ErrorCode;
 use caprock_http::{Reply, query, reply};
 use caprock_model::team::{self, Teams};
 use http::StatusCode;
@@ -65,10 +66,10 @@ impl Acls {
 /// Responds with 404 unless the team exists.
 pub fn check_exists(teams: &Teams, team: Option<&str>) -> Result<(), Box<Reply>> {
     match team.filter(|_| teams.get(team).is_none()) {
-        Some(name) => Err(Box::new(reply::text(
-            StatusCode::NOT_FOUND,
-            Teams::unknown(name).0,
-        ))),
+        Some(name) => {
+            let unknown = reply::text(StatusCode::NOT_FOUND, Teams::unknown(name).0);
+            Err(Box::new(ErrorCode::TeamNotFound.mark(unknown)))
+        }
         None => Ok(()),
     }
 }

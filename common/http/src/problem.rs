@@ -1,0 +1,155 @@
+//! Errors as JSON (RFC 9457), for clients that name `application/problem+json` in `Accept`.
+//!
+//! Handlers build plain text errors, as Mesos does, and the server converts them on their way out.
+//! `application/json` is not enough, because released clients send it and print the body as text.
+
+use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::server::{AnyBody, any_body};
+use crate::{Reply, accept, reply};
+
+/// The media type of a [`Problem`].
+pub const MEDIA_TYPE: &str = "application/problem+json";
+/// An error may quote its request, or come from another process.
+const DETAIL_BYTES_MAX: usize = 1 << 20;
+const DETAIL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// An error response.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Problem {
+    /// The name of the HTTP status.
+    pub title: String,
+    /// The HTTP status.
+    pub status: u16,
+    pub code: ErrorCode,
+    /// What failed, and what to do. The text may change between releases.
+    pub detail: String,
+}
+
+/// The stable name of an error. Later releases may add codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ErrorCode {
+    InvalidRequest,
+    InvalidJob,
+    Unauthenticated,
+    Forbidden,
+    NotFound,
+    JobNotFound,
+    TeamNotFound,
+    MethodNotAllowed,
+    Conflict,
+    QueueFull,
+    IdempotencyKeyReused,
+    PreconditionFailed,
+    TooLarge,
+    TooManyRequests,
+    Internal,
+    AgentUnreachable,
+    Unavailable,
+}
+
+impl ErrorCode {
+    /// Gives an error a more specific code than its status has.
+    pub fn mark(self, mut reply: Reply) -> Reply {
+        reply.extensions_mut().insert(self);
+        reply
+    }
+
+    fn of_status(status: StatusCode) -> Self {
+        match status.as_u16() {
+            401 => Self::Unauthenticated,
+            403 => Self::Forbidden,
+            404 | 410 => Self::NotFound,
+            405 => Self::MethodNotAllowed,
+            409 => Self::Conflict,
+            412 => Self::PreconditionFailed,
+            413 => Self::TooLarge,
+            429 => Self::TooManyRequests,
+            502 | 504 => Self::AgentUnreachable,
+            503 => Self::Unavailable,
+            500.. => Self::Internal,
+            _ => Self::InvalidRequest,
+        }
+    }
+}
+
+/// Returns whether a request asks for errors as JSON. A wildcard does not.
+pub(crate) fn is_wanted(request: &HeaderMap) -> bool {
+    let values = request.get_all(ACCEPT).iter();
+    let values = values.filter_map(|value| value.to_str().ok());
+    let mut ranges = values.flat_map(|value| value.split(','));
+    ranges.any(|range| !range.contains("/*") && accept::range_allows(range, MEDIA_TYPE))
+}
+
+/// Converts an error that is plain text or empty. Other responses are unchanged, including the
+/// errors that the leader has converted before a gateway receives them.
+pub(crate) async fn convert(response: Response<AnyBody>) -> Response<AnyBody> {
+    let (status, headers) = (response.status(), response.headers());
+    let is_text = accept::content_type(headers).is_none_or(|it| it.starts_with("text/plain"));
+    if status.as_u16() < 400 || !is_text || headers.contains_key(CONTENT_ENCODING) {
+        return response;
+    }
+    let (mut parts, body) = response.into_parts();
+    let body = Limited::new(body, DETAIL_BYTES_MAX).collect();
+    let title = status.canonical_reason().unwrap_or("Error").to_owned();
+    let detail = match tokio::time::timeout(DETAIL_TIMEOUT, body).await {
+        Ok(Ok(body)) => String::from_utf8_lossy(&body.to_bytes()).trim().to_owned(),
+        Ok(Err(error)) => format!("Cannot read the text of this error: {error}"),
+        Err(error) => format!("Cannot read the text of this error: {error}"),
+    };
+    let code = parts.extensions.get().copied();
+    let problem = Problem {
+        status: status.as_u16(),
+        code: code.unwrap_or_else(|| ErrorCode::of_status(status)),
+        detail: if detail.is_empty() {
+            title.clone()
+        } else {
+            detail
+        },
+        title,
+    };
+    let json = serde_json::to_vec(&problem).expect("a problem is plain data");
+    parts.headers.remove(CONTENT_LENGTH);
+    parts
+        .headers
+        .insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    Response::from_parts(parts, any_body(reply::full(json)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_media_type_asks_for_problems() {
+        for (accept, expected) in [
+            ("application/problem+json", true),
+            ("application/json, Application/Problem+JSON;q=0.5", true),
+            ("application/problem+json;q=0", false),
+            ("application/json", false),
+            ("application/*, */*", false),
+        ] {
+            let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
+            assert_eq!(is_wanted(&headers), expected, "{accept}");
+        }
+        assert!(!is_wanted(&HeaderMap::new()));
+    }
+
+    #[tokio::test]
+    async fn error_is_converted_once_and_keeps_its_headers() {
+        let marked = ErrorCode::QueueFull.mark(reply::too_many("wait\n"));
+        let twice = convert(convert(marked.map(any_body)).await).await;
+        assert_eq!(twice.headers()["retry-after"], "1");
+        assert_eq!(
+            twice.into_body().collect().await.unwrap().to_bytes(),
+            r#"{"title":"Too Many Requests","status":429,"code":"queue_full","detail":"wait"}"#
+        );
+        let success = convert(reply::text(StatusCode::OK, "fine").map(any_body)).await;
+        assert_eq!(success.headers()[CONTENT_TYPE], reply::TEXT);
+    }
+}
