@@ -16,7 +16,7 @@
 //! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`, and `framework` with `task`.
 //! They report to `watch` and `ledger`, which with `steps` feed [`report`] and [`plot`]. [`scale`]
 //! repeats the run for several cluster sizes, [`jobs`] replaces the frameworks with jobs, and
-//! [`elections`] replaces the faults with stress.
+//! [`elections`] replaces the faults with stress. `load/` is the binary `caprock-load`.
 
 mod agent;
 mod cluster;

@@ -24,6 +24,9 @@ pub struct Options {
     pub frameworks: usize,
     /// Gateway processes that the frameworks share.
     pub gateways: usize,
+    /// Whether the frameworks connect to the first master, which is then kept a follower.
+    #[serde(skip)]
+    pub behind_follower: bool,
     /// The number of faults to inject.
     pub kills: usize,
     /// The kinds of fault, used in rotation.
@@ -77,6 +80,7 @@ impl Options {
             tasks: 500,
             frameworks: 4,
             gateways: 2,
+            behind_follower: false,
             kills: 10,
             faults: vec![Fault::Kill, Fault::Pause, Fault::Isolate],
             launches_per_second: 20.0,

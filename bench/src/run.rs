@@ -252,7 +252,10 @@ impl Bench {
     async fn start_frameworks(&mut self) -> Result<()> {
         let count = self.options.frameworks;
         for number in 0..count {
-            let gateways = &self.cluster.gateway_addresses;
+            let gateways = match self.options.behind_follower {
+                true => &self.cluster.addresses[..1],
+                false => &self.cluster.gateway_addresses[..],
+            };
             let gateway = gateways[number % gateways.len()].clone();
             let share = self.options.tasks / count;
             let plan = Plan {
@@ -311,6 +314,9 @@ impl Bench {
     }
 
     async fn round(&mut self, number: usize, fault: Fault) -> Result<()> {
+        if self.options.behind_follower && self.cluster.leader().await? == 0 {
+            self.cluster.admin.transfer_leader(None).await?;
+        }
         self.wait_until_attached().await?;
         self.cluster.prepare_for(fault);
         tokio::time::sleep(self.options.settle).await;

@@ -1,6 +1,8 @@
-//! A framework under the control of a test.
+//! The scheduler that the end-to-end tests and the load generator share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
@@ -12,13 +14,27 @@ use caprock_proto::mesos::v1::{
     value,
 };
 
-use crate::scheduler::{accept, launch, subscribe};
+use crate::scheduler::{accept, launch, subscribe, subscribe_once};
 use crate::wait::WAIT_TIMEOUT;
+
+/// How a framework treats failures and acknowledgements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// It resubscribes after a failover, as a real framework does.
+    Resilient,
+    /// It fails if its stream breaks or an acknowledgement is rejected.
+    Strict,
+    /// It resubscribes, but acknowledges in the background and keeps no statuses, so that it does
+    /// not limit a measurement.
+    Concurrent,
+}
 
 /// A scheduler whose events the test consumes one at a time. It acknowledges every update.
 #[derive(Debug)]
 pub struct Framework {
-    scheduler: Scheduler,
+    scheduler: Arc<Scheduler>,
+    mode: Mode,
+    failures: Arc<AtomicUsize>,
     stream: Option<EventStream<Event>>,
     /// Offers that have been neither used nor rescinded.
     pub offers: Vec<Offer>,
@@ -41,8 +57,15 @@ impl Framework {
 
     /// Subscribes with a scheduler that the test has configured, for example with a password.
     pub async fn subscribe_with(scheduler: Scheduler) -> Result<Self> {
+        Self::subscribe_in(Mode::Resilient, scheduler).await
+    }
+
+    /// Subscribes in the given mode.
+    pub async fn subscribe_in(mode: Mode, scheduler: Scheduler) -> Result<Self> {
         let mut framework = Framework {
-            scheduler,
+            scheduler: Arc::new(scheduler),
+            mode,
+            failures: Arc::default(),
             stream: None,
             offers: Vec::new(),
             statuses: BTreeMap::new(),
@@ -67,7 +90,11 @@ impl Framework {
 
     /// Opens the stream (again) and waits for SUBSCRIBED.
     pub async fn connect(&mut self) -> Result<()> {
-        self.stream = Some(subscribe(&mut self.scheduler).await?);
+        let scheduler = Arc::make_mut(&mut self.scheduler);
+        self.stream = Some(match self.mode {
+            Mode::Strict => subscribe_once(scheduler).await?,
+            Mode::Resilient | Mode::Concurrent => subscribe(scheduler).await?,
+        });
         self.offers.clear();
         Ok(())
     }
@@ -77,7 +104,7 @@ impl Framework {
         self.stream = None;
     }
 
-    /// Returns the next event, and resubscribes if the stream has broken.
+    /// Returns the next event, and resubscribes if the stream has broken and the mode allows it.
     pub async fn next(&mut self) -> Result<Event> {
         let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
@@ -91,7 +118,11 @@ impl Framework {
                     self.take(&event).await?;
                     return Ok(event);
                 }
-                Ok(None) | Err(ClientError::Broken { .. }) => self.stream = None,
+                Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
+                    self.failures.fetch_add(1, Ordering::Relaxed);
+                    self.stream = None;
+                }
+                Ok(None) => bail!("the stream ended"),
                 Err(e) => return Err(e.into()),
             }
         }
@@ -108,24 +139,31 @@ impl Framework {
                 self.offers.retain(|o| Some(&o.id) != id);
             }
             event::Type::Update => {
-                let status = event
-                    .update
-                    .clone()
-                    .context("UPDATE without update")?
-                    .status;
-                let id = status.task_id.value.clone();
-                match self.scheduler.acknowledge(&status).await {
-                    // The agent sends the update again.
-                    Err(e) if !is_lost(&e) => bail!(e),
-                    _ => {}
-                }
-                let is_there = status.message().starts_with("Task has duplicate ID");
-                if !(is_there && self.sent_again.contains(&id)) {
-                    self.statuses.entry(id).or_default().push(status);
-                }
+                let update = event.update.clone().context("UPDATE without update")?;
+                self.acknowledge(update.status).await?;
             }
+            event::Type::Subscribed if self.mode == Mode::Strict => bail!("a second SUBSCRIBED"),
             event::Type::Error => bail!("ERROR: {:?}", event.error),
             _ => {}
+        }
+        Ok(())
+    }
+
+    async fn acknowledge(&mut self, status: TaskStatus) -> Result<()> {
+        if self.mode == Mode::Concurrent {
+            let scheduler = Arc::clone(&self.scheduler);
+            self.in_background(async move { scheduler.acknowledge(&status).await });
+            return Ok(());
+        }
+        match self.scheduler.acknowledge(&status).await {
+            // The agent sends the update again.
+            Err(e) if is_lost(&e) && self.mode == Mode::Resilient => {}
+            result => result.context("ACKNOWLEDGE")?,
+        }
+        let id = status.task_id.value.clone();
+        let is_there = status.message().starts_with("Task has duplicate ID");
+        if !(is_there && self.sent_again.contains(&id)) {
+            self.statuses.entry(id).or_default().push(status);
         }
         Ok(())
     }
@@ -205,6 +243,27 @@ impl Framework {
                 result => return Ok(result?),
             }
         }
+    }
+
+    /// Sends a call without waiting for the response. A failure is printed and counted.
+    pub fn send(&self, call: Call) {
+        let scheduler = Arc::clone(&self.scheduler);
+        self.in_background(async move { scheduler.call(call).await });
+    }
+
+    fn in_background(&self, call: impl Future<Output = Result<(), ClientError>> + Send + 'static) {
+        let failures = Arc::clone(&self.failures);
+        tokio::spawn(async move {
+            if let Err(error) = call.await {
+                failures.fetch_add(1, Ordering::Relaxed);
+                eprintln!("a call failed: {error}");
+            }
+        });
+    }
+
+    /// Returns how many streams broke and how many background calls failed, in total.
+    pub fn failures(&self) -> usize {
+        self.failures.load(Ordering::Relaxed)
     }
 
     /// Sends an ACCEPT with one LAUNCH.

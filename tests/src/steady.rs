@@ -4,18 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use caprock_client::{EventStream, Masters, Scheduler};
+use anyhow::{Context, Result, ensure};
+use caprock_client::Scheduler;
 use caprock_model::task::is_terminal;
-use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState, TaskStatus};
 use tokio::task::JoinHandle;
 
-use crate::framework::{command_task, info};
-use crate::scheduler::{accept, launch, subscribe_once};
-use crate::wait::{WAIT_TIMEOUT, eventually};
+use crate::framework::{Framework, Mode, command_task, info};
+use crate::scheduler::{accept, launch};
+use crate::wait::eventually;
 
 /// Tasks that run at the same time.
 const AT_ONCE: usize = 4;
@@ -24,7 +22,6 @@ const AT_ONCE: usize = 4;
 #[derive(Debug, Default)]
 struct Progress {
     finished: AtomicUsize,
-    rescinded: AtomicUsize,
     stop: AtomicBool,
     /// The error that stopped it.
     failure: OnceLock<String>,
@@ -46,13 +43,11 @@ impl Steady {
 
     /// Starts like `start`, but with a custom `FrameworkInfo`.
     pub async fn start_as(address: &str, info: FrameworkInfo, file: PathBuf) -> Result<Self> {
-        let masters: Masters = address.parse()?;
-        let mut scheduler = Scheduler::new(masters, info);
-        let stream = subscribe_once(&mut scheduler).await?;
+        let scheduler = Scheduler::new(address.parse()?, info);
+        let framework = Framework::subscribe_in(Mode::Strict, scheduler).await?;
         let progress = Arc::new(Progress::default());
         let launcher = Launcher {
-            scheduler,
-            stream,
+            framework,
             file,
             progress: Arc::clone(&progress),
             states: BTreeMap::new(),
@@ -70,11 +65,6 @@ impl Steady {
     /// Returns the number of tasks that have finished so far.
     pub fn finished(&self) -> usize {
         self.progress.finished.load(Ordering::Relaxed)
-    }
-
-    /// Returns the number of offers that were rescinded so far.
-    pub fn rescinded(&self) -> usize {
-        self.progress.rescinded.load(Ordering::Relaxed)
     }
 
     /// Waits until this many more tasks have finished.
@@ -105,8 +95,7 @@ impl Steady {
 }
 
 struct Launcher {
-    scheduler: Scheduler,
-    stream: EventStream<Event>,
+    framework: Framework,
     file: PathBuf,
     progress: Arc<Progress>,
     states: BTreeMap<String, TaskState>,
@@ -116,10 +105,14 @@ struct Launcher {
 impl Launcher {
     async fn run(mut self) -> Result<usize> {
         while !(self.progress.stop.load(Ordering::Relaxed) && self.open_tasks() == 0) {
-            let event = next(&mut self.stream).await?;
-            self.take(event).await?;
+            if let Some(update) = self.framework.next().await?.update {
+                self.update(&update.status)?;
+            }
+            for offer in std::mem::take(&mut self.framework.offers) {
+                self.answer(&offer).await?;
+            }
         }
-        self.scheduler.teardown().await?;
+        self.framework.scheduler().teardown().await?;
         self.check_runs()?;
         Ok(self.states.len())
     }
@@ -129,30 +122,9 @@ impl Launcher {
         states.filter(|state| !is_terminal(**state)).count()
     }
 
-    async fn take(&mut self, event: Event) -> Result<()> {
-        match event.r#type() {
-            event::Type::Subscribed => bail!("a second SUBSCRIBED"),
-            event::Type::Error => bail!("ERROR: {:?}", event.error),
-            event::Type::Offers => {
-                for offer in event.offers.unwrap_or_default().offers {
-                    let is_new = self.offers.insert(offer.id.value.clone());
-                    ensure!(is_new, "{} was offered twice", offer.id.value);
-                    self.answer(&offer).await?;
-                }
-            }
-            event::Type::Rescind => {
-                self.progress.rescinded.fetch_add(1, Ordering::Relaxed);
-            }
-            event::Type::Update => {
-                let update = event.update.context("UPDATE without update")?;
-                self.update(&update.status).await?;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
     async fn answer(&mut self, offer: &Offer) -> Result<()> {
+        let is_new = self.offers.insert(offer.id.value.clone());
+        ensure!(is_new, "{} was offered twice", offer.id.value);
         let stopping = self.progress.stop.load(Ordering::Relaxed);
         let mut tasks = Vec::new();
         if !stopping && self.open_tasks() < AT_ONCE {
@@ -162,10 +134,11 @@ impl Launcher {
             tasks.push(command_task(&id, &command, offer));
         }
         let accept = accept(offer, vec![launch(tasks)]);
-        self.scheduler.call(accept).await.context("ACCEPT")
+        let scheduler = self.framework.scheduler();
+        scheduler.call(accept).await.context("ACCEPT")
     }
 
-    async fn update(&mut self, status: &TaskStatus) -> Result<()> {
+    fn update(&mut self, status: &TaskStatus) -> Result<()> {
         let (id, state) = (&status.task_id.value, status.state());
         let expected = !is_terminal(state) || state == TaskState::TaskFinished;
         let message = status.message();
@@ -182,10 +155,7 @@ impl Launcher {
         } else if is_terminal(state) {
             self.progress.finished.fetch_add(1, Ordering::Relaxed);
         }
-        self.scheduler
-            .acknowledge(status)
-            .await
-            .context("ACKNOWLEDGE")
+        Ok(())
     }
 
     /// Checks that each task ran exactly once.
@@ -201,10 +171,4 @@ impl Launcher {
         }
         Ok(())
     }
-}
-
-async fn next(stream: &mut EventStream<Event>) -> Result<Event> {
-    let event = tokio::time::timeout(WAIT_TIMEOUT + Duration::from_secs(1), stream.next());
-    let event = event.await.context("no event in time")??;
-    event.context("the stream ended")
 }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
-use caprock_proto::mesos::v1::scheduler::event;
 use caprock_tls::Mode;
 
 use crate::bench::{Bench, Kind};
@@ -33,27 +32,41 @@ pub async fn measure(
     Ok(figures)
 }
 
-/// The greedy scheduler.
+/// The load generator, which launches on every offer while it may.
 pub struct Load {
     pub bench: Bench,
     in_flight_max: usize,
     in_flight: usize,
     finished: usize,
+    /// The number of tasks that may still be launched.
+    left: usize,
 }
 
 impl Load {
-    /// Starts launching, and returns when the cluster is warm.
-    pub async fn start(bench: Bench, in_flight_max: usize) -> Result<Self> {
-        let mut load = Self {
+    /// Creates a generator that launches at most `tasks` tasks.
+    pub fn new(bench: Bench, in_flight_max: usize, tasks: usize) -> Self {
+        Self {
             bench,
             in_flight_max,
             in_flight: 0,
             finished: 0,
-        };
-        while load.finished < WARM_UP_TASKS {
-            load.step().await?;
+            left: tasks,
         }
+    }
+
+    /// Starts launching without a limit, and returns when the cluster is warm.
+    pub async fn start(bench: Bench, in_flight_max: usize) -> Result<Self> {
+        let mut load = Self::new(bench, in_flight_max, usize::MAX);
+        load.run_until(WARM_UP_TASKS).await?;
         Ok(load)
+    }
+
+    /// Launches until this many tasks have finished.
+    pub async fn run_until(&mut self, finished: usize) -> Result<()> {
+        while self.finished < finished {
+            self.step().await?;
+        }
+        Ok(())
     }
 
     /// Launches for at least this long. Returns how many tasks finished, and in what time.
@@ -66,31 +79,24 @@ impl Load {
     }
 
     async fn step(&mut self) -> Result<()> {
-        let bench = &mut self.bench;
-        let event = bench.next().await?;
-        if event.r#type() == event::Type::Offers {
-            for offer in event.offers.unwrap_or_default().offers {
-                let count = bench.room(&offer).min(self.in_flight_max - self.in_flight);
-                if count == 0 {
-                    bench.decline(&offer);
-                    continue;
-                }
-                self.in_flight += count;
-                let tasks = bench.tasks(&offer, count);
-                bench.launch_soon(&offer, tasks);
-            }
-        } else if let Some(update) = event.update {
-            let state = update.status.state();
-            bench.acknowledge(update.status);
-            if is_terminal(state) {
-                anyhow::ensure!(
-                    state == TaskState::TaskFinished,
-                    "a task ended as {state:?}"
-                );
-                self.finished += 1;
-                self.in_flight -= 1;
-            }
+        let state = self.bench.next().await?.map(|status| status.state());
+        if let Some(state) = state.filter(|state| is_terminal(*state)) {
+            anyhow::ensure!(
+                state == TaskState::TaskFinished,
+                "a task ended as {state:?}"
+            );
+            self.finished += 1;
+            self.in_flight -= 1;
         }
+        while let wanted @ 1.. = self.left.min(self.in_flight_max - self.in_flight)
+            && let Some(offer) = self.bench.usable_offer()
+        {
+            let count = self.bench.room(&offer).min(wanted);
+            self.in_flight += count;
+            self.left -= count;
+            self.bench.launch(&offer, count);
+        }
+        self.bench.decline_all();
         Ok(())
     }
 }

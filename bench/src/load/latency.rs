@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use caprock_proto::mesos::v1::scheduler::event;
-use caprock_proto::mesos::v1::{Offer, TaskState};
+use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::wait::WAIT_TIMEOUT;
 
 use crate::bench::{Bench, Kind};
@@ -44,13 +43,12 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
         finished: Times::default(),
         per_second: 0.0,
     };
-    let mut offers: Vec<Offer> = Vec::new();
     let mut started = Instant::now();
     for number in 0..tasks + WARM_UP_TASKS {
         if number == WARM_UP_TASKS {
             started = Instant::now();
         }
-        let (running, finished) = one_task(&mut bench, &mut offers).await?;
+        let (running, finished) = one_task(&mut bench).await?;
         if number >= WARM_UP_TASKS {
             run.running.record(running);
             run.finished.record(finished);
@@ -60,42 +58,33 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
     Ok(run)
 }
 
-/// Runs one task, and returns the times from ACCEPT to RUNNING and to FINISHED. `offers` holds the
-/// offers that have not been used yet.
-pub async fn one_task(bench: &mut Bench, offers: &mut Vec<Offer>) -> Result<(Duration, Duration)> {
+/// Runs one task, and returns the times from ACCEPT to RUNNING and to FINISHED.
+pub async fn one_task(bench: &mut Bench) -> Result<(Duration, Duration)> {
     // Other frameworks may have left too little of an agent.
     let offer = loop {
-        match offers.iter().position(|offer| bench.room(offer) > 0) {
-            Some(at) => break offers.remove(at),
-            None => offers.drain(..).for_each(|offer| bench.decline(&offer)),
+        if let Some(offer) = bench.usable_offer() {
+            break offer;
         }
-        *offers = bench.offers().await?;
+        bench.decline_all();
+        bench.wait_for_offer().await?;
     };
-    let infos = bench.tasks(&offer, 1);
-    let (task_id, sent) = (infos[0].task_id.clone(), Instant::now());
-    bench.launch_soon(&offer, infos);
+    let sent = Instant::now();
+    let task_id = bench.launch(&offer, 1);
     let mut running = None;
     loop {
-        let event = bench.next().await?;
+        let status = bench.next().await?;
         anyhow::ensure!(sent.elapsed() < WAIT_TIMEOUT, "a task did not finish");
-        if event.r#type() == event::Type::Offers {
-            offers.extend(event.offers.unwrap_or_default().offers);
-            continue;
-        }
-        let Some(update) = event.update else { continue };
-        let (state, is_own) = (update.status.state(), update.status.task_id == task_id);
-        let message = update.status.message().to_owned();
-        bench.acknowledge(update.status);
-        match state {
+        let Some(status) = status else { continue };
+        match status.state() {
             // An update of an earlier task is sent again if its acknowledgement was slow.
-            _ if !is_own => {}
+            _ if status.task_id != task_id => {}
             TaskState::TaskStarting => {}
             TaskState::TaskRunning => running = running.or(Some(sent.elapsed())),
             TaskState::TaskFinished => {
                 let running = running.context("a task finished without TASK_RUNNING")?;
                 return Ok((running, sent.elapsed()));
             }
-            other => anyhow::bail!("a task ended as {other:?}: {message}"),
+            other => anyhow::bail!("a task ended as {other:?}: {}", status.message()),
         }
     }
 }

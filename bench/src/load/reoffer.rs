@@ -3,8 +3,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
-use caprock_proto::mesos::v1::scheduler::event;
-use caprock_proto::mesos::v1::{Offer, TaskState};
+use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
 use caprock_tests::framework::scalar;
 
 use crate::bench::{Bench, Kind};
@@ -17,39 +16,24 @@ const WARM_UP_TASKS: usize = 10;
 pub async fn measure(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
     let mut bench = Bench::start(masters, agents, Kind::Custom).await?;
     let mut times = Times::default();
-    let mut offers: Vec<Offer> = bench.offers().await?;
+    bench.wait_for_offer().await?;
     for number in 0..tasks + WARM_UP_TASKS {
         // The first launch also starts the executor, which keeps its resources.
         let slack = if number == 0 { 0.015 } else { 0.000_5 };
-        let wanted = total_cpus(&offers) - slack;
-        let place = largest(&offers);
+        let offers = &mut bench.framework.offers;
+        let wanted = total_cpus(offers) - slack;
+        let place = largest(offers);
         let offer = offers.swap_remove(place);
-        let infos = bench.tasks(&offer, 1);
-        bench.launch_soon(&offer, infos);
-        let mut finished: Option<Instant> = None;
-        loop {
-            if let Some(at) = finished
-                && total_cpus(&offers) >= wanted
-            {
-                if number >= WARM_UP_TASKS {
-                    times.record(at.elapsed());
-                }
-                break;
-            }
-            let event = bench.next().await?;
-            match event.r#type() {
-                event::Type::Offers => {
-                    offers.extend(event.offers.unwrap_or_default().offers);
-                }
-                event::Type::Update => {
-                    let Some(update) = event.update else { continue };
-                    if update.status.state() == TaskState::TaskFinished {
-                        finished = Some(Instant::now());
-                    }
-                    bench.acknowledge(update.status);
-                }
-                _ => {}
-            }
+        let task_id = bench.launch(&offer, 1);
+        let is_end =
+            |it: TaskStatus| it.task_id == task_id && it.state() == TaskState::TaskFinished;
+        while !bench.next().await?.is_some_and(is_end) {}
+        let finished = Instant::now();
+        while total_cpus(&bench.framework.offers) < wanted {
+            bench.next().await?;
+        }
+        if number >= WARM_UP_TASKS {
+            times.record(finished.elapsed());
         }
     }
     let mut figures = Figures::default();

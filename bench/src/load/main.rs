@@ -1,19 +1,21 @@
-//! `caprock-load`: measures a cluster of real processes on this machine.
+//! `caprock-load`: the measurements that only developers need, on a cluster of real processes. They
+//! use the harness of the end-to-end tests, so they are not part of the `caprock` binary.
 //!
 //! ```text
-//!   main ── a file per measurement ──► Bench (cluster + scheduler) ──► Figures (a row each)
+//!   main ── a file per measurement ──► Bench (cluster + framework) ──► Figures
 //!   executor: what runs on the agents; started by them, answers RUNNING and FINISHED at once
 //! ```
 //!
 //! Every measurement starts its own cluster, with fsync on. Reading order: [`mod@bench`],
 //! [`throughput`], [`latency`], [`reoffer`], [`elections`],
 //! [`memory`], [`observers`], [`overload`], [`queue`], [`containers`], [`figures`].
-//! Failovers are measured by `caprock bench failover`.
+//! [`failover`] has two aliases of `caprock bench failover`.
 
 mod bench;
 mod containers;
 mod elections;
 mod executor;
+mod failover;
 mod figures;
 mod latency;
 mod memory;
@@ -27,6 +29,7 @@ mod tls;
 use std::time::Duration;
 
 use anyhow::Result;
+use caprock_tests::process::binary;
 use clap::{Args, Parser, Subcommand};
 
 use crate::figures::Figures;
@@ -101,6 +104,10 @@ enum Command {
         #[arg(long, default_value_t = 200)]
         tasks: usize,
     },
+    /// Measure the recovery from kill -9 of the leader, as `caprock bench failover --faults kill`
+    Failover(failover::Kills),
+    /// Measure the effect of SIGTERM to the leader, as `caprock bench failover --faults stop`
+    Transfer(failover::Transfers),
     /// Count the elections that busy processes or a slow network cause
     Elections(elections::Flags),
     /// Measure the resident memory of a master and an agent, when idle and after running tasks
@@ -127,7 +134,7 @@ enum Command {
     /// Measure launch latency while other clients misbehave, with each master in a memory cgroup;
     /// needs root
     Overload(overload::Flags),
-    /// Run all measurements except containers, elections and overload, one after another
+    /// Run throughput, latency, commands, reoffer, memory and queue, one after another
     All,
     /// Run the benchmark executor (internal)
     #[command(hide = true)]
@@ -174,6 +181,8 @@ async fn measure(command: Command) -> Result<Figures> {
         Command::Reoffer { size, tasks } => {
             reoffer::measure(size.masters, size.agents, tasks).await
         }
+        Command::Failover(flags) => failover::measure(flags.options(binary())).await,
+        Command::Transfer(flags) => failover::measure(flags.options(binary())).await,
         Command::Elections(flags) => elections::measure(flags).await,
         Command::Memory { size, tasks } => memory::measure(size.masters, size.agents, tasks).await,
         Command::Queue { jobs, tasks } => queue::measure(jobs.into(), tasks).await,

@@ -158,15 +158,13 @@ async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
             let body = serde_json::to_string(&specs(count, 1000.0))?;
             bench.cluster.operator().post_path("/jobs", body).await?;
         }
-        benches.push((bench, Vec::new(), [Times::default(), Times::default()]));
+        benches.push((bench, [Times::default(), Times::default()]));
     }
     for number in 0..tasks + latency::WARM_UP_TASKS {
-        for (bench, offers, [running, cycle]) in &mut benches {
+        for (bench, [running, cycle]) in &mut benches {
             let started = Instant::now();
-            let (until_running, _) = latency::one_task(bench, offers).await?;
-            while offers.is_empty() {
-                *offers = bench.offers().await?;
-            }
+            let (until_running, _) = latency::one_task(bench).await?;
+            bench.wait_for_offer().await?;
             if number >= latency::WARM_UP_TASKS {
                 running.record(until_running);
                 cycle.record(started.elapsed());
@@ -178,7 +176,7 @@ async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
         .into_iter()
         .enumerate()
     {
-        let [empty, full] = [0, 1].map(|bench| benches[bench].2[at].at(0.5));
+        let [empty, full] = [0, 1].map(|bench| benches[bench].1[at].at(0.5));
         figures.push(format!("{what}, {jobs} jobs queued, p50"), full, "ms");
         figures.push("  against an empty queue", full / empty, "x");
     }

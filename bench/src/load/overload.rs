@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use caprock_proto::mesos::v1::Offer;
 use caprock_tests::misbehave::Misbehaviour;
 use caprock_tests::{Cluster, wire};
 use clap::Args;
@@ -56,9 +55,8 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
     }
     let mut bench = Bench::on(cluster, Kind::Custom).await?;
     let leader = bench.cluster.masters[bench.cluster.leader().await].address();
-    let mut offers = Vec::new();
-    launch(&mut bench, &mut offers, |done| done < WARM_UP_TASKS).await?;
-    let quiet = launch(&mut bench, &mut offers, |done| done < QUIET_TASKS).await?;
+    launch(&mut bench, |done| done < WARM_UP_TASKS).await?;
+    let quiet = launch(&mut bench, |done| done < QUIET_TASKS).await?;
     let term = term_at(&leader).await?;
 
     // The clients have their own threads, so that they do not delay the measuring framework.
@@ -68,7 +66,7 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
         careless.spawn(misbehaviour.run(leader.clone()));
     }
     let end = Instant::now() + Duration::from_secs(flags.seconds);
-    let loaded = launch(&mut bench, &mut offers, |_| Instant::now() < end).await;
+    let loaded = launch(&mut bench, |_| Instant::now() < end).await;
     careless.shutdown_background();
 
     let mut figures = Figures::default();
@@ -92,7 +90,7 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
         let elections = term_at(&leader).await? - term;
         ensure!(elections == 0.0, "there were {elections} elections");
         loaded?;
-        let lost = bench.failed_calls() + bench.streams_ended;
+        let lost = bench.framework.failures();
         ensure!(lost == 0, "the framework lost {lost} calls or streams");
         anyhow::Ok(())
     };
@@ -103,16 +101,12 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
 }
 
 /// Runs one task after another while `continues` accepts the number of finished ones.
-async fn launch(
-    bench: &mut Bench,
-    offers: &mut Vec<Offer>,
-    continues: impl Fn(usize) -> bool,
-) -> Result<Times> {
+async fn launch(bench: &mut Bench, continues: impl Fn(usize) -> bool) -> Result<Times> {
     let mut times = Times::default();
     for _ in (0..).take_while(|done| continues(*done)) {
-        times.record(one_task(bench, offers).await?.0);
+        times.record(one_task(bench).await?.0);
         // Leave the other agent to the misbehaving frameworks, which also need offers.
-        offers.drain(..).for_each(|offer| bench.decline(&offer));
+        bench.decline_all();
         tokio::time::sleep(PAUSE).await;
     }
     Ok(times)

@@ -1,0 +1,164 @@
+//! A cluster, a subscribed framework, and the tasks that the measurements launch.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use caprock_client::Scheduler;
+use caprock_proto::mesos::v1::{
+    CommandInfo, ExecutorInfo, FrameworkInfo, Offer, Resource, TaskId, TaskInfo, TaskStatus,
+    executor_info, value,
+};
+use caprock_tests::framework::Mode;
+use caprock_tests::scheduler::{accept, decline, launch};
+use caprock_tests::{Cluster, Framework};
+
+/// The resources of one task.
+const TASK_CPUS: f64 = 0.01;
+const TASK_MEM_MB: f64 = 1.0;
+
+/// The way in which a measurement's tasks are run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Tasks run in the benchmark's custom executor, one per agent.
+    Custom,
+    /// Tasks run the command `true`.
+    Command,
+}
+
+/// A cluster and a subscribed scheduler.
+pub struct Bench {
+    pub cluster: Cluster,
+    pub framework: Framework,
+    kind: Kind,
+    next_task: usize,
+}
+
+impl Bench {
+    /// Starts masters and agents, and subscribes.
+    pub async fn start(masters: usize, agents: usize, kind: Kind) -> Result<Self> {
+        Self::on(Cluster::start(masters, agents).await?, kind).await
+    }
+
+    /// Subscribes to a running cluster.
+    pub async fn on(cluster: Cluster, kind: Kind) -> Result<Self> {
+        let info = FrameworkInfo {
+            user: "root".to_owned(),
+            name: "load".to_owned(),
+            checkpoint: Some(true),
+            failover_timeout: Some(3600.0),
+            ..Default::default()
+        };
+        let scheduler = Scheduler::new(cluster.target(), info);
+        Ok(Bench {
+            framework: Framework::subscribe_in(Mode::Concurrent, scheduler).await?,
+            cluster,
+            kind,
+            next_task: 0,
+        })
+    }
+
+    /// Waits for the next event, and returns its status if it is an update.
+    pub async fn next(&mut self) -> Result<Option<TaskStatus>> {
+        Ok(self.framework.next().await?.update.map(|it| it.status))
+    }
+
+    /// Waits until the framework holds an offer.
+    pub async fn wait_for_offer(&mut self) -> Result<()> {
+        while self.framework.offers.is_empty() {
+            self.next().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many tasks fit in an offer.
+    pub fn room(&self, offer: &Offer) -> usize {
+        let amount = |name| caprock_tests::framework::scalar(&offer.resources, name);
+        let overhead = if self.kind == Kind::Custom {
+            TASK_CPUS
+        } else {
+            0.0
+        };
+        let by_cpus = (amount("cpus") - overhead) / TASK_CPUS;
+        let by_mem = (amount("mem") - TASK_MEM_MB) / TASK_MEM_MB;
+        // Rounding to the nearest task absorbs floating-point errors in the division.
+        by_cpus.min(by_mem).max(0.0).round() as usize
+    }
+
+    fn task(&mut self, offer: &Offer) -> TaskInfo {
+        self.next_task += 1;
+        let (executor, command) = match self.kind {
+            Kind::Custom => (Some(executor(&offer.agent_id.value)), None),
+            Kind::Command => {
+                let value = Some("true".to_owned());
+                (
+                    None,
+                    Some(CommandInfo {
+                        value,
+                        ..Default::default()
+                    }),
+                )
+            }
+        };
+        TaskInfo {
+            name: "load".to_owned(),
+            task_id: self.latest_task(),
+            agent_id: offer.agent_id.clone(),
+            resources: resources(),
+            executor,
+            command,
+            ..Default::default()
+        }
+    }
+
+    /// Launches `count` tasks in the background, and returns the ID of the last one.
+    pub fn launch(&mut self, offer: &Offer, count: usize) -> TaskId {
+        let tasks = (0..count).map(|_| self.task(offer)).collect();
+        self.framework.send(accept(offer, vec![launch(tasks)]));
+        self.latest_task()
+    }
+
+    fn latest_task(&self) -> TaskId {
+        format!("t{}", self.next_task).into()
+    }
+
+    /// Declines all held offers in the background, without a filter.
+    pub fn decline_all(&mut self) {
+        for offer in std::mem::take(&mut self.framework.offers) {
+            self.framework.send(decline(&[offer]));
+        }
+    }
+
+    /// Removes a held offer in which a task fits.
+    pub fn usable_offer(&mut self) -> Option<Offer> {
+        let mut offers = self.framework.offers.iter();
+        let at = offers.position(|offer| self.room(offer) > 0)?;
+        Some(self.framework.offers.remove(at))
+    }
+}
+
+fn executor(agent: &str) -> ExecutorInfo {
+    let this = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("caprock-load"));
+    let command = CommandInfo {
+        value: Some(this.display().to_string()),
+        shell: Some(false),
+        arguments: vec!["caprock-load".to_owned(), "executor".to_owned()],
+        ..Default::default()
+    };
+    ExecutorInfo {
+        r#type: Some(executor_info::Type::Custom as i32),
+        executor_id: format!("load-{agent}").as_str().into(),
+        command: Some(command),
+        resources: resources(),
+        ..Default::default()
+    }
+}
+
+fn resources() -> Vec<Resource> {
+    let scalar = |name: &str, value: f64| Resource {
+        name: name.to_owned(),
+        r#type: value::Type::Scalar as i32,
+        scalar: Some(value::Scalar { value }),
+        ..Default::default()
+    };
+    vec![scalar("cpus", TASK_CPUS), scalar("mem", TASK_MEM_MB)]
+}
