@@ -1,6 +1,7 @@
 """Adds the `caprock` binary to the wheel if CAPROCK_PROGRAM names it, as script/package does.
 
-Without it, the wheel contains only the library, which is platform-independent.
+CAPROCK_NOTICES then names the directory with the binary's licence notices.
+Without the binary, the wheel contains only the library, which is platform-independent.
 """
 
 from __future__ import annotations
@@ -21,3 +22,5 @@ class ProgramHook(BuildHookInterface):  # type: ignore[type-arg]
         build_data["tag"] = f"py3-none-{platform}"
         build_data["pure_python"] = False
         build_data["shared_scripts"] = {os.path.abspath(program): "caprock"}
+        licenses = f"caprock-{self.metadata.version}.dist-info/licenses"
+        build_data["force_include"][os.environ["CAPROCK_NOTICES"]] = licenses
