@@ -11,10 +11,17 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
+    # This is the system in which releases are built. The tests create namespaces and cgroups, need an
+    # init process that reaps orphans, and mount overlays in /tmp, which cannot be an overlay itself.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size=1g
+      volumes:
+        - /tmp
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
-      # The container and network tests need root, and git refuses a checkout of another user.
-      - run: git config --global --add safe.directory '*'
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - run: .ci/run

@@ -12,6 +12,14 @@ jobs:
   check:
     name: ${{ matrix.command }}
     runs-on: ubuntu-24.04
+    # ci.yml explains these settings.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size=1g
+      volumes:
+        - /tmp
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     timeout-minutes: 240
     strategy:
       fail-fast: false
@@ -22,6 +30,7 @@ jobs:
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade 86320e8c
+          - script/test-cgroup2
           - script/test-power-failure
           - script/test-spark
     steps:
@@ -30,25 +39,13 @@ jobs:
           # The rolling upgrades build earlier commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: git config --global --add safe.directory '*'
-      - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
-      - if: failure()
-        run: sudo chown --recursive "$USER" .
+      - run: ${{ matrix.command }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: failures-${{ strategy.job-index }}
           path: soak-*
           if-no-files-found: ignore
-
-  cgroup-v2:
-    runs-on: ubuntu-24.04
-    # The test boots Debian's kernel.
-    container: rust:1.95-bookworm
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v4
-      - run: script/test-cgroup2
 
   advisories:
     runs-on: ubuntu-24.04

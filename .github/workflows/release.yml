@@ -19,9 +19,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     container:
       image: rust:1.95-bookworm
-      # Building the image's root filesystem needs mounts.
-      options: --privileged
-    timeout-minutes: 180
+      # Building the image's root filesystem needs mounts, and the tests need a reaper of orphans.
+      options: --privileged --init
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
@@ -32,6 +32,8 @@ jobs:
         run: for image in packages/*-image.tar; do mv "$image" "${image%.tar}-${{ matrix.architecture }}.tar"; done
       - name: Check that the Debian package installs and runs
         run: apt-get install --yes ./packages/*.deb && caprock version
+      - name: Run the demo and open the data of earlier releases with each package
+        run: script/test-release packages/*
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.architecture }}

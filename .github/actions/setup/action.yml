@@ -1,14 +1,24 @@
 name: Set up
-description: Installs the tools that Caprock's scripts cannot install with apt-get
+description: Adds what Caprock's scripts need to the container rust:1.95-bookworm, in which steps run as root
 
 runs:
   using: composite
   steps:
-    - run: rustup toolchain install 1.95.0 --component clippy,rustfmt && rustup default 1.95.0
+    # The runner's preinstalled SDKs leave too little space for the build. The job mounts them here.
+    - run: find /unused -mindepth 2 -delete
       shell: bash
-    # The runner's preinstalled SDKs leave too little space for the build.
-    - run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
+    # The checkout belongs to the runner's user.
+    - run: git config --global --add safe.directory '*'
       shell: bash
+    - run: rustup component add clippy rustfmt
+      shell: bash
+    # tests/mesos/fetch needs pip.
+    - run: . script/env && ensure_packages python3-pip
+      shell: bash
+    # A container's /dev lacks the loop devices that the kernel creates after its start.
+    - run: for number in {0..63}; do [ -e "/dev/loop$number" ] || mknod "/dev/loop$number" b 7 "$number"; done
+      shell: bash
+    # Debian 12 has Node.js 18.
     - uses: actions/setup-node@v4
       with:
         node-version: 20
@@ -18,10 +28,8 @@ runs:
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-nextest
-    # The real Mesos needs Python 2.7, which Ubuntu no longer packages. Ubuntu's Chromium is a snap,
-    # which cannot read the tests' temporary directories.
+    # The real Mesos needs Python 2.7, which Debian no longer packages.
     - run: |
         micromamba create --quiet --yes --prefix "$HOME/python2" --channel conda-forge python=2.7 pip
         echo "PYTHON2=$HOME/python2/bin/python" >>"$GITHUB_ENV"
-        echo "CHROMIUM=$(command -v google-chrome)" >>"$GITHUB_ENV"
       shell: bash
