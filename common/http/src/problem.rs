@@ -5,7 +5,7 @@
 
 use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -95,13 +95,9 @@ pub(crate) async fn convert(response: Response<AnyBody>) -> Response<AnyBody> {
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    let body = Limited::new(body, DETAIL_BYTES_MAX).collect();
     let title = status.canonical_reason().unwrap_or("Error").to_owned();
-    let detail = match tokio::time::timeout(DETAIL_TIMEOUT, body).await {
-        Ok(Ok(body)) => String::from_utf8_lossy(&body.to_bytes()).trim().to_owned(),
-        Ok(Err(error)) => format!("Cannot read the text of this error: {error}"),
-        Err(error) => format!("Cannot read the text of this error: {error}"),
-    };
+    let detail = tokio::time::timeout(DETAIL_TIMEOUT, text_of(body)).await;
+    let detail = detail.unwrap_or_default();
     let code = parts.extensions.get().copied();
     let problem = Problem {
         status: status.as_u16(),
@@ -119,6 +115,18 @@ pub(crate) async fn convert(response: Response<AnyBody>) -> Response<AnyBody> {
         .headers
         .insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     Response::from_parts(parts, any_body(reply::full(json)))
+}
+
+/// Reads as much of an error's text as arrives. The status is an error in any case.
+async fn text_of(mut body: AnyBody) -> String {
+    let mut text = Vec::new();
+    while text.len() < DETAIL_BYTES_MAX {
+        let Some(frame) = body.frame().await.and_then(Result::ok) else {
+            break;
+        };
+        text.extend_from_slice(&frame.into_data().unwrap_or_default());
+    }
+    String::from_utf8_lossy(&text).trim().to_owned()
 }
 
 #[cfg(test)]
