@@ -3,9 +3,12 @@
 
 mod amounts;
 mod duration;
+mod forms;
 mod shapes;
 
 pub use amounts::{Megabytes, parse_cpus};
-pub(crate) use amounts::{cpus, number};
 pub use duration::Span;
-pub(crate) use shapes::{command, environment, name_or_number, one_or_many, section, text};
+pub use forms::Either;
+pub(crate) use forms::{
+    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, or_text,
+};

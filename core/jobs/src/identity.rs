@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use caprock_model::secrets::{IDENTITY_PREFIX, IDENTITY_VARIABLE};
 use caprock_model::team;
 use caprock_proto::mesos::v1::{Secret, secret};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::check::Problem;
+use crate::fields::{Form, Pairs};
 use crate::job::JobId;
+use crate::revision::Since;
 use crate::spec::{Span, Spec};
 
 /// The prefix of the audience of Caprock's own API. The ID of the cluster follows it.
@@ -18,18 +21,21 @@ const NAME_BYTES_MAX: usize = 32;
 const AUDIENCE_BYTES_MAX: usize = 256;
 
 /// The tokens that each task of a job gets.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
     /// The audiences of tokens for outside services, each under the name of its file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(deserialize_with = "crate::fields::environment")]
+    #[serde(with = "Pairs::<String>")]
+    #[schemars(transform = Since(7))]
     pub audiences: BTreeMap<String, String>,
     /// How long a token is valid. The default is 10 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(7))]
     pub ttl: Option<Span>,
     /// Lets the tasks discover the services of all teams. Only an administrator may set it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(transform = Since(7))]
     pub all_teams: bool,
 }
 

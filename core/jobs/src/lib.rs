@@ -49,6 +49,7 @@ pub mod view;
 
 pub use check::{Problem, check};
 pub use cron::schedule_warning;
+pub use fields::Either;
 pub use job::{Index, JobId, Phase};
 pub use jobs::split_write;
 pub use jobs::{

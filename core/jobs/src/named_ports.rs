@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -9,7 +10,8 @@ use crate::options::Port;
 
 /// A map from names to ports. Its order is that of `$PORT0`, `$PORT1`, so it decides the default
 /// port of routes and health checks. A `serde_json::Value` loses that order.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, JsonSchema)]
+#[schemars(inline, with = "std::collections::BTreeMap<String, Port>")]
 pub struct NamedPorts {
     ports: Vec<(String, Port)>,
     /// The ports come from a release that sorted them, so the order of their file is not known.

@@ -1,24 +1,37 @@
 //! Job fields that can be written in a short or a long form.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use caprock_model::Resources;
+use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::fields::Megabytes;
+use crate::fields::{self, Megabytes};
+use crate::revision::Since;
 
 /// A file or archive to download into the sandbox: a URI, or a map with `uri` and optionally
 /// `executable`, `sha256` and `destination`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(deny_unknown_fields)]
 pub struct Fetch {
+    /// The URI of a file or an archive.
+    #[schemars(transform = Since(2))]
     pub uri: String,
+    /// Makes the file executable.
+    #[schemars(transform = Since(5))]
+    #[schemars(default)]
     pub executable: bool,
     /// The task fails unless the file has this checksum.
+    #[schemars(transform = Since(5))]
+    #[schemars(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// The path of the file in the sandbox, or of its directory if it ends with a slash.
+    /// The file in the sandbox, or a directory if it ends with '/'.
+    #[schemars(transform = Since(7))]
+    #[schemars(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
 }
 
@@ -93,8 +106,35 @@ impl<'de> Deserialize<'de> for Fetch {
     }
 }
 
+/// The contents of a secret.
+#[derive(Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SecretFile<'a> {
+    /// The secret that holds the contents.
+    #[schemars(transform = Since(5))]
+    secret: &'a str,
+}
+
+/// Text that is filled in when a task starts.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Template<'a> {
+    /// Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`.
+    #[schemars(transform = Since(7))]
+    template: Cow<'a, str>,
+}
+
+impl<'a> Template<'a> {
+    fn of(text: &'a str) -> Self {
+        let template = text.into();
+        Self { template }
+    }
+}
+
 /// The contents of a file: text, `{secret: NAME}` or `{template: TEXT}`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(inline)]
+#[schemars(with = "fields::Either<String, fields::Either<SecretFile<'_>, Template<'_>>>")]
 pub enum File {
     Text(String),
     Secret(String),
@@ -105,8 +145,8 @@ impl Serialize for File {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Text(text) => text.serialize(serializer),
-            Self::Secret(name) => serializer.collect_map([("secret", name)]),
-            Self::Template(text) => serializer.collect_map([("template", text)]),
+            Self::Secret(secret) => SecretFile { secret }.serialize(serializer),
+            Self::Template(text) => Template::of(text).serialize(serializer),
         }
     }
 }
@@ -150,7 +190,8 @@ impl<'de> Deserialize<'de> for File {
 }
 
 /// The value of an environment variable: text, or `{template: TEXT}`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(inline, with = "fields::Either<String, Template<'_>>")]
 pub enum Variable {
     Text(String),
     Template(String),
@@ -175,18 +216,13 @@ impl Serialize for Variable {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Text(text) => text.serialize(serializer),
-            Self::Template(text) => serializer.collect_map([("template", text)]),
+            Self::Template(text) => Template::of(text).serialize(serializer),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Variable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Long {
-            template: String,
-        }
         struct Either;
         impl<'de> Visitor<'de> for Either {
             type Value = Variable;
@@ -216,8 +252,8 @@ impl<'de> Deserialize<'de> for Variable {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
-                let Long { template } = Long::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(Variable::Template(template))
+                let long = Template::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(Variable::Template(long.template.into_owned()))
             }
         }
         deserializer.deserialize_any(Either)
@@ -226,29 +262,35 @@ impl<'de> Deserialize<'de> for Variable {
 
 /// A persistent volume, which has `name` and `size`, a directory of the host, or an empty
 /// directory that a task shares with its sidecars.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[serde(expecting = "{name: NAME, path: PATH, size: SIZE}, or {host_path: PATH, path: PATH}")]
 pub struct Volume {
     /// The path in the sandbox, or the absolute path in the container.
+    #[schemars(transform = Since(5))]
     pub path: String,
     /// Identifies a persistent volume across the versions of a service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(5))]
     pub name: Option<String>,
-    /// The size with which a persistent volume is created.
+    /// The size of a persistent volume, in MB or with a unit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(5))]
     pub size: Option<Megabytes>,
     /// An existing absolute path on the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(5))]
     pub host_path: Option<String>,
     /// Prevents writes to a directory of the host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(transform = Since(5))]
     pub read_only: bool,
 }
 
 /// The part of a role's resources that a job may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", rename_all = "lowercase")]
+#[schemars(inline, !try_from)]
 pub enum Pool {
     Reserved,
     Unreserved,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ use crate::job::JobId;
 use crate::spec::Spec;
 
 /// What would happen to one job.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     pub name: String,
     /// Absent for the default team.
@@ -40,7 +41,7 @@ pub struct Plan {
 }
 
 /// Whether a submission creates a job or changes one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PlannedAction {
     Create,
@@ -49,7 +50,7 @@ pub enum PlannedAction {
 }
 
 /// A field that differs. A value is null if the field is absent or has its default.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Change {
     /// The path of the field, such as `count` or `env.PORT`.
     pub field: String,
@@ -58,7 +59,7 @@ pub struct Change {
 }
 
 /// A submission's change to the count of an existing service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountChange {
     pub id: JobId,
     pub name: String,
@@ -67,7 +68,7 @@ pub struct CountChange {
 }
 
 /// A number of tasks on one agent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentTasks {
     pub agent_id: String,
     pub hostname: String,
@@ -75,7 +76,7 @@ pub struct AgentTasks {
 }
 
 /// A number of tasks of one job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobTasks {
     pub job: JobId,
     pub tasks: usize,

@@ -4,11 +4,13 @@
 //! policy: first come, first served (FCFS) or shortest job first (SJF). Under the fair policy, the
 //! users take turns instead. `jobs/round` places them in that order.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The order of the queue among runs of the same priority.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "QueueOrder")]
 pub enum Order {
     /// First come, first served.
     #[default]
@@ -20,7 +22,8 @@ pub enum Order {
 }
 
 /// The policy of the queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "QueuePolicy")]
 pub struct Rules {
     #[serde(default)]
     pub order: Order,

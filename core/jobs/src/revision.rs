@@ -1,16 +1,47 @@
 //! The log revision that a job needs. A leader of an older release ignores the fields that it does
 //! not know, so a job may use a field only when all masters have the field's revision.
 //!
-//! The revisions come from the field tables in `schema`. A field that is missing there needs a
-//! revision that no cluster has, so it cannot be used by accident.
+//! Each field states its revision with [`Since`]. A field without it needs a revision that no
+//! cluster has, so it cannot be used by accident.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use caprock_registry::{
     JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION, TEAMS_REVISION,
 };
+use schemars::Schema;
+use schemars::generate::SchemaSettings;
+use schemars::transform::Transform;
 use serde_json::{Value, json};
 
-use crate::schema::{DEFINITIONS, Form};
 use crate::spec::Spec;
+
+/// The keyword that holds the revision in the schema of a field.
+const KEYWORD: &str = "x-revision";
+/// Stands for any name of a map in a path.
+const ANY_NAME: &str = "*";
+
+/// The revision of each field by its path, such as `.service.parallel` or `.env.*.template`.
+static REVISIONS: LazyLock<BTreeMap<String, u32>> = LazyLock::new(|| {
+    let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+    let schema = settings
+        .for_serialize()
+        .into_generator()
+        .into_root_schema_for::<Spec>();
+    let mut revisions = BTreeMap::new();
+    collect(schema.as_value(), "", &mut revisions);
+    revisions
+});
+
+/// The first log revision whose members understand a field.
+pub(crate) struct Since(pub u32);
+
+impl Transform for Since {
+    fn transform(&mut self, schema: &mut Schema) {
+        schema.insert(KEYWORD.to_owned(), self.0.into());
+    }
+}
 
 /// A revision, and the feature that needs it.
 pub(crate) type Need = (u32, String);
@@ -45,126 +76,115 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
     let values = values.map(|(_, revision, feature)| (revision, feature.to_owned()));
     let mut highest = values.max().unwrap_or((JOBS_REVISION, "jobs".to_owned()));
     // Fields that were added later are only serialized if they differ from their defaults.
-    visit(Form::Fields("Job"), &json!(spec), &mut highest);
+    visit("", &json!(spec), &mut highest);
     highest
 }
 
-fn visit(form: Form, value: &Value, highest: &mut Need) {
-    match (form, value) {
-        (Form::List(item), Value::Array(items)) => {
-            items.iter().for_each(|one| visit(*item, one, highest));
+fn collect(schema: &Value, path: &str, revisions: &mut BTreeMap<String, u32>) {
+    let alternatives = schema["anyOf"].as_array().into_iter().flatten();
+    for inner in alternatives.chain(schema.get("items")) {
+        collect(inner, path, revisions);
+    }
+    let mut add = |name: &str, revision: u32, inner: &Value| {
+        let path = format!("{path}.{name}");
+        collect(inner, &path, revisions);
+        revisions.insert(path, revision);
+    };
+    if let Some(values) = schema
+        .get("additionalProperties")
+        .filter(|it| it.is_object())
+    {
+        add(ANY_NAME, 0, values);
+    }
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let revision = field[KEYWORD].as_u64().and_then(|it| it.try_into().ok());
+        add(name, revision.unwrap_or(u32::MAX), field);
+    }
+}
+
+fn visit(path: &str, value: &Value, highest: &mut Need) {
+    for item in value.as_array().into_iter().flatten() {
+        visit(path, item, highest);
+    }
+    for (name, value) in value.as_object().into_iter().flatten() {
+        let known = |name: &str| REVISIONS.get_key_value(&format!("{path}.{name}"));
+        let field = known(ANY_NAME).or_else(|| known(name));
+        let revision = field.map_or(u32::MAX, |(_, revision)| *revision);
+        if revision > highest.0 {
+            *highest = (revision, format!("the field '{name}'"));
         }
-        (Form::Named(item), Value::Object(items)) => {
-            items.values().for_each(|one| visit(*item, one, highest));
+        if let Some((path, _)) = field {
+            visit(path, value, highest);
         }
-        (Form::Either(one, other), _) => {
-            visit(*one, value, highest);
-            visit(*other, value, highest);
-        }
-        (Form::Fields(definition), Value::Object(values)) => {
-            let tables = DEFINITIONS.iter().filter(|(name, _)| *name == definition);
-            let fields = tables.flat_map(|(_, fields)| *fields);
-            for (name, value) in values {
-                let field = fields.clone().find(|field| field.0 == name);
-                let revision = field.map_or(u32::MAX, |field| field.1);
-                if revision > highest.0 {
-                    *highest = (revision, format!("the field '{name}'"));
-                }
-                if let Some((_, _, form, _)) = field {
-                    visit(*form, value, highest);
-                }
-            }
-        }
-        _ => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use serde::de::value::Error;
-    use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor};
-
     use super::*;
-    use crate::schema::{self, Field};
-    use crate::spec::{Health, Service, Sidecar};
 
-    /// Fails with the names of the fields that a struct asks for.
-    struct FieldNames;
-
-    impl<'de> Deserializer<'de> for FieldNames {
-        type Error = Error;
-
-        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-            Err(Error::custom("not a struct"))
-        }
-
-        fn deserialize_struct<V: Visitor<'de>>(
-            self,
-            _: &'static str,
-            fields: &'static [&'static str],
-            _: V,
-        ) -> Result<V::Value, Error> {
-            Err(Error::custom(fields.join(" ")))
-        }
-
-        serde::forward_to_deserialize_any! {
-            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
-            unit_struct newtype_struct seq tuple tuple_struct map enum identifier ignored_any
-        }
-    }
-
-    fn assert_complete<T: DeserializeOwned>(table: &[Field]) {
-        let parsed = T::deserialize(FieldNames).err().unwrap().to_string();
-        let parsed: BTreeSet<&str> = parsed.split(' ').collect();
-        let listed: BTreeSet<&str> = table.iter().map(|field| field.0).collect();
-        assert_eq!(parsed, listed, "every field needs a row in schema.rs");
-    }
-
-    #[test]
-    fn every_field_of_the_parser_has_a_revision() {
-        assert_complete::<Spec>(schema::JOB);
-        assert_complete::<Service>(schema::SERVICE);
-        assert_complete::<Sidecar>(schema::SIDECAR);
-        assert_complete::<Health>(schema::HEALTH);
+    fn fields() -> impl Iterator<Item = (&'static str, u32)> {
+        let all = REVISIONS
+            .iter()
+            .map(|(path, revision)| (&path[1..], *revision));
+        all.filter(|(path, _)| !path.ends_with(ANY_NAME))
     }
 
     #[test]
     fn manual_describes_every_field() {
         let page = include_str!("../../../docs/reference/jobs.md");
-        let tables = [
-            schema::JOB,
-            schema::SERVICE,
-            schema::SIDECAR,
-            schema::HEALTH,
-        ];
-        for (name, ..) in tables.concat() {
+        let sections = ["", "service", "service.health", "sidecars"];
+        for (path, _) in fields() {
+            let (section, name) = path.rsplit_once('.').unwrap_or(("", path));
             let is_described = ["`", ": "]
                 .iter()
                 .any(|end| page.contains(&format!("`{name}{end}")));
-            assert!(is_described, "docs/reference/jobs.md lacks '{name}'");
+            let is_required = sections.contains(&section);
+            assert!(
+                is_described || !is_required,
+                "docs/reference/jobs.md lacks '{name}'"
+            );
+        }
+    }
+
+    #[test]
+    fn every_field_has_a_revision_that_exists() {
+        for (path, revision) in fields() {
+            let revisions = JOBS_REVISION..=caprock_registry::REVISION;
+            let hint = "needs #[schemars(transform = Since(N))] with the next release's revision";
+            assert!(revisions.contains(&revision), "'{path}' {hint}");
         }
     }
 
     #[test]
     fn released_revisions_get_no_further_fields() {
-        let up_to = |revision| {
-            let fields = DEFINITIONS.iter().flat_map(|(_, fields)| *fields);
-            fields.filter(|field| field.1 <= revision).count()
+        // A sidecar's check and files are those of a job, and would count twice.
+        let own = || {
+            fields()
+                .filter(|(path, _)| path.matches('.').count() < 2 || !path.starts_with("sidecars."))
         };
-        for (revision, count) in [(2, 35), (4, 35), (5, 64)] {
+        for (revision, count) in [(2, 35), (4, 35), (5, 64), (6, 88)] {
             let hint = "a new field needs a revision that has not been released";
-            assert_eq!(up_to(revision), count, "{hint}");
+            assert_eq!(own().filter(|it| it.1 <= revision).count(), count, "{hint}");
         }
-        assert_eq!(up_to(caprock_registry::REVISION), up_to(u32::MAX));
     }
 
     #[test]
-    fn field_without_a_row_is_supported_by_no_cluster() {
+    fn unknown_field_is_supported_by_no_cluster() {
         let mut highest = Need::default();
         let job = json!({"name": "a", "service": {"health": {"future": 1}}});
-        visit(Form::Fields("Job"), &job, &mut highest);
+        visit("", &job, &mut highest);
         assert_eq!(highest, (u32::MAX, "the field 'future'".to_owned()));
+    }
+
+    #[test]
+    fn name_in_a_map_is_not_a_field() {
+        let mut highest = Need::default();
+        visit(
+            "",
+            &json!({"env": {"template": "a", "*.template": "b"}}),
+            &mut highest,
+        );
+        assert_eq!(highest.0, JOBS_REVISION);
     }
 }

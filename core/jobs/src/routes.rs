@@ -9,48 +9,63 @@ pub mod traefik;
 use std::fmt;
 
 use caprock_registry::Registry;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Job, JobId, Phase};
 use crate::record::{Key, ROUTES_PREFIX, Stored};
+use crate::revision::Since;
 pub(crate) use entry_points::missing_entry_points;
 
 /// HTTP requests for a host, a path prefix or both, or TCP connections to a port of the proxy. The
 /// short form is `HOST`, `HOST/PATH` or `/PATH`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(default, deny_unknown_fields)]
 pub struct Route {
-    /// The host name in lower case.
+    /// The host name of HTTP requests.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(6))]
     pub host: Option<String>,
-    /// A prefix of whole path segments, without a trailing slash unless it is `/`.
+    /// The path prefix of HTTP requests, such as /api.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(6))]
     pub path: Option<String>,
-    /// Whether the proxy removes the prefix.
+    /// Removes the prefix before a request is forwarded.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(transform = Since(6))]
     pub strip_path: bool,
+    /// The port on which proxies accept TCP connections for the service.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(6))]
     pub tcp: Option<u16>,
     /// The named port that receives the traffic instead of the first port.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(6))]
     pub port: Option<String>,
+    /// What the instances speak: http, https, or h2c, which is also grpc.
     #[serde(skip_serializing_if = "Protocol::is_default")]
+    #[schemars(transform = Since(7))]
     pub protocol: Protocol,
-    /// The PEM certificates that the proxy trusts for this route instead of its system's.
+    /// The PEM text of the CAs that issue the certificates of HTTPS instances.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(7))]
     pub ca: Option<String>,
-    /// The name that the instances' certificates must have instead of `host`.
+    /// The name in the instances' certificates, if it is not the host.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(7))]
     pub server_name: Option<String>,
-    /// Whether the proxy accepts any certificate.
+    /// Accepts any certificate from HTTPS instances.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(transform = Since(7))]
     pub insecure_skip_verify: bool,
 }
 
 /// The protocol between a proxy and the instances of an HTTP route.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline, schema_with = "Protocol::schema")]
 pub enum Protocol {
     /// HTTP/1.1 without TLS.
     #[default]
@@ -63,6 +78,11 @@ pub enum Protocol {
 }
 
 impl Protocol {
+    /// A derived schema would lack the alias.
+    fn schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "string", "enum": ["http", "https", "h2c", "grpc"]})
+    }
+
     fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -1,322 +1,386 @@
 //! The fields of a job file. [`crate::check`] validates them.
+//!
+//! The job schema, the OpenAPI description and the Python types are generated from these types, so
+//! their doc comments are written for users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::team;
 use caprock_template::Placeholder;
-use serde::de::Deserializer;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::fields::{self, number};
+use crate::fields::{
+    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
+};
 pub use crate::fields::{Megabytes, Span, parse_cpus};
 pub use crate::identity::Identity;
 pub use crate::named_ports::NamedPorts;
 pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
+use crate::revision::Since;
 pub use crate::routes::Route;
-use crate::schema;
+use crate::schema::{closed, field_names};
 
-/// A job as it is submitted.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// A batch job, a service or a schedule. It needs `command` or `image`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Job", transform = closed)]
 pub struct Spec {
-    /// The job's name, which can be used instead of its ID.
+    /// Letters, digits, '-' and '_'.
+    #[schemars(transform = Since(2))]
     pub name: String,
-    /// A shell command. If it is empty, the entrypoint of the image runs.
-    #[serde(default, deserialize_with = "fields::command")]
+    /// A shell command, or a program and its arguments as a list.
+    #[serde(default, with = "Command")]
+    #[schemars(transform = Since(2))]
     pub command: String,
-    /// Name of a container image, as `docker pull` takes it.
+    /// The container image, such as debian:13.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub image: Option<String>,
-    /// The user that runs the tasks.
-    #[serde(default, deserialize_with = "fields::text")]
+    /// The user that runs the tasks. The default is the submitter.
+    #[serde(default, with = "Text")]
+    #[schemars(transform = Since(2))]
     pub user: String,
-    #[serde(default = "default_cpus", deserialize_with = "fields::cpus")]
+    /// CPUs per task, such as 2, 0.5 or 500m.
+    #[serde(default = "default_cpus", with = "Cpus")]
+    #[schemars(transform = Since(2))]
     pub cpus: f64,
+    /// Memory per task, in MB or with a unit.
     #[serde(default = "default_mem")]
+    #[schemars(transform = Since(2))]
     pub mem: Megabytes,
+    /// Disk space per task, in MB or with a unit.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(2))]
     pub disk: Megabytes,
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    /// GPUs per task.
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub gpus: u32,
     /// The number of ports per task, available as `$PORT0`, `$PORT1`.
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub ports: u32,
-    /// The number of tasks of an array, or of instances of a service.
-    #[serde(default = "one", deserialize_with = "number")]
+    /// The number of tasks of a batch job, or of instances of a service.
+    #[serde(default = "one", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub count: u32,
+    /// Environment variables: text or a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(deserialize_with = "fields::environment")]
+    #[serde(with = "Pairs::<Variable>")]
+    #[schemars(transform = Since(2))]
     pub env: BTreeMap<String, Variable>,
-    /// URIs that are fetched into the sandbox first.
+    /// URIs to download into the sandbox.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(with = "ShortList::<Fetch>")]
+    #[schemars(transform = Since(2))]
     pub fetch: Vec<Fetch>,
+    /// Labels of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(deserialize_with = "fields::environment")]
+    #[serde(with = "Pairs::<String>")]
+    #[schemars(transform = Since(2))]
     pub labels: BTreeMap<String, String>,
     /// Jobs with higher priorities start first.
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<i32>")]
+    #[schemars(transform = Since(2))]
     pub priority: i32,
     /// The number of retries for a failed task.
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub retries: u32,
     /// The delay before the first retry. It doubles with each failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub backoff: Option<Span>,
-    /// The maximum run time of a task.
+    /// A task that runs longer fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub time_limit: Option<Span>,
     /// The expected run time of a task, used to order the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub duration: Option<Span>,
-    /// A task is started elsewhere after this long without contact with its agent.
+    /// A task is replaced after this long without contact with its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub lost_after: Option<Span>,
     /// Jobs that must succeed first. `NAME:any` only has to finish.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(with = "List::<String>")]
+    #[schemars(transform = Since(2))]
     pub after: Vec<String>,
-    /// A cron expression.
+    /// A cron expression, such as '0 3 * * *'.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub schedule: Option<String>,
     /// The time zone of the schedule. The default is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub time_zone: Option<String>,
-    /// Whether a scheduled run may start before the previous one has finished.
+    /// Starts a scheduled run even if the previous one has not finished.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(2))]
     pub overlap: bool,
     /// Makes the job a service, whose tasks are replaced when they exit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "fields::section")]
+    #[serde(with = "Section::<Service>")]
+    #[schemars(transform = Since(2))]
     pub service: Option<Service>,
     /// Arguments for the entrypoint of the image.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    #[schemars(transform = Since(5))]
     pub args: Vec<String>,
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub named_ports: NamedPorts,
-    /// The time between SIGTERM and SIGKILL when a task is stopped.
+    /// The time between the stop signal and SIGKILL.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub stop_grace: Option<Span>,
     /// Maximum number of tasks of an array that run concurrently; 0 for no limit.
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(5))]
     pub max_running: u32,
     /// Conditions that an agent has to meet, such as `rack == r1`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    #[schemars(transform = Since(5))]
     pub constraints: Vec<String>,
-    /// The agent attribute over whose values the tasks are distributed evenly.
+    /// The agent attribute over whose values the tasks are distributed.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub spread: Option<String>,
-    /// No agent runs more than one task of the job.
+    /// Never runs two tasks of the job on one agent.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub one_per_agent: bool,
-    /// The service runs one instance on every agent that meets the constraints.
+    /// Runs one instance of a service on each suitable agent.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub every_agent: bool,
-    /// The team that owns the job. It is absent for the default team.
+    /// The team that owns the job. The default is the selected team.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub team: Option<String>,
-    /// The role whose share, quota and reservations the tasks use. The default is `jobs`.
+    /// The role whose share and quota the tasks use; by default the team's.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub role: Option<String>,
-    /// Environment variables, each with the name of the secret that holds its value.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::environment")]
+    /// Environment variables, each with the name of its secret.
+    #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
+    #[schemars(transform = Since(5))]
     pub secrets: BTreeMap<String, String>,
     /// The secret with the Docker configuration for pulling the image.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub image_secret: Option<String>,
     /// Read-only files, by their path in the sandbox or their absolute path in the container.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub files: BTreeMap<String, File>,
     /// Persistent volumes and directories of the host.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<Volume>")]
+    #[schemars(transform = Since(5))]
     pub volumes: Vec<Volume>,
     /// `host` (the default), `bridge`, or the name of a CNI network.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub network: Option<String>,
-    /// The ports inside the container to which named ports are mapped.
+    /// The ports in the container that named ports map to.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub container_ports: BTreeMap<String, u16>,
-    /// The signal that stops a task instead of SIGTERM, such as `SIGINT`.
+    /// The signal that stops a task instead of SIGTERM, such as SIGINT.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub stop_signal: Option<String>,
     /// Each task asks the registry for the image, even if its agent has stored that tag.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub force_pull: bool,
     /// The tasks run as the image's `USER`. `user` then only owns the job.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub image_user: bool,
     /// Restricts the tasks to reserved or to unreserved resources.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub resource_pool: Option<Pool>,
-    /// Further variables for ports, each with the name of a port, or with a variable such as
-    /// `PORT0`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::environment")]
+    /// Further variables for ports, such as {PORT: http}.
+    #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
+    #[schemars(transform = Since(6))]
     pub port_variables: BTreeMap<String, String>,
     /// Containers that start before each task, in this order, and share its network and volumes.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<Sidecar>")]
+    #[schemars(transform = Since(6))]
     pub sidecars: Vec<Sidecar>,
     /// The tasks start together or not at all, and are retried together.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub gang: bool,
     /// The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub preemptible: bool,
     /// The directory in which the command starts, instead of the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub work_dir: Option<String>,
     /// The file to which standard output and standard error are appended.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub output: Option<String>,
     /// The result of task 0 is the result of the gang, and stops the other tasks.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub ends_with_rank_0: bool,
     /// Gives each task a short-lived token that names its team, job and task.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::section")]
+    #[serde(with = "Section::<Identity>")]
+    #[schemars(transform = Since(7))]
     pub identity: Option<Identity>,
 }
 
 /// A container beside each task of a job. Fields mean the same as in the job.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = closed)]
 pub struct Sidecar {
+    /// A letter, followed by letters, digits, '-' and '_'.
+    #[schemars(transform = Since(6))]
     pub name: String,
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "fields::command"
-    )]
+    /// A shell command, or a program and its arguments as a list.
+    #[serde(default, skip_serializing_if = "is_default", with = "Command")]
+    #[schemars(transform = Since(6))]
     pub command: String,
+    /// The container image.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub image: Option<String>,
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "fields::one_or_many"
-    )]
+    /// Arguments for the entrypoint of the image.
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    #[schemars(transform = Since(6))]
     pub args: Vec<String>,
-    #[serde(default = "default_cpus", deserialize_with = "fields::cpus")]
+    /// CPUs, in addition to those of the task.
+    #[serde(default = "default_cpus", with = "Cpus")]
+    #[schemars(transform = Since(6))]
     pub cpus: f64,
+    /// Memory, in addition to that of the task.
     #[serde(default = "default_mem")]
+    #[schemars(transform = Since(6))]
     pub mem: Megabytes,
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "fields::environment"
-    )]
-    pub env: BTreeMap<String, Variable>,
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "fields::environment"
-    )]
-    pub secrets: BTreeMap<String, String>,
+    /// Environment variables: text or a template.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(with = "Pairs::<Variable>")]
+    #[schemars(transform = Since(6))]
+    pub env: BTreeMap<String, Variable>,
+    /// Environment variables, each with the name of its secret.
+    #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
+    #[schemars(transform = Since(6))]
+    pub secrets: BTreeMap<String, String>,
+    /// Files by path.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub files: BTreeMap<String, File>,
     /// The next container starts when this check has passed.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub health: Option<Health>,
     /// The next container starts when this one has exited with 0.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(6))]
     pub init: bool,
 }
 
 /// The settings of a service.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ServiceSettings", transform = closed)]
 pub struct Service {
-    /// Without a check, a running instance is healthy.
+    /// The health check. Without one, a running instance is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub health: Option<Health>,
-    /// How many instances an update replaces at a time.
-    #[serde(default = "one", deserialize_with = "number")]
+    /// The number of instances that an update replaces at a time.
+    #[serde(default = "one", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub parallel: u32,
     /// An update stops an old instance before it starts the new one. This needs no spare capacity,
     /// but reduces availability.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(2))]
     pub stop_first: bool,
-    /// How long a new instance has to stay healthy before it replaces an old one.
+    /// How long a new instance must stay healthy to count as ready.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub min_healthy_time: Option<Span>,
-    /// An update is rolled back if no further instance becomes ready for this long.
+    /// An update without progress for this long is rolled back.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub progress_deadline: Option<Span>,
     /// How long an instance keeps running after it has left service discovery.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(5))]
     pub stop_delay: Option<Span>,
     /// An update starts this many new instances and then waits for `caprock job promote`.
-    #[serde(
-        default,
-        skip_serializing_if = "is_default",
-        deserialize_with = "number"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(5))]
     pub canaries: u32,
-    /// The canaries are promoted as soon as all of them are ready.
+    /// Promotes the canaries as soon as all of them are ready.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub auto_promote: bool,
     /// An update keeps the number of instances, so `count` applies only to the first version.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub keep_count: bool,
-    /// The requests that a proxy sends to the service.
+    /// What proxies send to the service.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::one_or_many")]
+    #[serde(with = "ShortList::<Route>")]
+    #[schemars(transform = Since(6))]
     pub routes: Vec<Route>,
 }
 
 /// A health check. It has exactly one of `http`, `tcp` and `command`.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = closed)]
 pub struct Health {
     /// A path that must respond with 2xx or 3xx.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub http: Option<String>,
-    /// Whether the path is requested over HTTPS. The certificate is not verified.
+    /// Requests the path over HTTPS, without verifying the certificate.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(7))]
     pub tls: bool,
     /// The port must accept connections.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(2))]
     pub tcp: bool,
-    /// A command that must exit with 0.
+    /// A shell command that must exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(2))]
     pub command: Option<String>,
+    /// The time between two checks.
     #[serde(default = "default_interval")]
+    #[schemars(transform = Since(2))]
     pub interval: Span,
+    /// A check that takes longer fails.
     #[serde(default = "default_timeout")]
+    #[schemars(transform = Since(2))]
     pub timeout: Span,
     /// Failures are ignored for this long after the start, or until the first success.
     #[serde(default = "default_grace")]
+    #[schemars(transform = Since(2))]
     pub grace: Span,
-    /// The number of consecutive failures after which the instance is replaced.
-    #[serde(default = "default_failures", deserialize_with = "number")]
+    /// The number of consecutive failures after which an instance is replaced.
+    #[serde(default = "default_failures", with = "Number::<u32>")]
+    #[schemars(transform = Since(2))]
     pub failures: u32,
-    /// The name or the number of the port to check instead of the first port.
-    #[serde(default, skip_serializing_if = "is_default")]
-    #[serde(deserialize_with = "fields::name_or_number")]
+    /// The name or number of the port to check instead of the first port.
+    #[serde(default, skip_serializing_if = "is_default", with = "NameOrNumber")]
+    #[schemars(transform = Since(5))]
     pub port: Option<String>,
     /// Whether an instance that fails the check is replaced. Otherwise it only gets no traffic.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    #[schemars(transform = Since(7))]
     pub restart: bool,
 }
 
@@ -640,17 +704,16 @@ pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<Str
 pub fn say_unknown(path: &str) -> String {
     let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
     // serde_ignored marks optional fields by a question mark.
-    let fields = match parent.replace('?', "").trim_matches('.') {
-        "" => schema::JOB,
-        "service" => schema::SERVICE,
-        parent if parent.ends_with("health") => schema::HEALTH,
-        _ => schema::SIDECAR,
+    let known = match parent.replace('?', "").trim_matches('.') {
+        "" => field_names::<Spec>(),
+        "service" => field_names::<Service>(),
+        parent if parent.ends_with("health") => field_names::<Health>(),
+        _ => field_names::<Sidecar>(),
     };
-    let known: Vec<&str> = fields.iter().map(|(name, ..)| *name).collect();
-    if let Some(advice) = crate::synonyms::advice(name, &known) {
+    if let Some(advice) = crate::synonyms::advice(name, known) {
         return format!("there is no field '{name}': {advice}");
     }
-    say_unknown_among(name, &known)
+    say_unknown_among(name, known)
 }
 
 /// Describes a field that is not one of `known`, and suggests the closest of them.

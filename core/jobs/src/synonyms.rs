@@ -1,6 +1,7 @@
 //! The names that Kubernetes, Compose, Nomad and Marathon use for the fields of a job.
 
-use crate::schema;
+use crate::schema::field_names;
+use crate::spec::{Service, Spec};
 
 /// A field, and its names elsewhere in lower case without separators.
 const SYNONYMS: [(&str, &[&str]); 16] = [
@@ -33,9 +34,9 @@ pub(crate) fn advice(name: &str, known: &[&str]) -> Option<String> {
     let is_top_level = known.contains(&"service");
     if known.contains(&meant) {
         Some(format!("did you mean '{meant}'?"))
-    } else if is_top_level && schema::SERVICE.iter().any(|(field, ..)| *field == meant) {
+    } else if is_top_level && field_names::<Service>().contains(&meant) {
         Some(format!("write '{meant}' below 'service:'"))
-    } else if !is_top_level && schema::JOB.iter().any(|(field, ..)| *field == meant) {
+    } else if !is_top_level && field_names::<Spec>().contains(&meant) {
         Some(format!("write '{meant}' at the top level of the job"))
     } else if matches!(&*plain, "resources" | "limits" | "requests") {
         Some("write 'cpus' and 'mem' at the top level of the job".to_owned())

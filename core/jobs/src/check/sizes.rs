@@ -31,7 +31,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
         return Ok(());
     }
     let json = serde_json::json!(spec);
-    let fields = schema::JOB.iter().map(|(name, ..)| *name);
+    let fields = schema::field_names::<Spec>().iter().copied();
     let largest = fields.max_by_key(|name| json[name].to_string().len());
     let text = format!(
         "the job has {size} bytes, more than {limit}, and this is its largest field: \

@@ -6,12 +6,14 @@ use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::readiness::{Check, Facts, Unready};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Index;
 
 /// The agent of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TaskAgent")]
 pub struct Agent {
     pub id: String,
     /// The agent's address as `host:port`.

@@ -1,10 +1,14 @@
 //! What each field of a job affects. The code has a default for every effect, which a new field
 //! would get without anyone deciding it, so each field states its effects here.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use crate::check::check;
-use crate::{Spec, schema};
+use crate::record::Stored;
+use crate::schema::field_names;
+use crate::{Spec, spec};
 use Effect::*;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -133,13 +137,13 @@ fn job_with(path: &str, value: &str) -> Spec {
 #[test]
 fn every_field_has_a_row() {
     let tables = [
-        ("", schema::JOB),
-        ("service.", schema::SERVICE),
-        ("service.health.", schema::HEALTH),
-        ("sidecars.", schema::SIDECAR),
+        ("", field_names::<Spec>()),
+        ("service.", field_names::<spec::Service>()),
+        ("service.health.", field_names::<spec::Health>()),
+        ("sidecars.", field_names::<spec::Sidecar>()),
     ];
     for (section, fields) in tables {
-        for (name, ..) in fields {
+        for name in fields {
             let path = format!("{section}{name}");
             let has_row = FIELDS.iter().any(|row| row.0 == path);
             assert!(has_row, "add a row for '{path}' to FIELDS in this file");
@@ -171,5 +175,14 @@ fn invalid_value_of_every_field_is_rejected() {
     for (path, _, invalid, _) in FIELDS.iter().filter(|row| row.2 != ANY) {
         let checked = check(&job_with(path, invalid));
         assert!(checked.is_err(), "{path}: {invalid} is accepted");
+    }
+}
+
+#[test]
+fn every_field_is_stored() {
+    for (path, value, ..) in FIELDS {
+        let spec = Arc::new(job_with(path, value));
+        let stored = Arc::<Spec>::decode(&spec.encode()).expect(path);
+        assert_eq!(stored, spec, "store '{path}' in record/spec.rs");
     }
 }

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use caprock_registry::JOBS_REVISION;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::service;
 use super::world::{World, spec};
 use crate::record::{Key, Stored};
 use crate::view::State;
-use crate::{Action, JobId, Refusal, Spec, schema};
+use crate::{Action, JobId, Refusal, Spec};
 
 /// Records in schema 1 that use all of its fields. Never change them.
 const SCHEMA_1: [(&str, &str); 6] = [
@@ -97,25 +96,8 @@ fn version_records_that_an_older_leader_left_behind_are_deleted() {
     assert!(!world.records.contains_key("version/1/3"));
 }
 
-/// Fails unless each field that was added after the first release is set in one of the jobs.
-fn assert_every_new_field_is_set(jobs: &[Value]) {
-    for (fields, places) in [
-        (schema::JOB, &[""][..]),
-        (schema::SERVICE, &["/service"]),
-        (schema::HEALTH, &["/service/health"]),
-        (schema::SIDECAR, &["/sidecars/0", "/sidecars/1"]),
-    ] {
-        for (name, ..) in fields.iter().filter(|field| field.1 > JOBS_REVISION) {
-            let mut paths = places.iter().map(|place| format!("{place}/{name}"));
-            let is_set = paths.any(|path| jobs.iter().any(|job| job.pointer(&path).is_some()));
-            assert!(is_set, "add an example that sets '{name}' to this test");
-        }
-    }
-}
-
 #[test]
 fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
-    let mut examples = Vec::new();
     for fields in [
         r#""image":"i","args":["-v"]"#,
         r#""command":"x","fetch":["a",{"uri":"b","executable":true}]"#,
@@ -148,7 +130,6 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         let json = format!(r#"{{"name":"a","user":"me",{fields}}}"#);
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
         assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
-        examples.push(json!(*spec));
         let mut world = World::new(&[]);
         world.jobs.set_common_revision(4);
         let refusal = world.submit_all(vec![Spec::clone(&spec)]);
@@ -174,7 +155,6 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         let json = format!(r#"{{"name":"a","user":"me",{fields}}}"#);
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
         assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
-        examples.push(json!(*spec));
         let mut world = World::new(&[]);
         for revision in [5, 6] {
             world.jobs.set_common_revision(revision);
@@ -202,7 +182,6 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         let json = format!(r#"{{"name":"a","user":"me","command":"x",{fields}}}"#);
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
         assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
-        examples.push(json!(*spec));
         let mut world = World::new(&[]);
         for revision in [6, 7] {
             world.jobs.set_common_revision(revision);
@@ -210,7 +189,6 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
             assert_eq!(result.is_ok(), revision == 7, "{fields}: {result:?}");
         }
     }
-    assert_every_new_field_is_set(&examples);
     let mut world = World::new(&[]);
     world.jobs.set_common_revision(4);
     world.submit("web", "ok 1", service);
