@@ -20,6 +20,7 @@
 //! stored format), `jobs` (the state machine), `jobs/round` (placement and eviction), [`session`]
 //! (its steps in a leader), [`view`] (API responses).
 
+pub mod api;
 pub mod bare;
 pub mod changes;
 mod check;

@@ -1,7 +1,7 @@
 //! Parses `POST /jobs/JOB/ACTION`.
 
-use caprock_jobs::{Action, Index, JobId};
-use serde::Deserialize;
+use caprock_jobs::api::{Detach, Rollback, Scale};
+use caprock_jobs::{Action, JobId};
 
 /// Why a request names no action.
 #[derive(Debug, thiserror::Error)]
@@ -13,24 +13,6 @@ pub(super) enum InvalidAction {
     Unknown(String),
     #[error("Invalid body for '{0}': {1}")]
     Body(String, serde_json::Error),
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Scale {
-    count: u32,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Rollback {
-    version: Option<u32>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Detach {
-    index: Index,
 }
 
 pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {

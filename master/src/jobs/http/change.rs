@@ -1,0 +1,98 @@
+//! Requests that change an existing job: cancellation and actions.
+
+use bytes::Bytes;
+use caprock_auth::acl::{self, Owner};
+use caprock_http::Reply;
+use caprock_jobs::api::{Affected, Cancelled};
+use caprock_jobs::{Action, JobId, Spec};
+
+use super::{Answered, Request, bad, refused};
+use crate::acl::owners;
+use crate::jobs::actions;
+
+impl Request<'_> {
+    pub(super) async fn cancel(&self, name: String) -> Answered {
+        let by_name = name.parse::<JobId>().is_err();
+        let id = self.job_to_change(name, None).await?;
+        self.change(move |jobs, now| {
+            jobs.cancel_id(now, id, by_name);
+            let kept_volumes = jobs.volumes_of_service(id).len();
+            let answer = Cancelled { id, kept_volumes };
+            Ok((vec![format!("cancelled {id}")], answer))
+        })
+        .await
+    }
+
+    pub(super) async fn act(&self, path: &str, body: &Bytes) -> Answered {
+        let (name, action) = path.rsplit_once('/').unwrap_or_default();
+        let action = actions::parse(action, body);
+        let key = self.stored_key()?;
+        let parsed = action.as_ref().ok().copied();
+        let id = self.job_to_change(name.to_owned(), parsed).await?;
+        let action = action.map_err(|error| bad(error.to_string()))?;
+        if let Action::Rollback(version) = action {
+            self.check_rollback(id, version).await?;
+        }
+        self.change(move |jobs, now| {
+            let affected = jobs.act(now, id, action, &key).map_err(|it| refused(&it))?;
+            let mut answer = Affected {
+                id: affected,
+                version: None,
+                restores: None,
+            };
+            if let Action::Rollback(requested) = action
+                && let Some((version, original)) = jobs.deployed_version(id)
+            {
+                answer.version = Some(version);
+                answer.restores = requested.or(original).or(Some(version));
+            }
+            Ok((vec![actions::describe(action, id)], answer))
+        })
+        .await
+    }
+
+    /// Checks the target of a rollback. An earlier version may use secrets that have been deleted,
+    /// or that the caller may not use.
+    async fn check_rollback(&self, id: JobId, version: Option<u32>) -> Result<(), Box<Reply>> {
+        let access = self.access();
+        let target = self.ask(move |jobs, _| {
+            let spec = jobs.rollback_spec(id, version);
+            spec.map(|spec| {
+                access.check_user(owners::of_spec(&spec))?;
+                access.check_spec(jobs, &spec).map(|()| spec)
+            })
+        });
+        let target = target.await?.transpose()?;
+        target.map_or(Ok(()), |spec| self.check_secrets_exist(&spec))
+    }
+
+    /// Finds a job and checks that the caller may change it. The change then uses the ID, because
+    /// another job may take the name in the meantime.
+    async fn job_to_change(
+        &self,
+        name: String,
+        action: Option<Action>,
+    ) -> Result<JobId, Box<Reply>> {
+        let (access, name) = (self.access(), self.qualify(name, acl::Action::RunTasks)?);
+        let found = self.ask(move |jobs, _| -> Result<JobId, Box<Reply>> {
+            let id = access
+                .find_to_change(jobs, &name)
+                .map_err(|it| refused(&it))?;
+            let team = jobs.spec(id).and_then(Spec::team);
+            let mut users = jobs.users_of(id, action).into_iter();
+            // Other actions start tasks, which a team may do only as its current users.
+            let only_stops = matches!(action, None | Some(Action::Pause | Action::Scale(0)));
+            users.try_for_each(|user| {
+                let owner = Owner { team, user: &user };
+                access.check_change(owner)?;
+                if only_stops {
+                    Ok(())
+                } else {
+                    access.check_user(owner)
+                }
+            })?;
+            Ok(id)
+        });
+        found.await?
+    }
+}
