@@ -1,0 +1,267 @@
+//! The file of `--oidc`, and the rules by which the claims of a token become a caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use caprock_auth::jwt::Rejected;
+use caprock_auth::names::{PERSON, PIPELINE};
+use caprock_process::source;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use crate::{Caller, Refusal, fetch};
+
+const MAX_AGE_SECONDS: u64 = 15 * 60;
+/// With its prefix, a name must fit into the members of a team.
+const NAME_BYTES_MAX: usize = 250;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Config {
+    pub provider: Option<Provider>,
+    pipelines: Vec<Pipeline>,
+    ca_file: Option<PathBuf>,
+    /// The content of `ca_file`.
+    #[serde(skip)]
+    pub authorities: Vec<CertificateDer<'static>>,
+}
+
+/// The provider through which people log in.
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Provider {
+    pub issuer: String,
+    pub client_id: String,
+    client_secret_file: Option<PathBuf>,
+    #[serde(skip)]
+    pub client_secret: Option<Secret>,
+    name_claim: Option<String>,
+    groups_claim: Option<String>,
+    pub scopes: Option<Vec<String>>,
+    /// Further parameters of the authorization request.
+    pub parameters: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    pub redirect_port: u16,
+    #[serde(default, deserialize_with = "seconds")]
+    max_age: Option<u64>,
+}
+
+#[derive(PartialEq)]
+pub(crate) struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// Gives a name to the tokens that have all of these claims.
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Pipeline {
+    name: String,
+    issuer: String,
+    audience: String,
+    claims: BTreeMap<String, Value>,
+}
+
+fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let duration = caprock_model::time::parse_duration(&String::deserialize(deserializer)?);
+    let seconds = u64::try_from(duration.map_err(D::Error::custom)?.0 / 1000).ok();
+    let seconds = seconds.filter(|seconds| *seconds >= 5);
+    let too_short = || D::Error::custom("max_age must be at least 5secs");
+    seconds.map(Some).ok_or_else(too_short)
+}
+
+impl Config {
+    pub fn read(flag: &str) -> anyhow::Result<Self> {
+        let text = source::read(flag)?;
+        let advice = "the file is empty; write {} to trust no issuer";
+        ensure!(!text.trim().is_empty(), advice);
+        let mut config: Self = serde_saphyr::from_str(&text)?;
+        config.validate()?;
+        if let Some(file) = &config.ca_file {
+            let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+            let name = file.display();
+            config.authorities = read.with_context(|| format!("cannot read ca_file {name}"))?;
+            let is_empty = config.authorities.is_empty();
+            ensure!(!is_empty, "ca_file {name} has no certificate in PEM");
+        }
+        if let Some(provider) = &mut config.provider
+            && let Some(file) = &provider.client_secret_file
+        {
+            let secret = source::read_file(file).context("cannot read client_secret_file")?;
+            provider.client_secret = Some(Secret(secret.trim().to_owned()));
+        }
+        Ok(config)
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
+        for issuer in self.issuers() {
+            fetch::secure_url(issuer)?;
+        }
+        for pipeline in &self.pipelines {
+            let name = &pipeline.name;
+            ensure!(is_name(name), "invalid name of a pipeline: {name:?}");
+            let patterns: Option<Vec<_>> = pipeline.claims.values().map(text_of).collect();
+            let Some(patterns) = patterns else {
+                bail!("pipeline '{name}': a claim takes one value; repeat the entry for another");
+            };
+            // Every customer of a public CI service gets tokens from the same issuer.
+            ensure!(
+                patterns.iter().any(|pattern| pattern != "*"),
+                "pipeline '{name}' would accept every token of its issuer: add claims, such as \
+                 the repository"
+            );
+            let is_shared =
+                |it: &Provider| it.issuer == pipeline.issuer && it.client_id == pipeline.audience;
+            ensure!(
+                !self.provider.as_ref().is_some_and(is_shared),
+                "pipeline '{name}' has the provider's client_id as its audience: choose another"
+            );
+        }
+        Ok(())
+    }
+
+    pub fn issuers(&self) -> BTreeSet<&str> {
+        let of_people = self.provider.iter().map(|it| it.issuer.as_str());
+        let of_pipelines = self.pipelines.iter().map(|it| it.issuer.as_str());
+        of_people.chain(of_pipelines).collect()
+    }
+
+    pub fn rules_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Pipeline> {
+        self.pipelines.iter().filter(move |it| it.name == name)
+    }
+
+    /// Returns the first entry that applies to a token with these claims.
+    pub fn entry_for(&self, issuer: &str, claims: &Value) -> Result<Entry<'_>, Refusal> {
+        let audiences = texts_of(&claims["aud"]);
+        let is_for = |url: &str, audience: &str| url == issuer && audiences.contains(audience);
+        if let Some(provider) = &self.provider
+            && is_for(&provider.issuer, &provider.client_id)
+        {
+            return Ok(Entry::Person(provider));
+        }
+        let pipelines = self.pipelines.iter();
+        let mut pipelines = pipelines.filter(|it| is_for(&it.issuer, &it.audience));
+        pipelines.clone().next().ok_or(Rejected::Audience)?;
+        let found = pipelines.find(|pipeline| pipeline.accepts(claims));
+        found.map(Entry::Pipeline).ok_or_else(|| {
+            let text = "no pipeline in the masters' --oidc matches the claims of the token";
+            Refusal::Invalid(text.to_owned())
+        })
+    }
+}
+
+/// The part of the file that applies to a token.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Entry<'a> {
+    Person(&'a Provider),
+    Pipeline(&'a Pipeline),
+}
+
+impl<'a> Entry<'a> {
+    pub fn audience(self) -> &'a str {
+        match self {
+            Self::Person(provider) => &provider.client_id,
+            Self::Pipeline(pipeline) => &pipeline.audience,
+        }
+    }
+
+    pub fn caller(self, claims: &Value) -> Result<Caller, Refusal> {
+        match self {
+            Self::Person(provider) => provider.caller(claims),
+            Self::Pipeline(pipeline) => Ok(Caller {
+                principal: format!("{PIPELINE}{}", pipeline.name),
+                groups: Arc::default(),
+                issued: time(claims, "iat").unwrap_or_default(),
+                expires: time(claims, "exp")?,
+            }),
+        }
+    }
+}
+
+impl Provider {
+    fn caller(&self, claims: &Value) -> Result<Caller, Refusal> {
+        let name_claim = self.name_claim.as_deref().unwrap_or("email");
+        let name = claim(claims, name_claim).and_then(text_of);
+        let name = name.filter(|name| is_name(name)).ok_or_else(|| {
+            Refusal::Invalid(format!(
+                "the token has no usable claim '{name_claim}': make the provider add it to ID \
+                 tokens, or change name_claim in the masters' --oidc"
+            ))
+        })?;
+        let is_verified = text_of(&claims["email_verified"]).is_none_or(|it| it == "true");
+        if name_claim == "email" && !is_verified {
+            let text = format!("the provider has not verified the address {name}");
+            return Err(Refusal::Invalid(text));
+        }
+        let groups_claim = self.groups_claim.as_deref().unwrap_or("groups");
+        // Entra ID sends a link instead of more than 200 groups.
+        if !claims["_claim_names"][groups_claim].is_null() {
+            return Err(Refusal::Invalid(format!(
+                "the provider left the claim '{groups_claim}' out of the token because of its \
+                 size: make it send only the groups that are assigned to Caprock"
+            )));
+        }
+        let groups = claim(claims, groups_claim).map(texts_of);
+        let issued = time(claims, "iat")?;
+        let oldest = issued.saturating_add(self.max_age.unwrap_or(MAX_AGE_SECONDS));
+        Ok(Caller {
+            principal: format!("{PERSON}{name}"),
+            groups: Arc::new(groups.unwrap_or_default()),
+            issued,
+            expires: time(claims, "exp")?.min(oldest),
+        })
+    }
+}
+
+impl Pipeline {
+    fn accepts(&self, claims: &Value) -> bool {
+        self.claims.iter().all(|(name, pattern)| {
+            let both = text_of(pattern).zip(claim(claims, name).and_then(text_of));
+            both.is_some_and(|(pattern, value)| match pattern.strip_suffix('*') {
+                Some(prefix) => value.starts_with(prefix),
+                None => value == pattern,
+            })
+        })
+    }
+}
+
+/// Finds a claim by its name, or by a JSON pointer such as `/realm_access/roles`.
+fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| claims.pointer(name))
+}
+
+fn time(claims: &Value, name: &str) -> Result<u64, Refusal> {
+    let seconds = claims[name].as_f64().map(|seconds| seconds as u64);
+    seconds.ok_or_else(|| Refusal::Invalid(format!("the token has no claim '{name}'")))
+}
+
+/// Issuers differ in whether they quote numbers and booleans.
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// Reads a claim that is a list, or its only element.
+fn texts_of(value: &Value) -> BTreeSet<String> {
+    match value {
+        Value::Array(values) => values.iter().filter_map(text_of).collect(),
+        single => text_of(single).into_iter().collect(),
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.trim() == name
+        && !name.chars().any(char::is_control)
+}

@@ -1,0 +1,163 @@
+//! Authenticates people and CI pipelines by the tokens of other issuers (OpenID Connect).
+//!
+//! ```text
+//!   CLI, console ── POST /login ──► any master ── OAuth 2 ──► provider      (flow)
+//!   CLI, console, pipeline ── Bearer token ──► every master on the way      (Logins::verify)
+//! ```
+//!
+//! Nothing is stored in the log. Every master verifies tokens itself, and remembers the groups and
+//! the expiry of each principal's newest one.
+//!
+//! Reading order: `config`, this file, `issuer` (keys), [`Callers`], [`api`], `flow`.
+
+pub mod api;
+mod callers;
+mod config;
+mod fetch;
+mod flow;
+mod issuer;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use caprock_auth::jwt::{self, Rejected};
+use caprock_auth::names::{PERSON, PIPELINE};
+use caprock_process::clock;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+pub use callers::{Caller, Callers};
+use config::Config;
+use issuer::Issuer;
+
+/// How often a master checks whether keys are due to be fetched.
+const TICK: Duration = Duration::from_secs(1);
+/// The maximum number of logins for which one master waits for the provider at a time.
+const EXCHANGES_MAX: usize = 32;
+
+/// Why a token or a step of a login is not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// Repeating the request does not help.
+    #[error("{0}")]
+    Invalid(String),
+    /// The issuer has not answered.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Rejected> for Refusal {
+    fn from(rejected: Rejected) -> Self {
+        Self::Invalid(rejected.to_string())
+    }
+}
+
+/// The file of `--oidc`, and the issuers that it names, by URL.
+#[derive(Debug, Default)]
+struct Settings {
+    config: Config,
+    issuers: BTreeMap<String, Arc<Issuer>>,
+}
+
+/// The issuers that a master trusts. Without a file, there are none.
+#[derive(Debug)]
+pub struct Logins {
+    settings: ArcSwap<Settings>,
+    exchanges: Semaphore,
+    pub callers: Arc<Callers>,
+}
+
+impl Default for Logins {
+    fn default() -> Self {
+        Self {
+            settings: ArcSwap::default(),
+            exchanges: Semaphore::new(EXCHANGES_MAX),
+            callers: Arc::default(),
+        }
+    }
+}
+
+impl Logins {
+    /// Reads the file that a flag names, and ends the logins whose settings have changed. It
+    /// contacts no issuer.
+    pub fn load(&self, flag: Option<&str>) -> anyhow::Result<()> {
+        let config = flag.map(Config::read).transpose()?.unwrap_or_default();
+        let before = self.settings.load_full();
+        let has_same_trust = before.config.authorities == config.authorities;
+        let mut issuers = BTreeMap::new();
+        for url in config.issuers() {
+            // Known keys are kept, because the issuer may be down.
+            let issuer = match before.issuers.get(url).filter(|_| has_same_trust) {
+                Some(known) => Arc::clone(known),
+                None => Arc::new(Issuer::new(url, &config.authorities)?),
+            };
+            issuers.insert(url.to_owned(), issuer);
+        }
+        let now = Arc::new(Settings { config, issuers });
+        self.settings.store(Arc::clone(&now));
+        let (before, now) = (&before.config, &now.config);
+        self.callers.end(|name| match name.strip_prefix(PIPELINE) {
+            Some(name) => !before.rules_of(name).eq(now.rules_of(name)),
+            None => before.provider != now.provider,
+        });
+        Ok(())
+    }
+
+    /// Returns whether people can log in.
+    pub fn has_provider(&self) -> bool {
+        self.settings.load().config.provider.is_some()
+    }
+
+    /// Returns the port on which the provider expects the CLI, or 0 for any.
+    pub fn redirect_port(&self) -> u16 {
+        let settings = self.settings.load();
+        let provider = settings.config.provider.as_ref();
+        provider.map_or(0, |provider| provider.redirect_port)
+    }
+
+    /// Keeps the keys of all issuers current, so that a withdrawn key stops working and a new
+    /// leader needs no issuer.
+    pub async fn keep_keys(&self) {
+        loop {
+            let settings = self.settings.load_full();
+            let fetches = settings.issuers.values().map(|it| it.fetch_if_due());
+            futures::future::join_all(fetches).await;
+            self.callers.forget_old(now());
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// Returns the caller that a token proves, and notes its groups.
+    pub async fn verify(&self, token: &str) -> Result<Caller, Refusal> {
+        let settings = self.settings.load_full();
+        let claimed: Value = jwt::unverified(token).ok_or(Rejected::Malformed)?;
+        let url = claimed["iss"].as_str().ok_or(Rejected::Malformed)?;
+        let issuer = settings.issuers.get(url).ok_or_else(|| {
+            let url: String = url.chars().take(200).collect();
+            Refusal::Invalid(format!(
+                "the masters' --oidc does not list the issuer {url:?}"
+            ))
+        })?;
+        // Unverified claims only select the entry. Verification covers the same claims.
+        let entry = settings.config.entry_for(url, &claimed)?;
+        let claims = issuer.verify(token, entry.audience()).await?;
+        let caller = entry.caller(&claims)?;
+        if caller.expires <= now() {
+            return Err(Rejected::Expired.into());
+        }
+        if self.callers.note(&caller) && !caller.principal.starts_with(PERSON) {
+            let (principal, subject) = (&caller.principal, claims["sub"].as_str());
+            tracing::info!(principal, subject, "accepted a new token of a pipeline");
+        }
+        Ok(caller)
+    }
+}
+
+/// Returns the seconds since the Unix epoch.
+pub fn now() -> u64 {
+    u64::try_from(clock::wall().0 / 1000).unwrap_or_default()
+}
