@@ -7,7 +7,7 @@
 //! ```text
 //!  entry points   recover, statistics, lifecycle, nested, session, canary, image_collector
 //!  launching      launch ─► fetch, prepare ─► rootfs, engine ─► container_config ─► pod
-//!  per container  cleanup, disk, exec, namespaces
+//!  per container  cleanup, disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus
 //!  pure rules     environment, limits, subject, supported, error
@@ -33,6 +33,7 @@ mod exits;
 mod fetch;
 mod gpus;
 mod home;
+mod identity;
 mod image_collector;
 mod launch;
 mod launchers;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_model::secrets::HasSecrets;
 use caprock_pki::MasterList;
-use caprock_proto::caprock::secrets::ResolveRequest;
 use caprock_proto::caprock::secrets::secrets_client::SecretsClient;
+use caprock_proto::caprock::secrets::{IdentityFiles, ResolveRequest, ResolveResponse};
 use caprock_proto::mesos::v1::secret::{Reference, Type, Value};
 use caprock_tls::Connector;
 use serde_json::Value as Json;
@@ -75,13 +75,19 @@ impl Resolver {
             identity: None,
         };
         // The future is large, and most containers do not need it.
-        let values = Box::pin(self.ask_until_answered(&request)).await?;
-        substitute(message, &values)
+        let response = Box::pin(self.ask_until_answered(&request)).await?;
+        substitute(message, &response.values)
+    }
+
+    /// Gets new tokens for the task that a request names.
+    pub async fn identity_files(&self, request: &ResolveRequest) -> Result<IdentityFiles, Error> {
+        let response = Box::pin(self.ask_until_answered(request)).await?;
+        Ok(response.identity.unwrap_or_default())
     }
 
     /// Asks the masters until one answers or the timeout expires. Every master can answer once it
     /// has applied the task's launch.
-    async fn ask_until_answered(&self, request: &ResolveRequest) -> Result<Values, Error> {
+    async fn ask_until_answered(&self, request: &ResolveRequest) -> Result<ResolveResponse, Error> {
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
         let mut pause = PAUSE_MIN;
         loop {
@@ -92,7 +98,7 @@ impl Resolver {
                 let asked = ask(&address, connector.clone(), request.clone());
                 let answer = tokio::time::timeout(CALL_TIMEOUT, asked).await;
                 match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
-                    Ok(values) => return Ok(values),
+                    Ok(response) => return Ok(response),
                     Err(status) if status.code() == Code::NotFound => {
                         return Err(Error::Missing(status.message().to_owned()));
                     }
@@ -105,7 +111,7 @@ impl Resolver {
             }
             if pause == PAUSE_MIN {
                 let executor = &request.executor_id;
-                tracing::warn!(%executor, %failures, "cannot get secrets yet; retrying");
+                tracing::warn!(%executor, %failures, "cannot get secrets or tokens yet; retrying");
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -117,13 +123,18 @@ async fn ask(
     address: &str,
     connector: Connector,
     request: ResolveRequest,
-) -> Result<Values, Status> {
+) -> Result<ResolveResponse, Status> {
     let unreachable = |_| Status::unavailable("cannot connect");
     let endpoint = master_link::endpoint(address).map_err(unreachable)?;
     let channel = endpoint.connect_with_connector(connector.with_timeout(CONNECT_TIMEOUT));
     let channel = channel.await.map_err(unreachable)?;
     let mut client = SecretsClient::new(channel).max_decoding_message_size(RESPONSE_MAX_BYTES);
-    Ok(client.resolve(request).await?.into_inner().values)
+    let wants_identity = request.identity.is_some();
+    let response = client.resolve(request).await?.into_inner();
+    match wants_identity && response.identity.is_none() {
+        true => Err(Status::unimplemented("it is too old to issue tokens")),
+        false => Ok(response),
+    }
 }
 
 fn substitute(message: &mut impl HasSecrets, values: &Values) -> Result<(), Error> {

@@ -97,6 +97,10 @@ pub struct MasterConfig {
     /// Display name of the cluster
     #[arg(long)]
     pub cluster: Option<String>,
+    /// Issuer in the tokens of tasks: the URL under which outside services reach the masters'
+    /// /.well-known paths. If omitted, the issuer is urn:caprock:CLUSTER_ID
+    #[arg(long, value_name = "URL", value_parser = values::issuer)]
+    pub token_issuer: Option<String>,
     /// How a follower handles calls: forward them to the leader (gateway), or respond with 307 as
     /// Mesos does (redirect)
     #[arg(long, default_value = "gateway", value_name = "gateway|redirect")]

@@ -103,6 +103,7 @@ impl Containerizer {
             target: sandbox.clone(),
             ..caprock_runtime::Mount::default()
         });
+        mounts.extend(super::identity::mount(&config.run));
         let environment = private.join("environment");
         let mut variables = config.environment.clone();
         variables.insert(0, super::environment::container_name(&config.id));

@@ -88,7 +88,7 @@ impl Containerizer {
         }
     }
 
-    /// Replaces the references to secrets with their values, and separates the templates.
+    /// Delivers tokens, replaces references to secrets with values, and separates the templates.
     async fn with_secrets(
         &self,
         mut spec: LaunchSpec,
@@ -96,9 +96,13 @@ impl Containerizer {
     ) -> Result<(LaunchSpec, Templates), Error> {
         let mut templates = Templates::take(&mut spec);
         let resolver = &self.settings().secrets;
+        let resolve = async {
+            self.deliver_identity(&mut spec).await?;
+            Ok::<_, Error>(resolver.resolve(Owner::of(&spec), &mut spec).await?)
+        };
         tokio::select! {
             biased;
-            resolved = resolver.resolve(Owner::of(&spec), &mut spec) => resolved?,
+            resolved = resolve => resolved?,
             _ = signals.wait_for(Option::is_some) => return Err(Error::Killed),
         }
         templates.take_secrets(&mut spec);

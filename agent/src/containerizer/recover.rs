@@ -108,6 +108,7 @@ impl Containerizer {
                 exit: channel::Sender::new(None),
             };
             self.live().insert(container.clone(), live);
+            self.resume_identity(&container);
             let this = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = watch.ended().await {

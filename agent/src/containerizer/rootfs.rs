@@ -295,6 +295,7 @@ impl Containerizer {
         let (volumes, of_pod) = split_volumes(root.pod.as_ref(), root.volumes()?);
         let persistent = [root.persistent_volumes.clone(), of_pod].concat();
         let mut mounts = place.mounts(&volumes, &persistent)?;
+        mounts.extend(super::identity::mount(run));
         let network = provided.network.as_ref();
         for (source, target) in network.into_iter().flat_map(|attached| &attached.files) {
             // As in Docker, a volume replaces the generated file.

@@ -52,6 +52,8 @@ pub enum Endpoint {
     Jobs,
     JobQueue,
     Services,
+    OpenIdConfiguration,
+    KeySet,
     JobPlan,
     Secrets,
     Teams,

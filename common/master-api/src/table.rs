@@ -73,6 +73,10 @@ pub const ROUTES: &[Route] = &[
 
     local(GET, "/services", E::Services, Query, Filter(&[ViewFrameworks, ViewTasks]),
         "Services, or the instances of the service that follows in the path"),
+    local(GET, "/.well-known/openid-configuration", E::OpenIdConfiguration, Public, Open,
+        "OpenID discovery document for the tokens of tasks"),
+    local(GET, "/.well-known/jwks.json", E::KeySet, Public, Open,
+        "Public keys that verify the tokens of tasks"),
 
     local(GET, "/agents/{agent_id}/health", E::AgentProxy, ReadOnly, Open,
         "Proxied: 200 if this master reaches the agent"),

@@ -71,6 +71,8 @@ impl Kind {
         use ConsoleEndpoint as Console;
         match endpoint {
             Endpoint::Services
+            | Endpoint::OpenIdConfiguration
+            | Endpoint::KeySet
             | Endpoint::Events
             | Endpoint::Audit
             | Endpoint::Log

@@ -45,6 +45,18 @@ pub(super) fn quorum_or_none(text: &str) -> anyhow::Result<Quorum> {
     }
 }
 
+/// Parses the URL of an OpenID issuer, which has neither a query nor a fragment.
+pub(super) fn issuer(text: &str) -> anyhow::Result<String> {
+    let url = text.parse::<http::Uri>().ok();
+    let is_web = |url: &http::Uri| matches!(url.scheme_str(), Some("https" | "http"));
+    match url.is_some_and(|url| is_web(&url)) && !text.contains(['?', '#']) {
+        true => Ok(text.to_owned()),
+        false => Err(anyhow!(
+            "expected a URL without a query, such as https://caprock.example.com"
+        )),
+    }
+}
+
 /// Parses `25%`, as in Mesos, or `25`.
 pub(super) fn percent(text: &str) -> anyhow::Result<usize> {
     let number = text.trim().trim_end_matches('%').parse::<usize>().ok();

@@ -399,6 +399,13 @@ impl identities_server::Identities for CertificateService {
             let text = format!("the CA was rotated, but the key of the secrets was not: {error}");
             Status::failed_precondition(text)
         })?;
+        // The new signing key must not be encrypted with the old key of the secrets.
+        let keep = std::time::Duration::from_millis(keep.unsigned_abs());
+        let rotated = secrets::identity::rotate(&self.secrets, keep, &principal);
+        Box::pin(rotated).await.map_err(|error| {
+            let text = format!("the CA was rotated, but the key of the tokens was not: {error}");
+            Status::failed_precondition(text)
+        })?;
         let registry = self.pki.published.registry_to_keep();
         let authority = registry.pki().authorities().last().map(without_key);
         Ok(Response::new(RotateAuthorityResponse {

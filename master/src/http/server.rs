@@ -44,6 +44,7 @@ use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
 use crate::requests::Requests;
+use crate::secrets::{SecretStore, identity};
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
@@ -72,6 +73,7 @@ pub(crate) struct Server {
     pub operator_api: Arc<OperatorApi>,
     pub own_routes: Arc<OwnRoutes>,
     pub scheduler_api: Arc<SchedulerApi>,
+    pub secrets: Arc<SecretStore>,
     pub timeline: Arc<Timeline>,
 }
 
@@ -104,7 +106,7 @@ impl Server {
         answer
     }
 
-    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
+    async fn answer(&self, mut parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
         let first = route::find(parts.uri.path())?;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
@@ -115,7 +117,10 @@ impl Server {
         {
             pipeline.settled().await;
         }
-        let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
+        let principal = match self.authenticate_task(route, &mut parts).await? {
+            Some(name) => Some(name),
+            None => self.authenticator.authenticate(route.rule.realm, &parts)?,
+        };
         let grant = self.grant(route.endpoint, principal.as_deref(), &parts);
         let is_proxied = route.endpoint == Endpoint::AgentProxy;
         // The input of a session is a request that stays open.
@@ -137,6 +142,24 @@ impl Server {
             }
             _ => answer,
         })
+    }
+
+    /// Adds the task whose token a request carries to the request, and returns its name. Service
+    /// discovery is the only route that accepts such a token.
+    async fn authenticate_task(
+        &self,
+        route: &Route,
+        parts: &mut Parts,
+    ) -> Result<Option<String>, Box<Reply>> {
+        if route.endpoint != Endpoint::Services || !self.authenticator.requires(route.rule.realm) {
+            return Ok(None);
+        }
+        let task = identity::authenticate(&self.secrets, &parts.headers);
+        Ok(task.boxed().await?.map(|task| {
+            let name = task.client_name();
+            parts.extensions.insert(task);
+            name
+        }))
     }
 
     /// Notes the caller's access, if the route can answer with a stream. Schedulers have their own
@@ -357,6 +380,11 @@ impl Server {
                     parts,
                 )
                 .await
+            }
+            Endpoint::OpenIdConfiguration | Endpoint::KeySet => {
+                identity::http::handle(&self.secrets, endpoint, parts)
+                    .boxed()
+                    .await?
             }
             Endpoint::Events => crate::events::http::handle(&self.timeline, principal, parts),
             Endpoint::Audit => {

@@ -17,6 +17,7 @@ use super::answer::mark_state;
 use crate::acl::Acls;
 use crate::discovery::Discovery;
 use crate::published::Published;
+use crate::secrets::identity::TaskCaller;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
 const CUT_OFF: &str = "This master is cut off and has outdated routes: ask another master\n";
@@ -39,8 +40,14 @@ pub async fn handle(
         Ok(selection) => selection,
         Err(refusal) => return *refusal,
     };
+    let task = parts.extensions.get::<TaskCaller>();
+    let team = match task {
+        Some(task) if !selection.is_explicit() => task.team(),
+        _ => selection.team(),
+    };
     let request = Request {
-        target: Target::parse(name, selection.team(), selection.is_explicit()),
+        target: Target::parse(name, team, selection.is_explicit()),
+        task: task.cloned(),
         parameters: query::parse(parts.uri.query().unwrap_or_default()),
         headers: parts.headers.clone(),
         acls: Arc::clone(acls),
@@ -109,6 +116,8 @@ struct Request {
     headers: HeaderMap,
     acls: Arc<Acls>,
     principal: Option<String>,
+    /// If a task sent the request, its token decides what it sees, and not the ACLs.
+    task: Option<TaskCaller>,
 }
 
 impl Request {
@@ -172,10 +181,9 @@ impl Request {
     }
 
     fn traefik(&self, catalog: &Catalog) -> Reply {
-        let (acls, principal) = (self.acls.common(), self.principal.as_deref());
-        let is_listed = |owner: Owner<'_>| {
-            self.target.includes(owner.team) && acls.may_view_task(principal, owner)
-        };
+        let acls = self.acls.common();
+        let is_listed =
+            |owner: Owner<'_>| self.target.includes(owner.team) && self.sees_tasks(&acls, owner);
         match crate::jobs::routes::traefik(catalog, &self.target.name, is_listed) {
             Ok(configuration) => self.json(&configuration),
             // After an error, Traefik keeps the routes that it has.
@@ -186,11 +194,21 @@ impl Request {
         }
     }
 
+    fn sees_tasks(&self, acls: &Common, owner: Owner<'_>) -> bool {
+        match &self.task {
+            Some(task) => task.sees(acls, owner),
+            None => acls.may_view_task(self.principal.as_deref(), owner),
+        }
+    }
+
     fn may_see(&self, acls: &Common, entry: &Entry) -> bool {
         let (team, principal) = (entry.team.as_deref(), self.principal.as_deref());
-        let may_see_framework = |user| acls.may_view_framework(principal, Owner { team, user });
+        let may_see_framework = |user| match &self.task {
+            Some(task) => task.sees(acls, Owner { team, user }),
+            None => acls.may_view_framework(principal, Owner { team, user }),
+        };
         let user = &entry.user;
-        acls.may_view_task(principal, Owner { team, user })
+        self.sees_tasks(acls, Owner { team, user })
             && entry
                 .framework_user
                 .as_deref()

@@ -200,7 +200,7 @@ pub(super) async fn assemble(
     let server = part! {
         Server: config, member, store, published, gateway, authenticator, acls, admission, requests,
         logging_level, agent_proxy, console, discovery, operator_api, own_routes, scheduler_api,
-        timeline
+        secrets, timeline
     };
 
     // These parts run in the background.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_model::secrets::HasSecrets;
+use caprock_model::secrets::{HasSecrets, IDENTITY_PREFIX};
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
@@ -15,7 +15,7 @@ use caprock_registry::Registry;
 use caprock_tls::Peer;
 use tonic::{Request, Response, Status};
 
-use super::{SecretError, SecretStore, keyring, sharing};
+use super::{SecretError, SecretStore, identity, keyring, sharing};
 use crate::access;
 use crate::pki::names::member_hosts;
 
@@ -110,7 +110,15 @@ impl Secrets for SecretService {
                 let text = "the task has templates, which this agent cannot fill in: upgrade it";
                 return Err(Status::not_found(text));
             }
-            let record = registry.secret(name).ok_or_else(|| {
+            if name.starts_with(IDENTITY_PREFIX) {
+                let text = "only a job can have an identity, and its agent must support that: \
+                            upgrade the agent";
+                return Err(Status::not_found(text));
+            }
+            // A framework can refer to any name.
+            let record = registry.secret(name);
+            let record = record.filter(|_| name != identity::SIGNING_KEYS);
+            let record = record.ok_or_else(|| {
                 let text =
                     format!("there is no secret '{name}': create it with 'caprock secret set'");
                 Status::not_found(text)
@@ -122,7 +130,10 @@ impl Secrets for SecretService {
             })?;
             values.insert(name.clone(), value);
         }
-        let identity = None;
+        let identity = match &request.identity {
+            Some(task) => Some(Box::pin(identity::issue(secrets, &request.agent_id, task)).await?),
+            None => None,
+        };
         Ok(Response::new(ResolveResponse { values, identity }))
     }
 

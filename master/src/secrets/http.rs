@@ -86,7 +86,7 @@ impl Request<'_> {
                 readable.push(id);
             }
         }
-        let visible = registry.secrets().filter(|secret| {
+        let visible = super::of_users(&registry).filter(|secret| {
             acls.may_use_secret(self.principal, &secret.name)
                 || acls.may_manage_secret(self.principal, &secret.name)
         });

@@ -8,10 +8,12 @@
 //! ```
 //!
 //! A key is used only after a majority of the members has stored it, so it is as durable as the
-//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys.
+//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys. `identity`
+//! keeps the keys that sign the tokens of tasks in a secret of its own.
 
 pub(crate) mod grpc;
 pub(crate) mod http;
+pub(crate) mod identity;
 mod keyring;
 pub mod restore;
 mod rotation;
@@ -20,8 +22,9 @@ mod sharing;
 use std::sync::Arc;
 
 use caprock_pki::IdentityError;
-use caprock_proto::caprock::registry::Entry;
+use caprock_proto::caprock::registry::{Entry, SecretRecord};
 use caprock_raft_store::ProposeError;
+use caprock_registry::Registry;
 use caprock_tls::Tls;
 
 use crate::access::Access;
@@ -68,9 +71,17 @@ pub(crate) enum SecretError {
     #[error(transparent)]
     Key(#[from] IdentityError),
     #[error(transparent)]
+    Signing(#[from] caprock_auth::jwt::BadKey),
+    #[error(transparent)]
     Log(#[from] ProposeError),
     #[error("{0}")]
     Rejected(String),
+}
+
+/// Returns the secrets that users have set.
+pub(crate) fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
+    let secrets = registry.secrets();
+    secrets.filter(|it| it.name != identity::SIGNING_KEYS)
 }
 
 /// Returns the number of secrets whose key this master lacks.
@@ -78,7 +89,7 @@ pub(crate) fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();
     let mut missing = registry.secret_key_ids();
     missing.retain(|id| secrets.keyring.find(id).is_none());
-    let unreadable = registry.secrets().filter(|it| missing.contains(&it.key_id));
+    let unreadable = of_users(&registry).filter(|it| missing.contains(&it.key_id));
     unreadable.count() as u64
 }
 

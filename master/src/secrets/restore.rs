@@ -26,7 +26,8 @@ pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>,
         .chain(&keys.external)
         .map(key_id)
         .collect();
-    let locked = registry.secrets().find(|it| !given.contains(&it.key_id));
+    // The leader replaces the keys that sign tokens if they are lost.
+    let locked = super::of_users(registry).find(|it| !given.contains(&it.key_id));
     if let Some(secret) = locked.filter(|_| !keys.without_secrets) {
         return Err(KeyMissing(secret.name.clone()));
     }

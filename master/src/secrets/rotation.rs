@@ -8,7 +8,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ResealSecrets, SecretRecord};
 
-use super::{SecretError, SecretStore, key_id, keyring, propose, sharing};
+use super::{SecretError, SecretStore, identity, key_id, keyring, propose, sharing};
 use crate::machine::Leading;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -19,6 +19,7 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Runs until the task is aborted.
 pub(crate) async fn keep(secrets: Arc<SecretStore>) {
     let mut warned_at: Option<Instant> = None;
+    let mut signing_keys = identity::Upkeep::default();
     let mut logged_before = secrets.store.status().last_log_index;
     loop {
         // An unapplied entry or a write in progress may need a key that looks unused.
@@ -30,8 +31,12 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
             secrets.keyring.postpone_discarding();
         }
         // A member that is still replaying its log would act on keys that were replaced long ago.
+        let maintained = async {
+            let reconciled = reconcile(&secrets).await;
+            reconciled.and(signing_keys.run(&secrets).await)
+        };
         if is_ready
-            && let Err(error) = Box::pin(reconcile(&secrets)).await
+            && let Err(error) = Box::pin(maintained).await
             && warned_at.is_none_or(|at| at.elapsed() > WARNING_INTERVAL)
         {
             tracing::warn!(%error, "cannot maintain the key of a secret");

@@ -102,6 +102,8 @@ pub async fn handle(
         | Endpoint::Audit
         | Endpoint::Clients
         | Endpoint::Services
+        | Endpoint::OpenIdConfiguration
+        | Endpoint::KeySet
         | Endpoint::Events
         | Endpoint::KillTask
         | Endpoint::Log
