@@ -20,9 +20,9 @@ use caprock_registry::TEAMS_REVISION;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use serde::Deserialize;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use crate::acl::selection::check_exists;
 use crate::audit::{self, Requester};
@@ -30,18 +30,65 @@ use crate::jobs::JobContext;
 
 type Answered<T> = Result<T, Box<Reply>>;
 
-#[derive(Default, Deserialize)]
+/// The settings of a team. An update replaces both lists.
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct Settings {
+#[schemars(rename = "TeamSettings")]
+pub(crate) struct Settings {
+    /// The name. Only a creation needs it.
     name: String,
+    /// The roles that the team's work may use. The first is the default.
     roles: Vec<String>,
+    /// The users that the team's tasks may run as. The first is the default.
     users: Vec<String>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct Membership {
+pub(crate) struct Membership {
+    /// The default is `submitter`.
+    #[schemars(extend("enum" = ["viewer", "submitter", "admin", null]))]
     permissions: Option<String>,
+}
+
+/// The teams that the caller may see.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TeamList<'a> {
+    /// The team in which the request acts.
+    current: &'a str,
+    /// Whether the ACLs keep anonymous callers from running tasks.
+    enforced: bool,
+    teams: Vec<Row<'a>>,
+    sees_all_tasks: bool,
+    sees_all_roles: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Team")]
+struct Row<'a> {
+    name: &'a str,
+    roles: &'a [String],
+    users: &'a [String],
+    members: Vec<Member<'a>>,
+    /// The caller's permissions, if it is a member.
+    permissions: Option<&'a str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "TeamMember")]
+struct Member<'a> {
+    principal: &'a str,
+    /// `viewer`, `submitter` or `admin`.
+    permissions: &'a str,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "ChangedTeam")]
+pub(crate) struct Changed {
+    name: String,
+    /// A risk of the team's new settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 pub(crate) async fn handle(
@@ -59,7 +106,11 @@ pub(crate) async fn handle(
         authorize(&acls, principal, &call)?;
         change(master, &acls, principal, call).await?
     };
-    Ok(reply::json(&parts.headers, None, answer.to_string()))
+    Ok(reply::json(&parts.headers, None, answer))
+}
+
+fn encode(answer: &impl Serialize) -> String {
+    serde_json::to_string(answer).expect("the answers are plain data")
 }
 
 fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
@@ -71,34 +122,42 @@ pub(crate) fn is_in_file(acls: &Common, principal: Option<&str>) -> bool {
     acls.file_allows(Action::ViewFrameworks, principal, None, principal)
 }
 
-fn list(acls: &Common, principal: Option<&str>, current: Option<&str>) -> Value {
+fn list(acls: &Common, principal: Option<&str>, current: Option<&str>) -> String {
     let unchanged = Team {
         name: team::DEFAULT.to_owned(),
         ..Team::default()
     };
     let default = acls.teams().get(None).unwrap_or(&unchanged);
-    let row = |team: &Team| {
-        let members = team.members.iter().map(|(principal, permissions)| {
-            json!({"principal": principal, "permissions": permissions_name(*permissions)})
-        });
-        let own = principal.and_then(|it| team.members.get(it).copied());
-        json!({"name": team.name, "roles": team.roles, "users": team.users,
-               "members": members.collect::<Vec<_>>(), "permissions": own.map(permissions_name)})
-    };
+    let row = |team| row(team, principal);
     let default = match acls.may_view_team(principal, default) {
         true => Some(row(default)),
         false => is_in_file(acls, principal).then(|| row(&unchanged)),
     };
     let others = acls.teams().iter().filter(|it| it.name != team::DEFAULT);
     let others = others.filter(|team| acls.may_view_team(principal, team));
-    let teams: Vec<Value> = default.into_iter().chain(others.map(row)).collect();
-    json!({
-        "current": current.unwrap_or(team::DEFAULT),
-        "enforced": !acls.allows_all(Action::RunTasks, None),
-        "teams": teams,
-        "sees_all_tasks": acls.allows_all(Action::ViewTasks, principal),
-        "sees_all_roles": acls.allows_all(Action::ViewRoles, principal),
+    let teams = default.into_iter().chain(others.map(row)).collect();
+    encode(&TeamList {
+        current: current.unwrap_or(team::DEFAULT),
+        enforced: !acls.allows_all(Action::RunTasks, None),
+        teams,
+        sees_all_tasks: acls.allows_all(Action::ViewTasks, principal),
+        sees_all_roles: acls.allows_all(Action::ViewRoles, principal),
     })
+}
+
+fn row<'a>(team: &'a Team, caller: Option<&str>) -> Row<'a> {
+    let members = team.members.iter().map(|(principal, permissions)| Member {
+        principal,
+        permissions: permissions_name(*permissions),
+    });
+    let own = caller.and_then(|it| team.members.get(it).copied());
+    Row {
+        name: &team.name,
+        roles: &team.roles,
+        users: &team.users,
+        members: members.collect(),
+        permissions: own.map(permissions_name),
+    }
 }
 
 fn parse(parts: &Parts, body: &[u8]) -> Answered<ChangeTeam> {
@@ -183,16 +242,16 @@ async fn change(
     acls: &Common,
     principal: Option<&str>,
     call: ChangeTeam,
-) -> Answered<Value> {
+) -> Answered<String> {
     if master.store.common_revision() < TEAMS_REVISION {
         let text = "A master runs an older release that does not support teams: try again when \
                     all masters are upgraded";
         return Err(refuse(StatusCode::CONFLICT, text));
     }
-    let mut answer = json!({"name": call.name});
-    if let Some(warning) = check(master, acls.teams(), &call).await? {
-        answer["warning"] = warning.into();
-    }
+    let answer = encode(&Changed {
+        name: call.name.clone(),
+        warning: check(master, acls.teams(), &call).await?,
+    });
     let mut entry = caprock_registry::entry(clock::now(), Command::ChangeTeam(call));
     principal
         .unwrap_or_default()
@@ -201,7 +260,7 @@ async fn change(
     requester.stamp(&mut entry);
     if let Some(claim) = requester.claim() {
         entry.idempotency_key.clone_from(&claim.key);
-        claim.attach(&mut entry, claim.receipt(answer.to_string()));
+        claim.attach(&mut entry, claim.receipt(answer.clone()));
     }
     let proposed = master.store.propose(audit::encode(&master.store, entry));
     let applied = proposed.await.map_err(|error| {

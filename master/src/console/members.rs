@@ -5,7 +5,8 @@ use caprock_raft_store::TransferError;
 use futures::future::join_all;
 use http::request::Parts;
 use http::{Request, StatusCode};
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Built, Reader, teams};
@@ -69,20 +70,27 @@ pub(super) async fn show(reader: &Reader) -> Value {
     })
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Transfer {
+pub(crate) struct Transfer {
+    /// The ID of the member that is to lead.
     to: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Transferred {
+    /// The ID of the member that leads now.
+    leader: u64,
 }
 
 /// Transfers leadership. The request must name the new leader so that it is idempotent, because
 /// gateways repeat it when the leader changes.
-pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built {
+pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built<Transferred> {
     let Transfer { to } = serde_json::from_slice(body)
         .map_err(|error| reply::bad_request(format!(r#"Expecting {{"to": MEMBER}}: {error}"#)))?;
     let console = reader.console;
     if to == console.member.id {
-        return Ok(json!({ "leader": to }));
+        return Ok(Transferred { leader: to });
     }
     let members = console.store.status().members;
     if !members.iter().any(|member| member.id == to && member.voter) {
@@ -106,5 +114,5 @@ pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Buil
         };
         reply::text(status, format!("Cannot transfer leadership: {error}"))
     })?;
-    Ok(json!({ "leader": leader }))
+    Ok(Transferred { leader })
 }

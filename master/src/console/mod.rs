@@ -41,6 +41,7 @@ use caprock_tls::Tls;
 use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -56,6 +57,7 @@ use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
 use crate::reads::Snapshot;
+pub(crate) use members::{Transfer, Transferred};
 use permissions::Permissions;
 
 type Parameters = BTreeMap<String, String>;
@@ -95,8 +97,13 @@ pub async fn handle(
             session::handle(&console.authenticator, &console.published, parts, &body)?
         }
         ConsoleEndpoint::Members => members::show(&reader()?).await,
-        ConsoleEndpoint::TransferLeader => members::transfer(reader()?, parts, &body).await?,
-        ConsoleEndpoint::Status => status::show(reader()?).await?,
+        ConsoleEndpoint::TransferLeader => {
+            return Ok(respond(
+                parts,
+                members::transfer(reader()?, parts, &body).await?,
+            ));
+        }
+        ConsoleEndpoint::Status => return Ok(respond(parts, status::show(reader()?).await?)),
         ConsoleEndpoint::Overview => {
             let reader = reader()?;
             let jobs = jobs::health(&reader).await;
@@ -119,16 +126,19 @@ pub async fn handle(
     Ok(respond(parts, value))
 }
 
+// The console computes ages from the master's time, because the browser's clock may be wrong.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "{T}")]
+pub(crate) struct Timed<T> {
+    #[serde(flatten)]
+    body: T,
+    /// The time at the master.
+    now_ms: i64,
+}
+
 /// Sends an object. One with a job's specification must not be a [`Value`], which sorts its keys
 /// and so changes the order of `named_ports`.
 fn respond(parts: &Parts, body: impl Serialize) -> Reply {
-    #[derive(Serialize)]
-    struct Timed<T> {
-        #[serde(flatten)]
-        body: T,
-        /// The console computes ages from this time, because the browser's clock may be wrong.
-        now_ms: i64,
-    }
     let now_ms = clock::wall().0;
     let mut reply = match serde_json::to_string(&Timed { body, now_ms }) {
         Ok(text) => reply::json(&parts.headers, None, text),

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use caprock_auth::acl::Action;
-use caprock_health::{Capacity, Facts, RECENT_MS};
+use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
 use caprock_jobs::view::Summary;
-use serde_json::json;
 
 use super::{Built, Reader, frameworks, jobs, tasks};
 use crate::acl::Audience;
@@ -16,16 +15,16 @@ const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller sees the largest owners that it may see among this many.
 const OWNERS_CONSIDERED: usize = 20;
 
-pub(super) async fn show(reader: Reader) -> Built {
+pub(super) async fn show(reader: Reader) -> Built<Verdict> {
     let mut facts = reader.console.health_sources.facts();
     if !facts.quorum.own.serving {
-        return Ok(json!(caprock_health::evaluate(&facts)));
+        return Ok(caprock_health::evaluate(&facts));
     }
     let jobs = tokio::time::timeout(JOBS_TIMEOUT, jobs::listed(&reader)).await;
     let jobs = jobs.ok().and_then(Result::ok);
     let build = move |reader: &Reader| {
         add_costly_facts(reader, jobs, &mut facts);
-        Ok(json!(caprock_health::evaluate(&facts)))
+        Ok(caprock_health::evaluate(&facts))
     };
     reader.build(build).await
 }

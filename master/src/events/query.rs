@@ -8,7 +8,7 @@ use super::page::{Incomplete, Page, Severity, Stored};
 use super::visibility::Reader;
 
 const LIMIT_DEFAULT: usize = 1_000;
-const LIMIT_MAX: usize = 10_000;
+pub(crate) const LIMIT_MAX: usize = 10_000;
 /// The audit trail's kind for launches and for kills by frameworks, which are too frequent for a
 /// timeline.
 const LAUNCHES_KIND: &str = "task";

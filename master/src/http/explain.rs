@@ -18,6 +18,7 @@ use caprock_model::{FrameworkId, Resources, Role, TaskId};
 use caprock_registry::{Framework, Registry};
 use http::StatusCode;
 use http::request::Parts;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acls, Viewer};
@@ -25,14 +26,16 @@ use crate::driver::DriverHandle;
 use crate::published::Published;
 
 /// The body of `POST /simulate`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Experiment {
+pub(crate) struct Experiment {
     /// Changes as `KEY=VALUE`.
     #[serde(default)]
     set: Vec<String>,
+    /// Keeps outstanding offers instead of rescinding them.
     #[serde(default)]
     keep_offers: bool,
+    /// Ignores offer filters.
     #[serde(default)]
     forget_refusals: bool,
 }

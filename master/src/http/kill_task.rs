@@ -7,6 +7,7 @@ use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::mesos::v1::{DurationInfo, KillPolicy};
 use caprock_registry::Registry;
 use http::StatusCode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::answer;
@@ -18,9 +19,10 @@ use crate::published::Published;
 
 const EXAMPLE: &str = r#"{"framework_id": "...", "task_id": "...", "grace_period_ms": 5000}"#;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Request {
+#[schemars(rename = "KillTask")]
+pub(crate) struct Request {
     framework_id: String,
     task_id: String,
     /// Replaces the grace period of the task's kill policy.

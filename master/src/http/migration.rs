@@ -1,5 +1,6 @@
 //! The endpoints behind `caprock migrate`, and the kinds and versions of agents.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,9 @@ use caprock_registry::{LOST_AGENTS_IMPORT_REVISION, MIGRATION_REVISION};
 use http::StatusCode;
 use http::request::Parts;
 use prost::Message;
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::json;
 
 use crate::agent_versions::AgentVersions;
 use crate::driver::{Answer, DriverHandle};
@@ -28,6 +31,19 @@ pub(crate) struct Migration {
     pub driver: DriverHandle,
     pub agent_versions: Arc<AgentVersions>,
     pub takeover: Arc<Takeover>,
+}
+
+/// The software of an agent.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct AgentVersion {
+    #[schemars(extend("enum" = ["caprock", "mesos"]))]
+    kind: &'static str,
+    /// It is null while a Caprock agent is not connected.
+    version: Option<String>,
+    hostname: String,
+    reachable: bool,
+    /// Whether the agent limits the memory of tasks without an image, if it reports that.
+    limits_memory: Option<bool>,
 }
 
 /// Answers one request.
@@ -48,7 +64,7 @@ pub async fn handle(
         },
         Endpoint::MigrationFinish => MigrationStep::Finish,
         Endpoint::AgentVersions => {
-            return reply::json(&parts.headers, None, versions(migration).to_string());
+            return reply::json(&parts.headers, None, json!(versions(migration)).to_string());
         }
         _ => return reply::json(&parts.headers, None, json!(progress(migration)).to_string()),
     };
@@ -99,22 +115,21 @@ fn progress(migration: &Migration) -> Progress {
 
 /// Returns the kind and version of each agent. The log records only the Mesos API version of a
 /// Caprock agent, so its Caprock version is known only while it is connected.
-fn versions(migration: &Migration) -> Value {
-    let registry = migration.published.registry();
+fn versions(migration: &Migration) -> BTreeMap<String, AgentVersion> {
+    let (registry, known) = (migration.published.registry(), &migration.agent_versions);
     let rows = registry.agents().map(|agent| {
-        let mut row = match agent.is_mesos() {
-            true => json!({"kind": "mesos", "version": &*agent.version}),
-            false => {
-                json!({"kind": "caprock", "version": migration.agent_versions.at(&agent.address)})
-            }
+        let (kind, version) = match agent.is_mesos() {
+            true => ("mesos", Some(agent.version.to_string())),
+            false => ("caprock", known.at(&agent.address).map(|it| it.to_string())),
         };
-        row["hostname"] = agent.info.hostname.as_str().into();
-        row["reachable"] = agent.is_reachable().into();
-        row["limits_memory"] = migration
-            .agent_versions
-            .limits_memory(&agent.address)
-            .into();
+        let row = AgentVersion {
+            kind,
+            version,
+            hostname: agent.info.hostname.clone(),
+            reachable: agent.is_reachable(),
+            limits_memory: known.limits_memory(&agent.address),
+        };
         (agent.id.to_string(), row)
     });
-    Value::Object(rows.collect::<Map<_, _>>())
+    rows.collect()
 }

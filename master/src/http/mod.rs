@@ -19,7 +19,9 @@ mod server;
 mod services;
 
 pub(crate) use batches::ForwardingService;
-pub(crate) use migration::Migration;
+pub(crate) use explain::Experiment;
+pub(crate) use kill_task::Request as KillTask;
+pub(crate) use migration::{AgentVersion, Migration};
 pub(crate) use operator::OperatorApi;
 pub(crate) use own_routes::OwnRoutes;
 pub(crate) use scheduler::SchedulerApi;
