@@ -1,13 +1,14 @@
 //! The bodies of the requests that change jobs, and of their responses. They are a public API:
 //! fields may be added but not changed.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
 use crate::plan::CountChange;
 
 /// The response to a submission.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
     /// The IDs of the jobs, in the order of the request.
     pub ids: Vec<JobId>,
@@ -17,7 +18,7 @@ pub struct Submitted {
 }
 
 /// The response to a cancellation.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Cancelled {
     pub id: JobId,
     /// The number of persistent volumes that outlive the service.
@@ -26,7 +27,7 @@ pub struct Cancelled {
 }
 
 /// The response to an action on a service or a schedule.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Affected {
     /// The ID of the job, or that of the run which the action has started.
     pub id: JobId,
@@ -39,7 +40,7 @@ pub struct Affected {
 }
 
 /// The body of the action `scale`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Scale {
     /// The number of instances.
@@ -47,7 +48,7 @@ pub struct Scale {
 }
 
 /// The body of the action `rollback`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
     /// The version to return to. By default the last update is undone.
@@ -55,7 +56,7 @@ pub struct Rollback {
 }
 
 /// The body of the action `detach`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Detach {
     /// The index of the instance.

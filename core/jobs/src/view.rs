@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::readiness::Reason;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
@@ -19,8 +20,9 @@ use task::task;
 const NEXT_STARTS: usize = 3;
 
 /// The state of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "JobState")]
 pub enum State {
     /// Waiting for its dependencies.
     Blocked,
@@ -44,11 +46,12 @@ impl State {
 }
 
 /// One job in a list.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JobSummary")]
 pub struct Summary {
     pub id: JobId,
     pub name: String,
-    /// `batch`, `service` or `scheduled`.
+    #[schemars(extend("enum" = ["batch", "service", "scheduled"]))]
     pub kind: String,
     pub state: State,
     pub user: String,
@@ -77,7 +80,8 @@ pub struct Summary {
 }
 
 /// The number of tasks in each state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TaskCounts")]
 pub struct Counts {
     pub waiting: usize,
     pub running: usize,
@@ -87,7 +91,8 @@ pub struct Counts {
 }
 
 /// One job with its tasks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JobStatus")]
 pub struct Detail {
     #[serde(flatten)]
     pub summary: Summary,
@@ -120,7 +125,7 @@ pub struct Detail {
 }
 
 /// A persistent volume of one instance.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeSummary {
     pub index: Index,
     /// The name in the job file, or `*` for all volumes on an agent that was removed.
@@ -134,7 +139,7 @@ pub struct VolumeSummary {
 }
 
 /// The progress of a service towards running its latest submission.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
     pub state: RolloutState,
     /// Instances that run the current version and have been healthy for the minimum time.
@@ -146,7 +151,7 @@ pub struct Rollout {
 }
 
 /// The state of a [`Rollout`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RolloutState {
     /// Waiting for dependencies.
@@ -160,7 +165,7 @@ pub enum RolloutState {
 }
 
 /// One version of a service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionSummary {
     pub version: u32,
     pub created_at: Millis,
@@ -174,7 +179,7 @@ pub struct VersionSummary {
 }
 
 /// The state of a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Schedule {
     pub id: JobId,
     pub paused: bool,
@@ -188,7 +193,7 @@ pub struct Schedule {
 }
 
 /// A finished attempt of a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Attempt {
     pub id: String,
     pub agent: Agent,
@@ -216,7 +221,7 @@ pub struct Attempt {
 }
 
 /// The queue as a whole.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Queue {
     #[serde(flatten)]
     pub rules: Rules,

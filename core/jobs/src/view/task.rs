@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::TaskState;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Attempt;
 use crate::job::{Agent, Ended, Index, Live, Outcome, Run};
 
 /// A run, shown as its live task or else its last one.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Run")]
 pub struct Task {
     pub index: Index,
     /// `waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome.
