@@ -129,10 +129,11 @@ pub enum Command {
     Team(TeamFlags),
     /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
-    /// Obtain an operator certificate, which later commands use automatically
+    /// Log in to a cluster; later commands use the login automatically
     ///
-    /// Requires a token from `caprock token create --role operator`. On a master's machine, read
-    /// access to the data directory is sufficient.
+    /// By default, this uses the cluster's OpenID Connect provider. With a token from `caprock
+    /// token create --role operator`, it obtains an operator certificate instead. On a master's
+    /// machine, read access to the data directory is sufficient for that.
     Login(LoginFlags),
     /// Manage named contexts, which store a cluster's masters and credentials
     Context(ContextFlags),

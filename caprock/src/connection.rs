@@ -121,7 +121,12 @@ fn with_flags(command: Command, is_in_a_team: bool) -> Command {
         path(
             "identity",
             "DIR",
-            "Directory of the certificate from `caprock login`, or none",
+            "Directory of the credentials from `caprock login`, or none",
+        ),
+        path(
+            "ca_file",
+            "FILE",
+            "PEM file with the masters' CA certificates; enables TLS",
         ),
     ];
     if is_in_a_team {
@@ -137,11 +142,6 @@ fn with_flags(command: Command, is_in_a_team: bool) -> Command {
                 "secret_file",
                 "FILE",
                 "File with the password [default: the variable CAPROCK_SECRET]",
-            ),
-            path(
-                "ca_file",
-                "FILE",
-                "PEM file with the masters' CA certificates; enables TLS",
             ),
             path("client_cert", "FILE", "Client certificate, in PEM"),
             path(
@@ -330,6 +330,12 @@ pub fn advice(problem: AccessProblem) -> String {
         None => "`caprock login`".to_owned(),
     };
     match (problem, crate::operator::principal()) {
+        (AccessProblem::Unauthenticated, _) if crate::bearer::is_of_login() => {
+            format!("your login is no longer valid; run {login}")
+        }
+        (AccessProblem::Unauthenticated, _) if crate::bearer::is_used() => {
+            "the masters do not accept the token from the environment".to_owned()
+        }
         (AccessProblem::TlsRequired, Some(_)) => {
             format!("the cluster requires TLS; pass its CA with --ca-file, or run {login}")
         }

@@ -8,6 +8,7 @@
 
 #[cfg(test)]
 mod access_reference;
+mod bearer;
 mod cli;
 mod cmd;
 mod config_file;

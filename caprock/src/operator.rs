@@ -1,5 +1,6 @@
-//! The credentials of a command: a password, or the certificate that `caprock login` stored. On a
-//! master's machine, commands for tokens and certificates may also use the master's certificate.
+//! The credentials of a command: a password, a [`bearer`] token, or the certificate that `caprock
+//! login` stored. On a master's machine, commands for tokens and certificates may also use the
+//! master's certificate.
 
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
@@ -17,7 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::cli::Target;
 use crate::cmd::retry::until_answered;
 use crate::connection::{self, Connection};
-use crate::{block_on, contexts};
+use crate::{bearer, block_on, contexts};
 
 /// How often a running command checks for a new login.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,11 +47,16 @@ fn is_anonymous() -> bool {
     identity.is_some_and(|path| path.as_os_str() == "none")
 }
 
-/// Returns the certificate that `caprock login` stored, unless it has expired.
-fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
+/// Returns the directory of `caprock login`, if this command may read it.
+pub fn existing_directory() -> Option<CertificateDir> {
     // `HOME` may be that of another user.
     let directory = directory().ok().filter(|it| it.path().exists());
-    let Some(directory) = directory.filter(|_| !is_anonymous()) else {
+    directory.filter(|_| !is_anonymous())
+}
+
+/// Returns the certificate that `caprock login` stored, unless it has expired.
+fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
+    let Some(directory) = existing_directory() else {
         return Ok(None);
     };
     let own = directory.load()?;
@@ -83,7 +89,7 @@ fn of_master() -> anyhow::Result<Option<LocalCertificate>> {
 }
 
 /// Builds a command's TLS settings from the stored certificate and the files that flags name.
-fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
+pub fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     let Connection {
         login,
         requires_tls,
@@ -102,10 +108,13 @@ fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     };
     let tls = Tls::new(mode)?;
     let mut stored = own.map(LocalCertificate::material).unwrap_or_default();
-    // If a principal is given, do not send the certificate. Otherwise a wrong password would go
+    // With a password or a token, do not send the certificate. Otherwise a wrong one would go
     // unnoticed, because the certificate would authenticate the user.
-    if login.principal.is_some() {
+    if !sends_certificate() {
         stored.own = None;
+    }
+    if bearer::is_of_login() {
+        stored.authorities = bearer::authorities()?;
     }
     tls.replace(stored)?;
     tls.replace_files(files.read()?)?;
@@ -116,24 +125,31 @@ fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
 /// master's certificate is not used here: with it, clients would refuse plaintext gateways.
 pub fn share() -> anyhow::Result<()> {
     let own = of_login().context("cannot load your certificate")?;
+    bearer::choose(own.is_some())?;
     let tls = tls(own.as_ref())?;
+    let shared = caprock_client::tls::share(tls.clone());
+    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))?;
     let principal = match Connection::current().password()? {
         Some((principal, secret)) => {
             caprock_client::credentials::share(principal, &secret);
             Some(principal.to_owned())
         }
+        None if bearer::is_used() => bearer::share()?,
         None => certified_principal(&tls),
     };
     if let Some(principal) = principal {
         PRINCIPAL.get_or_init(|| principal);
     }
-    if let Some(own) = own.filter(|_| Connection::current().login.principal.is_none()) {
-        let (directory, tls) = (directory()?, tls.clone());
+    if let Some(own) = own.filter(|_| sends_certificate()) {
+        let directory = directory()?;
         let reloader = std::thread::Builder::new().name("login".to_owned());
         reloader.spawn(move || reload(&directory, &tls, own))?;
     }
-    let shared = caprock_client::tls::share(tls);
-    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
+    Ok(())
+}
+
+fn sends_certificate() -> bool {
+    Connection::current().login.principal.is_none() && !bearer::is_used()
 }
 
 /// Reloads the certificate whenever the same user logs in again. Masters close a connection when
@@ -187,7 +203,7 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let login = of_login().context("cannot load your certificate")?;
-    let is_master = login.is_none() && Connection::current().login.principal.is_none();
+    let is_master = login.is_none() && sends_certificate();
     let own = match login {
         Some(own) => Some(own),
         None => of_master().context("cannot load your certificate")?,

@@ -1,18 +1,48 @@
-//! The principal and password that all clients of this process send.
+//! The password or the token that all clients of this process send.
 
-use std::sync::OnceLock;
+use std::sync::{PoisonError, RwLock};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
 use tonic::metadata::MetadataValue;
 
-static SHARED: OnceLock<HeaderValue> = OnceLock::new();
+static SHARED: RwLock<Option<HeaderValue>> = RwLock::new(None);
+
+/// The text cannot be a bearer token.
+#[derive(Debug, thiserror::Error)]
+#[error("the token is empty, or contains spaces or other characters than ASCII")]
+pub struct BadToken;
 
 /// Makes every HTTP request and gRPC call of this process use HTTP basic authentication, unless it
 /// has credentials of its own. Returns false, and changes nothing, when called a second time.
 pub fn share(principal: &str, secret: &str) -> bool {
-    SHARED.set(basic(principal, secret)).is_ok()
+    let mut shared = SHARED.write().unwrap_or_else(PoisonError::into_inner);
+    let is_first = shared.is_none();
+    shared.get_or_insert_with(|| basic(principal, secret));
+    is_first
+}
+
+/// Like [`share`], with a bearer token such as the JWT of a CI pipeline. Call it again to replace
+/// the token before it expires.
+///
+/// # Errors
+/// Fails if the text cannot be a token.
+pub fn share_token(token: &str) -> Result<(), BadToken> {
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(BadToken);
+    }
+    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| BadToken)?;
+    value.set_sensitive(true);
+    *SHARED.write().unwrap_or_else(PoisonError::into_inner) = Some(value);
+    Ok(())
+}
+
+fn shared() -> Option<HeaderValue> {
+    SHARED
+        .read()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone()
 }
 
 /// Builds the value of an `Authorization` header.
@@ -26,16 +56,14 @@ pub(crate) fn basic(principal: &str, secret: &str) -> HeaderValue {
 
 /// Adds the shared credentials to an HTTP request.
 pub(crate) fn add_to(headers: &mut HeaderMap) {
-    if let Some(value) = SHARED.get() {
-        let entry = headers.entry(header::AUTHORIZATION);
-        entry.or_insert_with(|| value.clone());
+    if let Some(value) = shared() {
+        headers.entry(header::AUTHORIZATION).or_insert(value);
     }
 }
 
 /// Adds the shared credentials to a gRPC call.
 pub fn authenticated<T>(mut request: tonic::Request<T>) -> tonic::Request<T> {
-    let value = SHARED.get().map(HeaderValue::as_bytes);
-    if let Some(Ok(mut value)) = value.map(MetadataValue::try_from) {
+    if let Some(Ok(mut value)) = shared().map(|it| MetadataValue::try_from(it.as_bytes())) {
         value.set_sensitive(true);
         request.metadata_mut().insert("authorization", value);
     }

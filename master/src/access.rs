@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use caprock_auth::policy;
 use caprock_http::{Reply, accept};
+use caprock_login::Refusal;
 use caprock_master_api::headers::{
     DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
 };
@@ -73,11 +74,13 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
         return Err(deny("gRPC is not forwarded: connect to a master".into()));
     }
     let principal = access.authenticator.identify(parts);
-    let log_in = || {
-        Status::unauthenticated(
+    let log_in = || match Authenticator::refusal(parts) {
+        Some(Refusal::Invalid(text)) => Status::unauthenticated(text),
+        Some(Refusal::Unavailable(text)) => Status::unavailable(text),
+        None => Status::unauthenticated(
             "this command requires authentication: run `caprock login` first, or pass a valid \
              --principal and --secret-file",
-        )
+        ),
     };
     if !method.roles.is_empty() {
         match peer.check_role(method.roles) {

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use caprock_auth::acl::{self, Action, BadAcls, Common};
+use caprock_login::Callers;
 use serde::Deserialize;
 
 use crate::published::Published;
@@ -33,6 +34,7 @@ pub struct Acls {
     file: ArcSwap<Common>,
     reloads: AtomicU64,
     published: Option<Arc<Published>>,
+    callers: Arc<Callers>,
 }
 
 impl From<Common> for Acls {
@@ -58,25 +60,33 @@ impl Acls {
         Self { published, ..self }
     }
 
+    /// Takes the groups of people from their tokens.
+    #[must_use]
+    pub fn with_groups_of(self, callers: &Arc<Callers>) -> Self {
+        let callers = Arc::clone(callers);
+        Self { callers, ..self }
+    }
+
     /// Replaces the file.
     pub fn set_file(&self, file: Common) {
         self.file.store(Arc::new(file));
         self.reloads.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns how often the file was replaced, which outdates cached responses.
+    /// Returns how often the file or the groups have changed, which outdates cached responses.
     pub fn reloads(&self) -> u64 {
-        self.reloads.load(Ordering::SeqCst)
+        self.reloads.load(Ordering::SeqCst) + self.callers.changes()
     }
 
     /// Returns the current rules. Keep them for one request only, because they do not follow later
     /// changes.
     pub fn common(&self) -> Common {
         let file = self.file.load();
-        match &self.published {
+        let rules = match &self.published {
             Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
             None => Common::clone(&file),
-        }
+        };
+        rules.with_groups(self.callers.groups())
     }
 
     /// Returns whether this principal may see the quota of a role.

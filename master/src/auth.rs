@@ -1,21 +1,30 @@
-//! Authenticates the callers of a master by password or certificate (Mesos:
+//! Authenticates the callers of a master by password, token or certificate (Mesos:
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use caprock_auth::credentials::{self, Passwords};
+use caprock_auth::names;
 use caprock_auth::policy::{self, Flag, Realm};
-use caprock_http::Reply;
+use caprock_http::{Reply, reply};
 use caprock_libprocess::cram_md5;
+use caprock_login::{Logins, Refusal};
 use caprock_master_api::headers::{DRIVER_PROOF, certified_principal};
 use caprock_tls::Mode;
+use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
+use http::{HeaderValue, StatusCode};
 
 use crate::config::MasterConfig;
+
+/// The principal that the bearer token of a request proves, or why it proves none.
+#[derive(Debug, Clone)]
+struct Bearer(Result<String, Refusal>);
 
 /// Finds the principal of a request.
 #[derive(Debug, Default)]
 pub struct Authenticator {
     pub passwords: Passwords,
+    pub logins: Logins,
     enabled: Vec<Flag>,
     authenticates_agents: bool,
     requires_tls: bool,
@@ -30,18 +39,51 @@ impl Authenticator {
             (Flag::HttpFrameworks, config.authenticate_http_frameworks),
             (Flag::Frameworks, config.authenticate_frameworks),
         ];
-        let needs_passwords = config.authenticate_agents || flags.iter().any(|(_, is_set)| *is_set);
+        let needs_passwords = config.authenticate_agents
+            || config.authenticate_frameworks
+            || (config.oidc.is_none() && flags.iter().any(|(_, is_set)| *is_set));
         let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
         let requires_tls = config.tls.tls == Mode::Require;
         let enabled = flags.into_iter();
         let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
-        Ok(Self {
+        let this = Self {
             passwords,
+            logins: Logins::default(),
             enabled: enabled.collect(),
             authenticates_agents: config.authenticate_agents,
             requires_tls,
-        })
+        };
+        ensure!(
+            config.oidc.is_none() || this.requires(Realm::Identity),
+            "--oidc has no effect while nobody has to authenticate: add --tls require, or the \
+             --authenticate-http flags"
+        );
+        this.logins.load(config.oidc.as_deref()).context("--oidc")?;
+        Ok(this)
+    }
+
+    /// Verifies the bearer token of a request, if it has one, and notes the result in the request.
+    /// This is the only place where a token becomes a principal.
+    pub async fn admit(&self, parts: &mut Parts) {
+        let Some(token) = credentials::token(&parts.headers, "bearer") else {
+            return;
+        };
+        let caller = Box::pin(self.logins.verify(token)).await;
+        parts
+            .extensions
+            .insert(Bearer(caller.map(|caller| caller.principal)));
+    }
+
+    /// Returns why the bearer token of a request was not accepted.
+    pub fn refusal(parts: &Parts) -> Option<&Refusal> {
+        parts.extensions.get::<Bearer>()?.0.as_ref().err()
+    }
+
+    /// Returns whether this is a person or a pipeline whose last token has expired.
+    pub fn has_expired(&self, principal: Option<&str>) -> bool {
+        let callers = &self.logins.callers;
+        principal.is_some_and(|name| callers.has_expired(name, caprock_login::now()))
     }
 
     /// Warns if anonymous callers can launch tasks. ACLs do not prevent that, because a framework
@@ -77,10 +119,13 @@ impl Authenticator {
         realm.required_by(&self.enabled).is_some()
     }
 
-    /// Returns the principal that a password or a certificate proves.
+    /// Returns the principal that a token, a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
+        if let Some(Bearer(Ok(principal))) = parts.extensions.get() {
+            return Some(principal.clone());
+        }
         let by_password = self.passwords.current().principal(&parts.headers);
-        by_password.or_else(|| certified_principal(parts))
+        by_password.or_else(|| certified_principal(parts).filter(|name| !names::is_external(name)))
     }
 
     /// Returns the principal of an HTTP request. As in Mesos, there is none if the realm needs
@@ -98,7 +143,9 @@ impl Authenticator {
             return Ok(None);
         };
         let principal = self.identify(parts);
-        principal.map(Some).ok_or_else(|| unauthorized(flag))
+        principal
+            .map(Some)
+            .ok_or_else(|| Self::refusal(parts).map_or_else(|| unauthorized(flag), refused))
     }
 
     /// Returns the principal that a Mesos agent's CRAM-MD5 proof establishes.
@@ -134,6 +181,19 @@ impl Authenticator {
             None => Err(unauthorized(Flag::Frameworks)),
         }
     }
+}
+
+/// Builds the response to a token that was not accepted (RFC 6750).
+fn refused(refusal: &Refusal) -> Box<Reply> {
+    Box::new(match refusal {
+        Refusal::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
+        Refusal::Invalid(text) => {
+            let mut reply = reply::text(StatusCode::UNAUTHORIZED, text);
+            let challenge = HeaderValue::from_static("Bearer error=\"invalid_token\"");
+            reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            reply
+        }
+    })
 }
 
 /// Builds a 401 response with Mesos' name of the realm.
@@ -200,5 +260,36 @@ mod tests {
             ..MasterConfig::default()
         };
         assert!(Authenticator::new(&config).is_err());
+    }
+
+    #[test]
+    fn provider_needs_authentication_but_no_passwords() {
+        let mut config = MasterConfig {
+            oidc: Some("{}".to_owned()),
+            ..MasterConfig::default()
+        };
+        assert!(Authenticator::new(&config).is_err());
+        config.authenticate_http_readwrite = true;
+        Authenticator::new(&config).unwrap();
+    }
+
+    #[test]
+    fn certificate_cannot_prove_a_name_of_the_provider() {
+        for (name, is_accepted) in [("ann", true), ("oidc:ann", false), ("group:ops", false)] {
+            let own = std::net::IpAddr::from([10, 0, 0, 1]);
+            let mut peer = caprock_tls::Peer::plain((own, 4000).into(), own, Mode::Require);
+            let certificate = caprock_tls::Certificate {
+                identity: None,
+                name: name.to_owned(),
+                hosts: [].into(),
+                serial: caprock_tls::Serial::new(&[1]),
+                not_before: std::time::UNIX_EPOCH,
+                not_after: std::time::UNIX_EPOCH,
+            };
+            peer.certificate = Some(certificate.into());
+            let mut parts = anonymous();
+            parts.extensions.insert(peer);
+            assert_eq!(authenticator().identify(&parts).is_some(), is_accepted);
+        }
     }
 }

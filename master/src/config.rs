@@ -301,6 +301,10 @@ pub struct MasterConfig {
     /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub acls: Option<String>,
+    /// OpenID Connect provider and CI pipelines whose tokens are accepted, as a file or JSON; see
+    /// docs/operating/login.md
+    #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
+    pub oidc: Option<String>,
     /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
     /// read, but not change anything
     #[arg(long, value_name = "ORIGIN,...", help_heading = "Authentication")]

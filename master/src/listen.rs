@@ -121,7 +121,8 @@ impl Service for Port {
 impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
         let requester = Requester::of(&request, self.member);
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        self.access.authenticator.admit(&mut parts).await;
         let principal = match access::check_grpc(&self.access, &parts) {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),

@@ -128,7 +128,7 @@ fn list(acls: &Common, principal: Option<&str>, current: Option<&str>) -> String
         ..Team::default()
     };
     let default = acls.teams().get(None).unwrap_or(&unchanged);
-    let row = |team| row(team, principal);
+    let row = |team| row(acls, team, principal);
     let default = match acls.may_view_team(principal, default) {
         true => Some(row(default)),
         false => is_in_file(acls, principal).then(|| row(&unchanged)),
@@ -145,12 +145,12 @@ fn list(acls: &Common, principal: Option<&str>, current: Option<&str>) -> String
     })
 }
 
-fn row<'a>(team: &'a Team, caller: Option<&str>) -> Row<'a> {
+fn row<'a>(acls: &Common, team: &'a Team, caller: Option<&str>) -> Row<'a> {
     let members = team.members.iter().map(|(principal, permissions)| Member {
         principal,
         permissions: permissions_name(*permissions),
     });
-    let own = caller.and_then(|it| team.members.get(it).copied());
+    let own = acls.permissions_in(team, caller);
     Row {
         name: &team.name,
         roles: &team.roles,

@@ -17,6 +17,7 @@ const PUBLIC: &[&str] = &[
     "/",
     "/console/assets",
     "/console/session",
+    "/login",
     "/health",
     "/ready",
     "/version",

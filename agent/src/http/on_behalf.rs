@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_auth::names;
 use caprock_auth::proxied::{self, ON_BEHALF_OF, Requester};
 use caprock_tls::{Certificate, Identity, Peer, Role};
 use http::{Request, Uri};
@@ -12,6 +13,14 @@ const PREFIX: &str = "/on-behalf";
 /// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch for
 /// a user, so any other sender keeps its own identity.
 pub fn unwrap<B>(request: &mut Request<B>) {
+    // An external CA could certify a name that only a token may prove.
+    if let Some(peer) = request.extensions_mut().get_mut::<Peer>()
+        && peer
+            .principal()
+            .is_some_and(|name| names::is_external(&name))
+    {
+        peer.certificate = None;
+    }
     let target = request.uri().path_and_query();
     let inner = target.and_then(|target| target.as_str().strip_prefix(PREFIX));
     let inner = inner.filter(|inner| inner.starts_with('/'));

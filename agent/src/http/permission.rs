@@ -4,8 +4,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use caprock_auth::acl::{Action, Common};
+use caprock_auth::acl::{Action, Common, Groups};
 use caprock_auth::containers::Forbidden;
+use caprock_auth::proxied;
 use caprock_auth::standing::{CHECK_INTERVAL, Standing};
 use caprock_http::{Reply, cutoff, reply};
 use caprock_model::owner::RunOwner;
@@ -30,6 +31,8 @@ pub struct Guard {
 pub struct Permission {
     guard: Arc<Guard>,
     standing: Standing,
+    /// The master that has named them ends the request when they change.
+    groups: Arc<Groups>,
     /// Set once a decision has depended on the teams.
     teams: OnceCell<KnownTeams>,
     /// The owner of the sandbox that the request was allowed to read.
@@ -38,10 +41,13 @@ pub struct Permission {
 
 impl Permission {
     pub fn new(guard: &Arc<Guard>, principal: Option<&str>, headers: &HeaderMap) -> Arc<Self> {
+        let groups = Arc::new(proxied::groups(headers, principal).unwrap_or_default());
+        let rules = guard.acls.file().with_groups(Arc::clone(&groups));
         let (principal, passwords) = (principal.map(str::to_owned), &guard.authenticator.passwords);
         Arc::new(Self {
             guard: Arc::clone(guard),
-            standing: Standing::new(principal, headers, guard.acls.file(), passwords.current()),
+            standing: Standing::new(principal, headers, rules, passwords.current()),
+            groups,
             teams: OnceCell::new(),
             sandbox_owner: OnceLock::new(),
         })
@@ -112,7 +118,8 @@ impl Permission {
 
     async fn lost_in_files(&self) {
         let (guard, mut standing) = (&self.guard, self.standing.clone());
-        while !standing.is_lost(guard.acls.file(), &guard.authenticator.passwords.current()) {
+        let rules = || guard.acls.file().with_groups(Arc::clone(&self.groups));
+        while !standing.is_lost(rules(), &guard.authenticator.passwords.current()) {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }

@@ -128,10 +128,17 @@ pub struct LoginFlags {
     #[arg(long, value_name = "FILE", requires = "principal")]
     #[arg(conflicts_with_all = WITHOUT_PASSWORD)]
     pub secret_file: Option<PathBuf>,
-    /// Fingerprint of the cluster's CA, to verify the masters before the secret is sent
-    #[arg(long, value_name = "SHA256", requires = "principal")]
-    #[arg(conflicts_with_all = WITHOUT_PASSWORD)]
+    /// Fingerprint of the cluster's CA, to verify the masters before a secret is sent
+    #[arg(long, value_name = "SHA256", conflicts_with_all = WITHOUT_PASSWORD)]
     pub authority: Option<String>,
+    /// Log in through the provider with a browser on this machine [default: if there is a desktop]
+    #[arg(long, conflicts_with_all = WITHOUT_PASSWORD)]
+    #[arg(conflicts_with_all = ["principal", "secret_file"])]
+    pub browser: bool,
+    /// Log in through the provider by confirming a code on another device
+    #[arg(long, conflicts_with_all = WITHOUT_PASSWORD)]
+    #[arg(conflicts_with_all = ["principal", "secret_file", "browser"])]
+    pub device: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,

@@ -1,4 +1,7 @@
-//! `caprock login`: gets a certificate for this user.
+//! `caprock login`: gets a certificate for this user, or tokens from the provider.
+
+mod provider;
+mod redirect;
 
 use std::process::ExitCode;
 
@@ -16,7 +19,64 @@ use crate::output::{self, Format};
 use crate::teams::Listing;
 use crate::{block_on, operator};
 
+const NO_CREDENTIALS: &str = "no credentials to log in with: pass a token from `caprock token \
+    create --role operator` in --join-token-file, or run this on a master's machine with its \
+    --data-dir";
+
 pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
+    let is_asked_for =
+        flags.browser || flags.device || (flags.authority.is_some() && flags.principal.is_none());
+    match is_asked_for || !has_means_for_certificate(flags) {
+        true => through_provider(flags, is_asked_for),
+        false => with_certificate(flags),
+    }
+}
+
+fn has_means_for_certificate(flags: &LoginFlags) -> bool {
+    let of_master = caprock_master::pki::directory_in(operator::MASTER.as_ref());
+    flags.principal.is_some()
+        || flags.name.is_some()
+        || flags.data_dir.is_some()
+        || flags.join.join_token.is_some()
+        || flags.join.join_token_file.is_some()
+        || of_master.load().is_ok_and(|own| own.is_some())
+}
+
+fn through_provider(flags: &LoginFlags, is_asked_for: bool) -> anyhow::Result<ExitCode> {
+    let directory = operator::directory()?;
+    let stored = block_on(Box::pin(async {
+        let cluster = provider::Cluster::connect(flags, &directory).await;
+        let cluster = cluster.map_err(|error| match is_asked_for {
+            true => error,
+            false => anyhow::anyhow!("{NO_CREDENTIALS}. No provider can be used either: {error:#}"),
+        })?;
+        cluster.log_in(flags, &directory).await
+    }))??;
+    let (name, path) = (&stored.principal, directory.path().to_string_lossy());
+    let expires_ms = i64::try_from(stored.expires_at.saturating_mul(1000)).unwrap_or(i64::MAX);
+    match flags.output {
+        Format::Json => output::print_one(&serde_json::json!({
+            "name": name, "expires_ms": expires_ms, "directory": path,
+        }))?,
+        Format::Table => println!(
+            "logged in as {}; the tokens are in {path}",
+            output::visible(name)
+        ),
+    }
+    if !stored.can_refresh() {
+        eprintln!(
+            "warning: the provider issued no refresh token, so this login expires at {}",
+            output::utc(expires_ms)
+        );
+    }
+    caprock_client::credentials::share_token(&stored.token)?;
+    if let Err(error) = report_rights(flags, name) {
+        eprintln!("warning: cannot check your rights: {error:#}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let own = block_on(log_in(flags))??;
     let directory = operator::directory()?;
     directory.store(&own)?;
@@ -31,16 +91,15 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
         }
     }
     // The certificate is stored at this point, so a failed query must not fail the command.
-    if let Err(error) = report_rights(flags, own) {
+    let name = own.identity.id().to_owned();
+    if let Err(error) = operator::share_own(Some(own)).and_then(|()| report_rights(flags, &name)) {
         eprintln!("warning: cannot check your rights: {error:#}");
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Names the user's team, and warns if neither the ACLs nor a team give the user any rights.
-fn report_rights(flags: &LoginFlags, own: LocalCertificate) -> anyhow::Result<()> {
-    let name = own.identity.id().to_owned();
-    operator::share_own(Some(own))?;
+fn report_rights(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
     let operator = super::lookup::operator(&flags.target);
     let Some(listing) = block_on(Listing::fetch(&operator))?? else {
         return Ok(());
@@ -128,9 +187,7 @@ async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<L
     let directory: CertificateDir = caprock_master::pki::directory_in(data_dir);
     let own = directory.load()?.with_context(|| {
         format!(
-            "no credentials to log in with: pass a token from `caprock token create --role \
-             operator` in --join-token-file, or run this on a master's machine with its \
-             --data-dir ({} has no certificate)",
+            "{NO_CREDENTIALS} ({} has no certificate)",
             data_dir.display()
         )
     })?;

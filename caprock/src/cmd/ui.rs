@@ -73,11 +73,16 @@ async fn serve(flags: &UiFlags) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts `$BROWSER`, or the desktop's browser if there is a desktop.
-async fn open_browser(link: String) {
+/// Returns `$BROWSER`, or the desktop's browser if there is a desktop.
+pub fn browser() -> Option<std::ffi::OsString> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY"));
-    let Some(program) = variable("BROWSER").or_else(|| desktop.map(|_| "xdg-open".into())) else {
+    variable("BROWSER").or_else(|| desktop.map(|_| "xdg-open".into()))
+}
+
+/// Starts the browser, if there is one.
+pub async fn open_browser(link: String) {
+    let Some(program) = browser() else {
         return;
     };
     let mut command = tokio::process::Command::new(&program);

@@ -76,6 +76,7 @@ pub enum Endpoint {
 pub enum ConsoleEndpoint {
     Assets,
     Session,
+    Login,
     Members,
     TransferLeader,
     Status,

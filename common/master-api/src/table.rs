@@ -155,6 +155,13 @@ pub const ROUTES: &[Route] = &[
     leader(POST, "/simulate", E::Simulate, ReadOnly, Filter(&[ViewRoles, ViewFrameworks]),
         "Simulate an allocation"),
 
+    local(GET, "/login", E::Console(C::Login), Public, Open,
+        "The caller's principal and groups, and whether there is a login provider"),
+    local(POST, "/login", E::Console(C::Login), Public, Open,
+        "Perform one step of a login through the provider"),
+    local(PUT, "/login", E::Console(C::Login), Public, Open,
+        "Extend the caller's open streams on all masters with the token of this request"),
+
     local(GET, "/console/assets", E::Console(C::Assets), Public, Open, "Files of the web console"),
     local(GET, "/console/session", E::Console(C::Session), Public, Open,
         "The caller's principal, and whether the console needs a login"),

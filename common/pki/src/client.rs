@@ -272,6 +272,22 @@ fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Tls, IdentityEr
     Ok(tls)
 }
 
+/// Fetches the cluster's CA that has this fingerprint.
+///
+/// # Errors
+/// Fails if the cluster has no such CA, or no master responds.
+pub async fn authority(
+    addresses: &[String],
+    fingerprint: &str,
+) -> Result<CertificateDer<'static>, IdentityError> {
+    let proof = Proof::Credentials {
+        principal: "",
+        secret: "",
+        authority: fingerprint,
+    };
+    pinned(addresses, proof).await
+}
+
 /// Fetches the CA that the proof refers to. The server is not trusted yet, so the CA is identified
 /// by its hash.
 async fn pinned(

@@ -79,9 +79,7 @@ pub fn denied_role(
     team: Option<&str>,
     role: &str,
 ) -> Invalid {
-    let teams = principal
-        .into_iter()
-        .flat_map(|it| acls.teams().of_member(it));
+    let teams = acls.teams_of(principal);
     let own = teams.filter(|it| Some(it.name.as_str()) != team);
     let own: Vec<&str> = own.flat_map(|it| &it.roles).map(String::as_str).collect();
     let remedy = match own.is_empty() {

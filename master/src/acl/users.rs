@@ -106,7 +106,7 @@ fn host_access(container: &ContainerInfo) -> Option<&'static str> {
 }
 
 fn is_submitter(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
-    let permissions = principal.and_then(|it| acls.teams().permissions(owner.team, it));
+    let permissions = acls.permissions(owner.team, principal);
     permissions >= Action::RunTasks.needed_in_team()
 }
 

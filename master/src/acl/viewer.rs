@@ -26,8 +26,9 @@ impl Acls {
             return None;
         }
         let teams = acls.teams();
+        let is_member = acls.teams_of(principal).next().is_some();
         Some(Viewer {
-            is_member: principal.is_some_and(|it| teams.of_member(it).next().is_some()),
+            is_member,
             sees_all_roles: teams.is_empty() || acls.allows_all(Action::ViewRoles, principal),
             principal: principal.map(str::to_owned),
             acls,

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use caprock_auth::containers::{self, ContainerUse, Verb};
+use caprock_auth::credentials;
 use caprock_auth::proxied::{self, ON_BEHALF_OF, RECORDED};
 use caprock_gateway::relay::Relay;
 use caprock_gateway::relay::{self, FORWARDED, MESSAGE_CONTENT_TYPE, NoResponse, error};
@@ -361,11 +362,15 @@ impl Proxied<'_> {
         if let Some(principal) = self.principal {
             proxied::insert(&mut headers, ON_BEHALF_OF, principal);
         }
+        if let Some(groups) = self.proxy.acls.common().groups_of(self.principal) {
+            proxied::insert_groups(&mut headers, groups);
+        }
         let requester = Requester::current().for_agent(self.principal);
         requester.add_to(&mut headers);
         // An agent without a certificate cannot verify the master and checks the password itself.
-        // Where TLS is required, passwords never reach an agent.
-        if self.proxy.tls.mode() != Mode::Require {
+        // Where TLS is required, passwords never reach an agent. Tokens never do.
+        let has_token = credentials::token(&self.parts.headers, "bearer").is_some();
+        if self.proxy.tls.mode() != Mode::Require && !has_token {
             headers.extend(relay::only(&self.parts.headers, &[header::AUTHORIZATION]));
         }
         let (address, endpoint) = (address_of(self.proxy, self.agent)?, self.endpoint);

@@ -17,6 +17,7 @@ mod job_file;
 mod jobs;
 mod listing;
 mod log;
+mod login;
 mod members;
 mod overview;
 mod permissions;
@@ -96,6 +97,7 @@ pub async fn handle(
         ConsoleEndpoint::Session => {
             session::handle(&console.authenticator, &console.published, parts, &body)?
         }
+        ConsoleEndpoint::Login => return Box::pin(login::handle(console, parts, &body)).await,
         ConsoleEndpoint::Members => members::show(&reader()?).await,
         ConsoleEndpoint::TransferLeader => {
             return Ok(respond(

@@ -45,6 +45,7 @@ pub(super) fn handle(
             "principal": authenticator.identify(parts),
             "login_required": authenticator.requires(Realm::Query),
             "has_passwords": authenticator.has_passwords(),
+            "has_provider": authenticator.logins.has_provider(),
         }));
     }
     // The parser's error could quote the password.

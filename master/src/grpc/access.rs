@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_auth::names::{GROUP, PERSON};
 use caprock_auth::proxied::{RECENCY, Recency};
 use caprock_model::team::Team;
 use caprock_proto::caprock::access::access_server;
@@ -42,15 +43,16 @@ impl access_server::Access for AccessService {
         }
         let principal = &request.get_ref().principal;
         let without_others = |team: &Team| {
-            let own = team
-                .members
-                .get(principal)
-                .map(|it| (principal.clone(), *it));
+            // The agent learns a person's groups from the proxied request.
+            let is_person = principal.starts_with(PERSON);
+            let applies =
+                |name: &String| name == principal || (is_person && name.starts_with(GROUP));
+            let own = team.members.iter().filter(|(name, _)| applies(name));
             let team = Team {
                 name: team.name.clone(),
                 roles: team.roles.clone(),
                 users: team.users.clone(),
-                members: own.into_iter().collect(),
+                members: own.map(|(name, it)| (name.clone(), *it)).collect(),
             };
             team.to_record()
         };

@@ -36,12 +36,14 @@ impl<'a> Grant<'a> {
         }
     }
 
-    /// Completes when the caller has lost a permission or its password.
+    /// Completes when the caller has lost a permission or its password, or its token has expired.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let (authenticator, acls) = (Arc::clone(self.authenticator), Arc::clone(self.acls));
         let mut standing = self.standing.clone();
         async move {
-            while !standing.is_lost(acls.common(), &authenticator.passwords.current()) {
+            while !authenticator.has_expired(standing.principal())
+                && !standing.is_lost(acls.common(), &authenticator.passwords.current())
+            {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }
@@ -75,7 +77,8 @@ impl Tenure {
                 let Some(id) = framework.get() else {
                     continue;
                 };
-                if (needs_password && !self.has_password()) || !self.may_keep(id) {
+                let has_expired = self.authenticator.has_expired(self.principal.as_deref());
+                if has_expired || (needs_password && !self.has_password()) || !self.may_keep(id) {
                     let text = "closing the stream of a scheduler that has lost access";
                     return tracing::warn!(framework = %id, principal = self.principal, "{text}");
                 }

@@ -90,6 +90,7 @@ impl Server {
         adopt_standard_key(&mut parts.headers);
         let is_from_console = console::session::is_from_console(&parts.headers);
         console::session::resolve(&self.authenticator, &self.published, &mut parts.headers);
+        self.authenticator.admit(&mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)

@@ -131,9 +131,7 @@ impl JobAccess {
     /// Checks that a member of teams does not look for a name in a default team that it cannot use.
     pub fn check_default_team(&self) -> Result<(), Forbidden> {
         let (acls, principal) = (self.acls.common(), self.principal.as_deref());
-        let teams = principal
-            .into_iter()
-            .flat_map(|it| acls.teams().of_member(it));
+        let teams = acls.teams_of(principal);
         let teams: Vec<&str> = teams.map(|team| team.name.as_str()).collect();
         let may_use = teams.is_empty()
             || teams.contains(&team::DEFAULT)
@@ -172,9 +170,7 @@ impl JobAccess {
         if self.acls.may_run_job(principal, owner) {
             return Ok(());
         }
-        let teams = principal
-            .into_iter()
-            .flat_map(|it| acls.teams().of_member(it));
+        let teams = acls.teams_of(principal);
         let teams: Vec<&str> = teams.map(|team| team.name.as_str()).collect();
         let remedy = match acls.teams().get(owner.team) {
             Some(team) if self.acls.may_change_job(principal, owner) => format!(

@@ -42,6 +42,9 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
         &master.checker,
         consistency::run,
     ));
+    chores.spawn(restarting("keys of issuers", master, |master| async move {
+        master.server.authenticator.logins.keep_keys().await;
+    }));
     chores.spawn(restarting("certificates", &master.pki, pki::keep));
     chores.spawn(restarting(
         "keys of secrets",

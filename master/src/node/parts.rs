@@ -104,6 +104,7 @@ pub(super) async fn assemble(
     let member = MemberInfo::new(&config, config.listen);
     let keyring = Keyring::load(&config.data_dir, keystore.external_keys())?;
     let published = Arc::new(Published::new(shown(&config)));
+    let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
     let machine = RegistryMachine::new(Arc::clone(&published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;

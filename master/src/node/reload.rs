@@ -1,4 +1,4 @@
-//! Reads the ACLs, the credentials and the rate limits again when the master receives SIGHUP.
+//! Reads the ACLs, the credentials, the issuers and the rate limits again on SIGHUP.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ fn reload(master: &Master) {
     });
     let reload_passwords = || server.authenticator.passwords.reload(credentials);
     hangup::reload("--credentials", credentials, reload_passwords);
+    let oidc = config.oidc.as_deref();
+    hangup::reload("--oidc", oidc, || server.authenticator.logins.load(oidc));
     let rate_limits = config.admission.rate_limits.as_deref();
     let reload_rate_limits = || server.admission.reload_rate_limits(config);
     hangup::reload("--rate-limits", rate_limits, reload_rate_limits);

@@ -1,0 +1,170 @@
+//! The token that a command sends instead of a password or a certificate: that of a pipeline, from
+//! the environment, or that of `caprock login`. It is replaced while the command runs.
+
+pub mod stored;
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use caprock_client::Operator;
+use caprock_client::credentials::share_token;
+use caprock_login::api::LoginStatus;
+use caprock_login::now;
+use rustls::pki_types::CertificateDer;
+
+use crate::connection::Connection;
+use crate::{block_on, operator};
+use stored::Stored;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+static SOURCE: OnceLock<Source> = OnceLock::new();
+
+/// Where the token comes from. There are no flags, because other users can read the arguments of a
+/// process.
+enum Source {
+    Variable(String),
+    File(PathBuf),
+    Command(String),
+    Login(PathBuf, Box<Stored>),
+}
+
+struct Token {
+    text: String,
+    /// When to ask the source again, in seconds since the Unix epoch.
+    replace_at: u64,
+}
+
+/// Decides whether this command uses a token. A password wins over one from the environment, and a
+/// certificate also wins over a login.
+pub fn choose(has_certificate: bool) -> anyhow::Result<()> {
+    let login = &Connection::current().login;
+    if login.principal.is_some() {
+        return Ok(());
+    }
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let mut source = (variable("CAPROCK_TOKEN").map(Source::Variable))
+        .or_else(|| variable("CAPROCK_TOKEN_FILE").map(|path| Source::File(path.into())))
+        .or_else(|| variable("CAPROCK_TOKEN_COMMAND").map(Source::Command));
+    let may_use_login = !has_certificate && login.client_cert.is_none();
+    if let Some(directory) = operator::existing_directory().filter(|_| may_use_login)
+        && source.is_none()
+    {
+        let stored = Stored::load(directory.path())?.filter(Stored::is_for_these_masters);
+        source = stored.map(|it| Source::Login(directory.path().to_owned(), Box::new(it)));
+    }
+    if let Some(source) = source {
+        SOURCE.get_or_init(|| source);
+    }
+    Ok(())
+}
+
+pub fn is_used() -> bool {
+    SOURCE.get().is_some()
+}
+
+/// Returns whether the token is from `caprock login`.
+pub fn is_of_login() -> bool {
+    matches!(SOURCE.get(), Some(Source::Login(..)))
+}
+
+/// Returns the CAs that were trusted at the login.
+pub fn authorities() -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    match SOURCE.get() {
+        Some(Source::Login(_, stored)) => stored.authorities(),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Gives the token to all clients, keeps it current, and returns its principal.
+pub fn share() -> anyhow::Result<Option<String>> {
+    let Some(source) = SOURCE.get() else {
+        return Ok(None);
+    };
+    let token = source.read()?;
+    share_token(&token.text)?;
+    let renewer = std::thread::Builder::new().name("token".to_owned());
+    renewer.spawn(move || keep_current(source, token))?;
+    if let Source::Login(_, stored) = source {
+        return Ok(Some(stored.principal.clone()));
+    }
+    // The command's own request reports a cluster that does not answer.
+    let status = block_on(masters()?.get_path("/login"))?.ok();
+    let status = status.and_then(|body| serde_json::from_slice::<LoginStatus>(&body).ok());
+    Ok(status.and_then(|status| status.principal))
+}
+
+fn keep_current(source: &Source, mut current: Token) {
+    loop {
+        std::thread::sleep(CHECK_INTERVAL);
+        if now() >= current.replace_at
+            && let Err(error) = replace(source, &mut current)
+        {
+            eprintln!("warning: cannot replace the token: {error:#}");
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+}
+
+fn replace(source: &Source, current: &mut Token) -> anyhow::Result<()> {
+    let token = source.read()?;
+    share_token(&token.text)?;
+    // Open streams end with their token, unless the masters see a newer one.
+    if token.text != current.text && !is_of_login() {
+        let masters = masters()?;
+        block_on(masters.send_json(http::Method::PUT, "/login", String::new()))??;
+    }
+    *current = token;
+    Ok(())
+}
+
+/// Returns a client that tries each master once.
+fn masters() -> anyhow::Result<Operator> {
+    let addresses = match Connection::current().masters.as_slice() {
+        [] => "127.0.0.1:5050".to_owned(),
+        addresses => addresses.join(","),
+    };
+    Ok(Operator::new(addresses.parse()?, Duration::ZERO))
+}
+
+impl Source {
+    fn read(&self) -> anyhow::Result<Token> {
+        let (text, replace_at) = match self {
+            Self::Variable(text) => (text.clone(), u64::MAX),
+            Self::File(path) => {
+                let text = caprock_process::source::read_file(path);
+                (text.context("cannot read CAPROCK_TOKEN_FILE")?, 0)
+            }
+            Self::Command(command) => {
+                let text = output_of(command).context("cannot run CAPROCK_TOKEN_COMMAND")?;
+                let claims = caprock_auth::jwt::unverified::<serde_json::Value>(text.trim());
+                let expires = claims.and_then(|claims| claims["exp"].as_u64());
+                let expires = expires.context("CAPROCK_TOKEN_COMMAND did not print a JWT")?;
+                (text, now() + expires.saturating_sub(now()) / 2)
+            }
+            Self::Login(directory, first) => {
+                let stored = first.current(directory, &masters()?)?;
+                (stored.token, stored.refresh_at)
+            }
+        };
+        let text = text.trim().to_owned();
+        Ok(Token { text, replace_at })
+    }
+}
+
+fn output_of(command: &str) -> anyhow::Result<String> {
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", command])
+        .env_remove("CAPROCK_TOKEN_COMMAND");
+    let output = shell
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output()?;
+    ensure!(output.status.success(), "it failed with {}", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
