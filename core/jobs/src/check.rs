@@ -2,6 +2,7 @@
 
 mod container;
 mod fetch;
+mod paths;
 mod routes;
 mod sidecars;
 mod sizes;
@@ -67,6 +68,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     container::check(spec)?;
     templates::check(spec)?;
     fetch::check(spec)?;
+    paths::check(spec)?;
     sidecars::check(spec)?;
     routes::check(spec)?;
     crate::identity::check(spec)?;
@@ -192,6 +194,9 @@ fn check_placement(spec: &Spec) -> Result<(), Problem> {
 }
 
 fn check_gang(spec: &Spec) -> Result<(), Problem> {
+    if spec.ends_with_rank_0 && !spec.gang {
+        return problem("ends_with_rank_0", "it applies to gangs: add 'gang: true'");
+    }
     if !spec.gang {
         return Ok(());
     }

@@ -21,6 +21,7 @@ mod need;
 mod pauses;
 mod phases;
 mod plan;
+mod rank_zero;
 mod ready;
 mod reconcile;
 mod restore;

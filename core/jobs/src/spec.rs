@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::fields::{
     Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
 };
-pub use crate::fields::{Megabytes, Span, parse_cpus};
+pub use crate::fields::{Megabytes, Span, parse_cpus, shell_word};
 pub use crate::identity::Identity;
 pub use crate::named_ports::NamedPorts;
 pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};

@@ -4,7 +4,7 @@ use crate::schema::field_names;
 use crate::spec::{Service, Spec};
 
 /// A field, and its names elsewhere in lower case without separators.
-const SYNONYMS: [(&str, &[&str]); 16] = [
+const SYNONYMS: [(&str, &[&str]); 18] = [
     ("count", &["replicas", "instances", "scale", "completions"]),
     ("mem", &["memory", "ram", "memlimit", "memorymb"]),
     ("cpus", &["cpu", "cores"]),
@@ -18,6 +18,11 @@ const SYNONYMS: [(&str, &[&str]); 16] = [
     ("max_running", &["parallelism"]),
     ("constraints", &["nodeselector", "affinity", "placement"]),
     ("fetch", &["uris", "artifact", "artifacts"]),
+    (
+        "work_dir",
+        &["workdir", "workingdir", "workingdirectory", "cwd", "chdir"],
+    ),
+    ("output", &["stdout", "outputfile", "logfile"]),
     ("parallel", &["maxparallel", "maxsurge"]),
     ("http", &["path", "httpget", "url"]),
     (

@@ -4,6 +4,7 @@ mod checks;
 mod command;
 mod container;
 pub(crate) mod group;
+pub(crate) mod prologue;
 mod resources;
 mod templates;
 pub(crate) mod volumes;

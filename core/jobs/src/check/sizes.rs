@@ -1,8 +1,10 @@
 //! Validates the size of a job, and of the strings that are passed to its processes.
 
 use super::{Problem, problem};
+use crate::job::{Index, JobId};
 use crate::schema;
 use crate::spec::Spec;
+use crate::task::prologue::shell_command;
 
 /// Maximum size of a specification as JSON. Every master keeps it in memory.
 const SPEC_BYTES_MAX: usize = 256 * 1024;
@@ -14,7 +16,8 @@ const STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 const REMEDY: &str = "move large values to a file and list it in 'fetch'";
 
 pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
-    check_string("command", "it", spec.command.len())?;
+    let command = shell_command(spec, (JobId::MAX, Index::MAX));
+    check_string("command", "it", command.len())?;
     for argument in &spec.args {
         check_string("args", "an argument", argument.len())?;
     }

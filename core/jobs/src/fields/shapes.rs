@@ -77,7 +77,8 @@ pub(crate) fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Stri
     deserializer.deserialize_any(Command)
 }
 
-fn shell_word(word: &str) -> String {
+/// Quotes a word so that the shell passes it on unchanged.
+pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,+@".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

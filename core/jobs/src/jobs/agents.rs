@@ -65,6 +65,7 @@ impl Jobs {
             for index in self.indexes(id) {
                 self.review_run(now, id, index);
             }
+            self.review_uncounted_failure(now, id);
             self.wake_service(id);
             self.settle(now, id);
         }

@@ -8,10 +8,10 @@ use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::{Jobs, LEARNT_MAX, Learnt, gangs};
-use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase};
+use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::spec::Spec;
-use crate::task::Place;
+use crate::task::{Place, prologue};
 
 /// The default and the maximum delay before a batch task is retried.
 const BACKOFF: DurationMs = DurationMs::from_secs(10);
@@ -46,6 +46,22 @@ impl End {
             exit: ExitReport::default(),
         }
     }
+
+    /// Describes the end as the reason for which a gang is stopped.
+    pub fn cause(&self, index: Index) -> String {
+        match self.message.is_empty() {
+            true => format!("task {index}: {}", self.state.as_str_name()),
+            false => format!("task {index}: {}", self.message),
+        }
+    }
+}
+
+impl Run {
+    pub(super) fn count_failure(&mut self, agent: &str) {
+        self.failures = self.failures.saturating_add(1);
+        self.failed_on.retain(|other| other != agent);
+        push_bounded(&mut self.failed_on, agent.to_owned());
+    }
 }
 
 impl Jobs {
@@ -59,18 +75,41 @@ impl Jobs {
         end: &End,
     ) {
         self.charge(now, id, task);
+        let explained = self.end_by_prologue(id, index, end);
+        let end = explained.as_ref().unwrap_or(end);
         let excused = self.end_by_eviction(id, index, task, end);
         let excused = excused.or_else(|| self.end_by_peer(id, task, end));
         let end = excused.as_ref().unwrap_or(end);
         self.continue_run(now, id, index, task, end);
-        let is_gang = self.jobs.get(&id).is_some_and(|job| job.spec.gang);
-        if is_gang && end.state != TaskState::TaskFinished {
-            let cause = match end.message.is_empty() {
-                true => format!("task {index}: {}", end.state.as_str_name()),
-                false => format!("task {index}: {}", end.message),
-            };
-            self.stop_gang(now, id, &gangs::stopped(task.number, &cause));
+        let Some(gang) = self.jobs.get(&id).filter(|job| job.spec.gang) else {
+            return;
+        };
+        if gang.has_rank_0_succeeded() {
+            self.stop_other_ranks(now, id);
+        } else if end.state == TaskState::TaskFailed && gang.deciding_task().is_some() {
+            self.review_uncounted_failure(now, id);
+        } else if end.state != TaskState::TaskFinished {
+            self.stop_gang(now, id, &gangs::stopped(task.number, &end.cause(index)));
         }
+    }
+
+    /// Explains the exit of a task that could not use its `work_dir` or its `output`.
+    fn end_by_prologue(&self, id: JobId, index: Index, end: &End) -> Option<End> {
+        let spec = self.jobs.get(&id)?.target(index).0;
+        let meaning = prologue::explain_exit(spec, end.exit.code?)?;
+        Some(End {
+            message: format!("{}, {meaning}", end.message),
+            ..end.clone()
+        })
+    }
+
+    /// Gives an outcome to a run that has no task.
+    pub(super) fn close_run(&mut self, id: JobId, index: Index, outcome: Outcome) {
+        self.dequeue(id, index);
+        if let Some(run) = self.run_mut(id, index) {
+            (run.outcome, run.not_before) = (Some(outcome), None);
+        }
+        self.changed.insert(Key::Run(id, index));
     }
 
     /// Gives a run its outcome, or queues it again.
@@ -81,6 +120,7 @@ impl Jobs {
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
         let is_outdated = is_service && task.version != job.goal(index).1;
         let spec = Arc::clone(&job.spec);
+        let awaits_rank_0 = job.deciding_task().is_some();
         // The tasks of a gang share their retries.
         let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);
         let of_peers: u32 = match job.spec.gang {
@@ -108,6 +148,7 @@ impl Jobs {
         // A task that was lost, or killed by a drain, has not failed.
         let failed = match end.state {
             _ if is_outdated || (is_service && task.killed.is_some()) => false,
+            TaskState::TaskFailed if awaits_rank_0 => false,
             TaskState::TaskFailed | TaskState::TaskError => true,
             TaskState::TaskFinished => is_service,
             // The agent killed it because of its health check.
@@ -119,9 +160,7 @@ impl Jobs {
                 run.failures = 0;
                 run.failed_on.clear();
             }
-            run.failures = run.failures.saturating_add(1);
-            run.failed_on.retain(|agent| *agent != task.agent.id);
-            push_bounded(&mut run.failed_on, task.agent.id.clone());
+            run.count_failure(&task.agent.id);
         }
         let failures = run.failures.saturating_add(of_peers);
         let outcome = match end.state {
@@ -147,7 +186,7 @@ impl Jobs {
         }
         let backoff = match is_service {
             true => service_backoff(&spec, failures),
-            false => grown(spec.backoff.map_or(BACKOFF, |it| it.0), failures).min(BACKOFF_MAX),
+            false => batch_backoff(&spec, failures),
         };
         let pause = match (failed, task.killed) {
             (_, Some(Killed::Replaced)) => DurationMs::ZERO,
@@ -255,6 +294,11 @@ fn push_bounded<T>(list: &mut Vec<T>, item: T) {
         list.remove(0);
     }
     list.push(item);
+}
+
+/// Returns how long a batch task waits after this many failures.
+pub(super) fn batch_backoff(spec: &Spec, failures: u32) -> DurationMs {
+    grown(spec.backoff.map_or(BACKOFF, |it| it.0), failures).min(BACKOFF_MAX)
 }
 
 /// Returns how long an instance waits after this many failures.

@@ -24,6 +24,8 @@ pub(super) struct Evictions {
     borrowers: BTreeSet<JobId>,
     /// The waiting jobs for which tasks were evicted, and the gangs that restart.
     pub claimants: BTreeSet<JobId>,
+    /// The running time since which each gang has waited for its task 0 after another has failed.
+    pub graces: BTreeMap<JobId, Millis>,
     /// When this leader first knew the tasks.
     pub since: Option<Millis>,
 }
@@ -56,6 +58,7 @@ impl Evictions {
         self.jobs.remove(&(job.spec.priority, job.id));
         self.borrowers.remove(&job.id);
         self.claimants.remove(&job.id);
+        self.graces.remove(&job.id);
     }
 }
 

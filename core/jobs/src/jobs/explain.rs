@@ -55,6 +55,11 @@ impl<'a> Explainer<'a> {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
+        if let Some((index, _)) = job.uncounted_failure() {
+            return Some(format!(
+                "task {index} has failed; waiting briefly for task 0 to exit"
+            ));
+        }
         if spec.gang && !self.jobs.is_assembled(job) {
             let attempt = job.attempt();
             let eviction = attempt.cause.filter(|_| !attempt.placement.is_empty())?;

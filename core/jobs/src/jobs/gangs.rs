@@ -60,6 +60,9 @@ impl Jobs {
     /// Returns whether the attempt of a gang cannot succeed because of a run other than this one.
     pub(super) fn is_in_broken_gang(&self, id: JobId, index: Index) -> bool {
         let gang = self.jobs.get(&id).filter(|job| job.spec.gang);
+        let is_decided =
+            |job: &Job| job.has_rank_0_succeeded() || (job.spec.ends_with_rank_0 && index.0 == 0);
+        let gang = gang.filter(|job| !is_decided(job));
         let mut runs = gang.into_iter().flat_map(|job| Index::all().zip(&job.runs));
         runs.any(|(other, run)| {
             faults::is(Fault::RepeatGangs) || (other != index && is_broken(run))
@@ -117,6 +120,10 @@ impl Jobs {
         let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) else {
             return;
         };
+        self.evictions.graces.remove(&id);
+        if job.has_rank_0_succeeded() {
+            return self.stop_other_ranks(now, id);
+        }
         let has_failed = job
             .runs
             .iter()
@@ -138,17 +145,11 @@ impl Jobs {
                 (Some(Outcome::Succeeded), false) if is_lost => {
                     run.outcome = None;
                     self.make_ready(id, index);
+                    self.changed.insert(Key::Run(id, index));
                 }
-                (None, true) => {
-                    run.outcome = Some(Outcome::Cancelled);
-                    self.dequeue(id, index);
-                    if let Some(run) = self.run_mut(id, index) {
-                        run.not_before = None;
-                    }
-                }
-                _ => continue,
+                (None, true) => self.close_run(id, index, Outcome::Cancelled),
+                _ => {}
             }
-            self.changed.insert(Key::Run(id, index));
         }
         self.settle(now, id);
     }
@@ -163,6 +164,7 @@ impl Jobs {
         let partial = self.jobs.values().filter(|job| {
             job.spec.gang && job.runs.iter().any(is_missing) && job.runs.iter().any(has_started)
         });
+        let partial = partial.filter(|job| job.uncounted_failure().is_none());
         let partial: Vec<_> = partial.map(|job| (job.id, job.attempt().number)).collect();
         for (id, number) in partial {
             self.stop_gang(

@@ -25,6 +25,7 @@ impl Jobs {
             .find(|(_, run)| run.outcome == Some(Outcome::Failed));
         let phase = match failed {
             _ if job.phase == Phase::Cancelling => Phase::Cancelled,
+            _ if job.has_rank_0_succeeded() => Phase::Succeeded,
             Some((index, run)) => {
                 job.reason = failure_reason(job.runs.len(), index, run);
                 Phase::Failed

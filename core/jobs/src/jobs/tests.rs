@@ -15,6 +15,7 @@ mod losses;
 mod placement;
 mod plans;
 mod preemption;
+mod rank_zero;
 mod records;
 mod roles;
 mod rollouts;

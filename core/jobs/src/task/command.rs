@@ -6,6 +6,7 @@ use caprock_model::secrets::IDENTITY_VARIABLE;
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
 use caprock_template::Filled;
 
+use super::prologue::shell_command;
 use super::{AssignedPorts, container, port_position, port_variable, signal_name, templates};
 use crate::job::{Index, JobId};
 use crate::spec::{Fetch, Spec, Variable};
@@ -81,7 +82,7 @@ pub(super) fn command(
     let uses_entrypoint = spec.command.is_empty();
     let variables = variables.into_iter().map(variable);
     CommandInfo {
-        value: (!uses_entrypoint).then(|| spec.command.clone()),
+        value: (!uses_entrypoint).then(|| shell_command(spec, (job, index))),
         shell: uses_entrypoint.then_some(false),
         arguments: spec.args.clone(),
         user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
