@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use caprock_jobs::spec::{Megabytes, Span};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args};
 
 use super::Sourced;
@@ -10,8 +11,9 @@ use super::Sourced;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("jobs").required(true).args(["files", "command"]))]
 pub struct DefinitionFlags {
-    /// Files with jobs in YAML or JSON; - is standard input
-    #[arg(value_name = "FILE")]
+    /// Files with jobs in YAML or JSON (- is standard input), or one script and its arguments
+    // The default parser rejects empty words, which a script may take.
+    #[arg(value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub files: Vec<PathBuf>,
     /// Value for a variable of the files; repeatable
     #[arg(long = "var", value_name = "NAME=VALUE", conflicts_with = "command")]
@@ -35,7 +37,7 @@ pub struct OwnerFlags {
     pub user: Option<String>,
 }
 
-// These describe the job of --command, or change the only job of a file.
+// These describe the job of --command or of a script, or change the only job of a file.
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct FieldFlags {
     /// Job name; defaults to the first word of the command
@@ -44,6 +46,12 @@ pub struct FieldFlags {
     /// Container image to run it in, such as debian:13
     #[arg(long)]
     pub image: Option<String>,
+    /// Working directory of the tasks [default: the sandbox; for a script, the current directory]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub chdir: Option<String>,
+    /// File to append the output to, such as out-%j.txt; - keeps it for `caprock job logs`
+    #[arg(long, value_name = "PATH")]
+    pub output_file: Option<String>,
     /// CPUs per task, such as 2, 0.5 or 500m
     #[arg(long, value_parser = caprock_jobs::spec::parse_cpus)]
     pub cpus: Option<f64>,
@@ -104,6 +112,9 @@ pub struct FieldFlags {
     /// Start all tasks together or not at all, and retry them together
     #[arg(long)]
     pub gang: bool,
+    /// Stop the other tasks of the gang when task 0 exits, and use its result
+    #[arg(long)]
+    pub ends_with_rank_0: bool,
     /// Let the tasks borrow idle resources, and be evicted for a higher priority or a guarantee
     #[arg(long)]
     pub preemptible: bool,

@@ -1,12 +1,14 @@
-//! The jobs that `caprock job submit` and `plan` send: files with their variables, and flags.
+//! The jobs that `caprock job submit` and `plan` send: files with their variables, scripts, and
+//! flags.
 
 use std::collections::BTreeMap;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Health;
 
 use super::file::{self, Settings};
+use super::script::{self, Script};
 use crate::cli::job::{DefinitionFlags, FieldFlags};
 
 /// Returns the jobs that the flags describe. Their users may still be empty.
@@ -16,6 +18,11 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         let mut spec = Spec::new(&name_of(command), command);
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
+        return Ok(vec![spec]);
+    }
+    if let Some(script) = Script::read(&flags.files)? {
+        let mut spec = of_script(&script, flags)?;
+        user.clone_into(&mut spec.user);
         return Ok(vec![spec]);
     }
     let paths = flags.files.iter().chain(&flags.variable_files);
@@ -46,6 +53,24 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
     Ok(specs)
 }
 
+/// Returns the job of a script. Flags override its `#SBATCH` lines.
+fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<Spec> {
+    ensure!(
+        flags.variables.is_empty() && flags.variable_files.is_empty(),
+        "variables apply only to job files: pass arguments or --env to a script"
+    );
+    let mut spec = Spec::new(&name_of(&script.name()), "");
+    spec.image.clone_from(&flags.fields.all.image);
+    let mut warnings = script.fill_in(&mut spec)?;
+    apply(&flags.fields.all, &mut spec)
+        .with_context(|| format!("cannot submit the script '{}'", script.name()))?;
+    warnings.extend(script.add_slurm_variables(&mut spec)?);
+    for warning in warnings {
+        eprintln!("warning: {}", crate::output::visible(&warning));
+    }
+    Ok(spec)
+}
+
 /// Applies flags to a job, and checks the result. A flag replaces a single value, and adds to a
 /// list or a map.
 fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
@@ -66,9 +91,16 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.schedule, flags.schedule.clone().map(Some));
     put(&mut spec.time_zone, flags.time_zone.clone().map(Some));
     put(&mut spec.role, flags.role.clone().map(Some));
+    if let Some(directory) = &flags.chdir {
+        spec.work_dir = Some(script::absolute(directory)?);
+    }
+    if let Some(path) = &flags.output_file {
+        spec.output = (path != "-").then(|| path.clone());
+    }
     spec.overlap |= flags.overlap;
     spec.preemptible |= flags.preemptible;
     spec.gang |= flags.gang;
+    spec.ends_with_rank_0 |= flags.ends_with_rank_0;
     spec.after.extend_from_slice(&flags.after);
     spec.constraints.extend_from_slice(&flags.constraints);
     spec.fetch
@@ -139,6 +171,8 @@ fn flag_of(field: &str) -> Option<String> {
     let flag = match field {
         "constraints" => "constraint".to_owned(),
         "labels" => "label".to_owned(),
+        "work_dir" => "chdir".to_owned(),
+        "output" => "output-file".to_owned(),
         "secrets" => "secret-env".to_owned(),
         _ => field.replace("service.", "").replace(['.', '_'], "-"),
     };

@@ -19,6 +19,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("constraint", "zone==a", ""), ("label", "a=2", ""), ("service", "", ""),
     ("health-http", "/up", "--service --ports 1"), ("health-tcp", "", "--service --ports 1"),
     ("health-command", "up", "--service"),
+    ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
     ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
 ];
 
