@@ -33,7 +33,15 @@ pub enum State {
 impl Container {
     /// Returns how its command behaves, if it belongs to a job.
     pub fn program(&self) -> Option<Program> {
-        Program::of(&self.command)
+        let index = || self.task.as_ref()?.rsplit('.').nth(1)?.parse::<u32>().ok();
+        Some(match Program::of(&self.command)? {
+            Program::Leads => match index()? {
+                0 => Program::Succeeds,
+                index if index % 2 == 0 => Program::Fails,
+                _ => Program::Serves,
+            },
+            program => program,
+        })
     }
 
     pub fn is_alive(&self) -> bool {

@@ -61,6 +61,11 @@ fn job(case: &Case, rng: &mut Rng, number: usize, size: u64) -> Spec {
     spec.retries = rng.below(2) as u32;
     spec.preemptible = rng.chance(50);
     spec.priority = i32::from(rng.chance(30));
+    // A further draw would change the rest of the scenario for every recorded seed.
+    spec.ends_with_rank_0 = spec.gang && number % 2 == 1;
+    if spec.ends_with_rank_0 && command == "succeed" {
+        "lead".clone_into(&mut spec.command);
+    }
     spec
 }
 

@@ -36,6 +36,8 @@ pub enum Request {
 pub enum Program {
     Succeeds,
     Fails,
+    /// Succeeds as task 0. The other tasks alternately run until they are killed, and fail.
+    Leads,
     /// Runs until it is killed.
     Serves,
     /// Runs until it is killed, and never becomes ready.
@@ -48,6 +50,7 @@ impl Program {
         match command.split(' ').next()? {
             "succeed" => Some(Self::Succeeds),
             "fail" => Some(Self::Fails),
+            "lead" => Some(Self::Leads),
             "serve" => Some(Self::Serves),
             super::UNREADY => Some(Self::Hangs),
             _ => None,

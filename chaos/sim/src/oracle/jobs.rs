@@ -100,7 +100,8 @@ impl JobHistory {
     }
 
     fn has_succeeded(&self, spec: &Spec) -> bool {
-        (0..spec.count).all(|index| self.succeeded.contains(&(spec.name.clone(), index)))
+        let mut indexes = 0..gangs::deciding_tasks(spec);
+        indexes.all(|index| self.succeeded.contains(&(spec.name.clone(), index)))
     }
 }
 
@@ -192,7 +193,7 @@ impl World {
             return self.fail(JOBS, text);
         }
         let is_repeated = match self.planned_job(name).filter(|job| job.gang) {
-            Some(gang) => self.has_gang_succeeded(slot.0, gang.count),
+            Some(gang) => self.has_gang_succeeded(slot.0, gang),
             None => self.certain_success(slot).is_some(),
         };
         if is_repeated {
@@ -416,6 +417,11 @@ impl World {
                 }
                 if state == State::Succeeded && spec.gang {
                     gangs::check_attempt(&job, &history.finished)?;
+                }
+                if state == State::Failed && spec.gang && self.has_gang_succeeded(*id, spec) {
+                    return Err(format!(
+                        "a gang has succeeded, but counts as failed: {job:?}"
+                    ));
                 }
             } else if has_capacity {
                 self.check_service(&job, spec, &usable)?;

@@ -1,10 +1,10 @@
 //! Promises about gangs: a gang starts, runs and succeeds only as a whole, and an attempt in which
-//! all tasks have succeeded is the last.
+//! all tasks have succeeded is the last. With `ends_with_rank_0`, the success of task 0 is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::JobId;
 use caprock_jobs::view::Detail;
+use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
 
 use super::sharing::details;
@@ -43,16 +43,23 @@ impl World {
             .unwrap_or_default();
         let is_partial = |job: &&Detail| {
             let has = |states: &[&str]| job.runs.iter().any(|run| states.contains(&&*run.state));
-            job.spec.gang && has(&["waiting", "failed"]) && has(&["starting", "running"])
+            let first = job.runs.first().filter(|_| job.spec.ends_with_rank_0);
+            let is_broken = match first.map(|run| &*run.state) {
+                Some("succeeded") => true,
+                // Another task may wait while task 0 has time to exit.
+                Some("starting" | "running" | "unreachable" | "stopping") => has(&["failed"]),
+                _ => has(&["waiting", "failed"]),
+            };
+            job.spec.gang && is_broken && has(&["starting", "running"])
         };
         if let Some(job) = jobs.iter().find(is_partial) {
             self.fail(JOBS, format!("a part of a gang keeps running: {job:?}"));
         }
     }
 
-    /// Returns whether the runner must know that all tasks of one attempt have succeeded.
-    pub(super) fn has_gang_succeeded(&self, id: JobId, count: u32) -> bool {
-        let attempts = (0..count).map(|index| {
+    /// Returns whether the runner must know that one attempt has succeeded.
+    pub(super) fn has_gang_succeeded(&self, id: JobId, spec: &Spec) -> bool {
+        let attempts = (0..deciding_tasks(spec)).map(|index| {
             let task = self.certain_success((id, index));
             let task = task.filter(|it| !self.oracles.jobs.given_up.contains(*it))?;
             task.rsplit('.').next()
@@ -62,12 +69,22 @@ impl World {
     }
 }
 
-/// Checks that all tasks of a gang have succeeded in the same attempt.
+/// Returns how many tasks of a job, from index 0, must succeed.
+pub(super) fn deciding_tasks(spec: &Spec) -> u32 {
+    if spec.ends_with_rank_0 { 1 } else { spec.count }
+}
+
+/// Checks that the deciding tasks of a gang have succeeded in the same attempt.
 pub(super) fn check_attempt(job: &Detail, finished: &BTreeSet<String>) -> Result<(), String> {
-    let tasks = job.runs.iter().filter_map(|run| run.id.as_ref());
+    let count = deciding_tasks(&job.spec) as usize;
+    let tasks = job
+        .runs
+        .iter()
+        .take(count)
+        .filter_map(|run| run.id.as_ref());
     let tasks: Vec<_> = tasks.filter(|id| finished.contains(*id)).collect();
     let attempts: BTreeSet<_> = tasks.iter().map(|id| id.rsplit('.').next()).collect();
-    match tasks.len() == job.runs.len() && attempts.len() == 1 {
+    match tasks.len() == count && attempts.len() == 1 {
         true => Ok(()),
         false => Err(format!("a gang did not succeed as a whole: {job:?}")),
     }
