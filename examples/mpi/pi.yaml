@@ -1,5 +1,6 @@
 name: pi
 gang: true
+ends_with_rank_0: true
 count: 3
 one_per_agent: true
 cpus: 0.5
@@ -8,18 +9,29 @@ ports: 1
 retries: 2
 fetch: {uri: "http://127.0.0.1:8000/pi", executable: true}
 command: |
+  set -e
   host=${CAPROCK_GANG_HOSTS%%,*} port=${CAPROCK_GANG_PORTS%%,*}
   if [ "$CAPROCK_JOB_INDEX" = 0 ]; then
-    # mpiexec starts nothing itself, and waits on this port for one proxy per rank.
-    MPIR_CVAR_CH3_PORT_RANGE=$port:$port mpiexec.mpich -launcher manual -localhost "$host" \
-      -disable-hostname-propagation -genvnone -wdir . \
-      -hosts "$(seq -s, -f 'rank%g' "$CAPROCK_JOB_COUNT")" -n "$CAPROCK_JOB_COUNT" ./pi &
+    # mpiexec starts nothing itself. It prints one launch command for each rank, and waits.
+    mkfifo lines && mkdir launch
+    mpiexec.hydra -launcher manual -localhost "$host" -disable-hostname-propagation -genvnone -wdir . \
+      -hosts "$(seq -s, -f 'rank%g' "$CAPROCK_JOB_COUNT")" -n "$CAPROCK_JOB_COUNT" ./pi > lines &
+    mpiexec=$!
+    exec 3< lines
+    for rank in $(seq 0 $((CAPROCK_JOB_COUNT - 1))); do
+      read -r word command <&3
+      [ "$word" = HYDRA_LAUNCH: ] || { echo "unexpected output of mpiexec: $word $command" >&2; exit 1; }
+      echo "$command" > "launch/$rank"
+    done
+    grep --line-buffered -v '^HYDRA_LAUNCH_END' <&3 &
+    output=$!
+    python3 -m http.server --bind "$host" --directory launch "$port" > /dev/null 2>&1 &
   fi
-  until hydra_pmi_proxy --control-port "$host:$port" --proxy-id "$CAPROCK_JOB_INDEX" \
-    --rmk user --launcher manual --demux poll --pgid 0 --usize -2; do
-    # Status 5 means that mpiexec is not listening yet.
-    [ $? = 5 ] && [ $((tries += 1)) -lt 60 ] || exit
-    sleep 1
-  done
-  # The exit status of mpiexec is that of the whole program.
-  [ "$CAPROCK_JOB_INDEX" != 0 ] || wait $!
+  curl --silent --fail --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused --output proxy.sh \
+    "http://$host:$port/$CAPROCK_JOB_INDEX" || { echo "cannot get the launch command from task 0" >&2; exit 1; }
+  sh proxy.sh
+  if [ "$CAPROCK_JOB_INDEX" = 0 ]; then
+    # The exit status of mpiexec is that of the whole program.
+    wait "$output" || true
+    wait "$mpiexec"
+  fi
