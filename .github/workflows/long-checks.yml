@@ -33,6 +33,7 @@ jobs:
           - script/test-cgroup2
           - script/test-power-failure
           - script/test-spark
+          - script/test-examples
     steps:
       - uses: actions/checkout@v4
         with:
