@@ -6,13 +6,21 @@ mem: 256
 # For HTTPS, add a port named https, and a secret file in certs/ for each certificate.
 named_ports: {http: 31980, masters: auto}
 stop_grace: 15s
+# For a proxy that serves only its own team, write `identity: true`.
+identity: {all_teams: true}
 # Without a default certificate, Traefik generates an RSA key before it applies each change of the
 # routes. On a busy agent that can take longer than a stop_delay. The default readTimeout of one
-# minute would end gRPC streams.
+# minute would end gRPC streams. Traefik's templates cannot read a file, so `load` puts the current
+# token in front of masters.yaml. It writes to a deleted file, which is not in the sandbox.
 command: >-
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=traefik
   -keyout default.key -out default.pem && export HAS_CERTIFICATE=1;
   export CERTIFICATES="${PORT_HTTPS:+$(echo certs/*)}";
+  exec 3> current.yaml && rm current.yaml && ln -s /proc/self/fd/3 current.yaml || exit;
+  load() { token=$(cat "$CAPROCK_TOKENS/token");
+  { printf '{{ $token := "%s" }}\n' "$token"; cat masters.yaml; } > current.yaml; };
+  load; trap '' HUP;
+  while sleep 2; do [ "$token" = "$(cat "$CAPROCK_TOKENS/token")" ] || { load; kill -HUP $$; }; done &
   exec traefik
   --entryPoints.web.address=:$PORT_HTTP
   --entryPoints.web.asDefault=true
@@ -22,7 +30,7 @@ command: >-
   --entryPoints.https.http.tls=true
   --entryPoints.https.transport.respondingTimeouts.readTimeout=1h}
   --entryPoints.masters.address=127.0.0.1:$PORT_MASTERS
-  --providers.file.filename=masters.yaml
+  --providers.file.filename=current.yaml
   --providers.file.watch=false
   --providers.http.endpoint="http://127.0.0.1:$PORT_MASTERS/services?format=traefik"
   --providers.http.pollInterval=500ms
@@ -54,7 +62,7 @@ files:
         masters:
           entryPoints: [masters]
           rule: Path(`/services`) && Query(`format`, `traefik`)
-          middlewares: [{{ if env "LOGIN" }}login, {{ end }}next-master]
+          middlewares: [token, next-master]
           service: masters
         # The masters define this middleware, so the health check passes once the routes are loaded.
         loaded:
@@ -63,14 +71,17 @@ files:
           middlewares: [caprock-retry@http]
           service: ping@internal
       middlewares:
-        {{- if env "LOGIN" }}
-        # In a flag, every user of the agent could read the password.
-        login:
+        token:
           headers:
-            customRequestHeaders: {Authorization: "Basic {{ env "LOGIN" | nospace }}"}
-        {{- end }}
+            customRequestHeaders: {Authorization: "Bearer {{ $token }}"}
         next-master:
           retry: {attempts: 3}
+      serversTransports:
+        masters:
+          forwardingTimeouts: {dialTimeout: 1500ms}
+          {{- if hasPrefix "https" (env "CAPROCK_DISCOVERY") }}
+          rootCAs: ["{{ env "CAPROCK_TOKENS" }}/ca.pem"]
+          {{- end }}
       services:
         # After failed polls, Traefik waits longer than a stop_delay before it polls again. So polls
         # must also succeed while no master is ready, as during an election or with slow disks.
@@ -81,6 +92,7 @@ files:
         ready:
           loadBalancer:
             healthCheck: {path: /ready, interval: 250ms, timeout: 900ms}
+            serversTransport: masters
             servers: &masters
             {{- range splitList " " (env "CAPROCK_DISCOVERY") }}
               - url: {{ splitList "/services" . | first }}
@@ -88,6 +100,7 @@ files:
         running:
           loadBalancer:
             healthCheck: {path: /health, interval: 1s, timeout: 900ms}
+            serversTransport: masters
             servers: *masters
 service:
   health: {http: /ping, port: masters, interval: 2s}

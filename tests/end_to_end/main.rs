@@ -89,6 +89,7 @@ mod secrets;
 mod secure_cluster;
 mod site;
 mod state_size;
+mod task_tokens;
 mod team_commands;
 mod teams;
 mod terminal;

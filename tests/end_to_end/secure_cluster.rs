@@ -90,8 +90,10 @@ impl SecureCluster {
             format!("--masters={}", self.addresses[..3].join(",")),
             format!("--work-dir={}", self.path(name).display()),
             format!("--hostname={name}"),
-            "--resources=cpus:4;mem:4096;disk:4096;ports:[31000-32000]".to_owned(),
         ];
+        if !flags.iter().any(|flag| flag.starts_with("--resources")) {
+            arguments.push("--resources=cpus:4;mem:4096;disk:4096;ports:[31000-32000]".to_owned());
+        }
         arguments.extend(flags.iter().map(ToString::to_string));
         let address = format!("{}:{}", self.host, free_ports(1)?[0]);
         let agent = self.spawn("agent", name, &address, &arguments)?;
