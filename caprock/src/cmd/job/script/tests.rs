@@ -1,5 +1,6 @@
 //! Scripts as users write them become the right job, or are refused with the cause.
 
+use caprock_jobs::spec::Span;
 use serde_json::{Value, json};
 
 use super::*;
