@@ -16,6 +16,7 @@
 
 mod access;
 mod batch;
+mod blocking;
 pub mod direct;
 mod forward;
 mod hold;
@@ -127,6 +128,12 @@ impl Gateway {
         if SmallCall::of(&mut parts, &body, &self.settings.limits).is_some_and(SmallCall::is_change)
         {
             parts.extensions.insert(Batchable);
+        }
+        if let Some(immediate) = blocking::without_wait(&parts) {
+            if let Some(answer) = Box::pin(blocking::attempt(self, &parts)).await {
+                return answer;
+            }
+            parts.uri = immediate;
         }
         let retry = RetryPolicy {
             deadline: Instant::now() + self.settings.hold,

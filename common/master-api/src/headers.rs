@@ -36,6 +36,8 @@ pub const RESUMES: HeaderName = HeaderName::from_static("caprock-resumes");
 pub const SUBSCRIBE_ERROR: HeaderName = HeaderName::from_static("caprock-subscribe-error");
 /// The value of [`SUBSCRIBE_ERROR`] for a framework that was removed.
 pub const FRAMEWORK_REMOVED: &str = "framework-removed";
+/// The query parameter with the seconds for which a read may wait for a change.
+pub const WAIT: &str = "wait";
 /// The maximum length of an idempotency key.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// The media type of an ACCEPT together with the offers of previous leaders that it names

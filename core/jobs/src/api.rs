@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
 use crate::plan::CountChange;
+use crate::view::State;
 
 /// The response to a submission.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -15,6 +16,9 @@ pub struct Submitted {
     /// The services whose number of instances the submission has changed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub count_changes: Vec<CountChange>,
+    /// The new revisions of the services and schedules, in the order of the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revisions: Vec<String>,
 }
 
 /// The response to a cancellation.
@@ -24,6 +28,9 @@ pub struct Cancelled {
     /// The number of persistent volumes that outlive the service.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub kept_volumes: usize,
+    /// The final state of a job that had finished before the request, and was left as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub already_finished: Option<State>,
 }
 
 /// The response to an action on a service or a schedule.
@@ -37,6 +44,9 @@ pub struct Affected {
     /// The earlier version whose definition that version has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u32>,
+    /// The new revision of the service or the schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
 }
 
 /// The body of the action `scale`.
@@ -61,6 +71,40 @@ pub struct Rollback {
 pub struct Detach {
     /// The index of the instance.
     pub index: Index,
+}
+
+/// What must be true of the jobs that a request changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Precondition {
+    #[default]
+    None,
+    /// Each job has one of these revisions.
+    Revision(Vec<String>),
+    Exists,
+    /// The request creates its jobs, and updates none.
+    Absent,
+}
+
+/// Why a [`Precondition`] has stopped a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unmet {
+    #[error(
+        "job {0} does not have the expected revision, so nothing was changed: read it again, and \
+         repeat the change with its current revision"
+    )]
+    Changed(JobId),
+    #[error(
+        "there is no service or schedule '{0}' to update, so nothing was changed: submit it \
+         without a revision"
+    )]
+    Missing(String),
+    #[error("the name belongs to job {0}, so nothing was changed: update that job, or cancel it")]
+    Exists(JobId),
+    #[error(
+        "a master runs an older release that does not support conditional changes: try again when \
+         all masters are upgraded"
+    )]
+    Unsupported,
 }
 
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {

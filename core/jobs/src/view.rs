@@ -1,5 +1,7 @@
 //! The responses of `GET /jobs`. They are a public API: fields may be added but not changed.
 
+mod filter;
+mod log;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +15,8 @@ use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
 use crate::jobs::{Explainer, FAILURES_MAX, Jobs, Refusal};
 use crate::queue::Rules;
 use crate::spec::Spec;
+pub use filter::Filter;
+pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
 pub use task::Task;
 use task::task;
 
@@ -106,6 +110,10 @@ pub struct Detail {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<DurationMs>,
     pub version: u32,
+    /// Identifies the definition, for `If-Match`. Updates and actions change it, and the state of
+    /// tasks does not. It is absent until all masters support conditional changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     pub spec: Spec,
     pub runs: Vec<Task>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -235,12 +243,13 @@ pub struct Queue {
 impl Jobs {
     /// Lists the jobs by ID. Finished jobs are included if `all` is set.
     pub fn list(&self, all: bool) -> Vec<Summary> {
-        let jobs = self
-            .jobs
-            .values()
-            .filter(|job| all || !job.phase.is_finished());
-        let explainer = Explainer::new(self);
-        jobs.map(|job| summary(job, &explainer)).collect()
+        self.select(
+            &Filter {
+                all,
+                ..Filter::default()
+            },
+            |_| true,
+        )
     }
 
     /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
@@ -268,6 +277,7 @@ impl Jobs {
             principal: job.principal.clone(),
             expected_ms: self.expected(id).filter(|_| !job.is_service()),
             version: job.version,
+            revision: self.revision(id),
             spec: (*job.spec).clone(),
             runs: tasks(job),
             rollout: job.is_service().then(|| rollout(job)),
@@ -299,9 +309,8 @@ impl Jobs {
     }
 }
 
-fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
-    let tasks = counts(job);
-    let state = match job.phase {
+fn state(job: &Job, tasks: &Counts) -> State {
+    match job.phase {
         Phase::Blocked => State::Blocked,
         Phase::Active if job.is_scheduled() => State::Scheduled,
         Phase::Active if tasks.running > 0 || tasks.waiting == 0 => State::Running,
@@ -310,7 +319,12 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         Phase::Succeeded => State::Succeeded,
         Phase::Failed => State::Failed,
         Phase::Cancelled => State::Cancelled,
-    };
+    }
+}
+
+fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
+    let tasks = counts(job);
+    let state = state(job, &tasks);
     let kind = match (job.is_service(), job.is_scheduled()) {
         (true, _) => "service",
         (_, true) => "scheduled",

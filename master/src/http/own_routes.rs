@@ -18,6 +18,7 @@ use crate::admission::{Admission, Kind};
 use crate::audit::Requester;
 use crate::driver::DriverHandle;
 use crate::idempotency::Claim;
+use crate::jobs::http::logs;
 use crate::jobs::{self, JobContext};
 use crate::published::Published;
 use crate::secrets::{self, SecretStore};
@@ -38,6 +39,27 @@ pub(crate) struct OwnRoutes {
 
 /// Answers a request whose body has been read.
 pub(super) async fn handle(
+    routes: &Arc<OwnRoutes>,
+    endpoint: Endpoint,
+    principal: Option<String>,
+    parts: &Parts,
+    body: Bytes,
+) -> Result<Reply, Box<Reply>> {
+    let (context, name) = (&routes.job_context, principal.as_deref());
+    if endpoint != Endpoint::Jobs || !parts.method.is_safe() {
+        return answer(routes, endpoint, principal, parts, body).await;
+    }
+    if let Some(job) = logs::job_in(parts) {
+        let permit = routes.admission.request(Kind::JobRead, name, 0).await?;
+        return logs::handle(context, principal, parts, job, permit)
+            .boxed()
+            .await;
+    }
+    let read = || answer(routes, endpoint, principal.clone(), parts, Bytes::new()).boxed();
+    context.jobs.waiters.until_changed(name, parts, read).await
+}
+
+async fn answer(
     routes: &Arc<OwnRoutes>,
     endpoint: Endpoint,
     principal: Option<String>,

@@ -1,18 +1,23 @@
 //! The JSON API behind `caprock job`.
 //!
 //! This file dispatches a request, and passes its work to the runner. The handlers are in `read`,
-//! `submit` and `change`, and the bodies are types of `caprock_jobs::{api, view, plan}`.
+//! `logs`, `submit` and `change`, and the bodies are types of `caprock_jobs`.
 
 mod change;
+pub mod logs;
+mod parameters;
 mod read;
 mod submit;
+mod tags;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_auth::acl;
 use caprock_auth::policy::Denied;
+use caprock_http::problem::ErrorCode;
 use caprock_http::{Reply, path, reply};
+use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::{JobId, Jobs, Refusal, Rules};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_api::route::Endpoint;
@@ -28,6 +33,7 @@ use super::{JobContext, Trace};
 use crate::acl::Selection;
 use crate::audit::{Kind, Requester};
 use crate::idempotency::Claim;
+use parameters::Parameters;
 
 const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
                          just changed: try again";
@@ -45,15 +51,9 @@ pub async fn handle(
     parts: &Parts,
     body: Bytes,
 ) -> Reply {
-    let selection = match master.acls.selected_team(principal.as_deref(), parts) {
-        Ok(selection) => selection,
+    let request = match Request::new(master, principal, parts) {
+        Ok(request) => request,
         Err(refused) => return *refused,
-    };
-    let request = Request {
-        selection,
-        master,
-        principal,
-        parts,
     };
     let answer = match endpoint {
         Endpoint::JobQueue => request.queue(&body).await,
@@ -70,7 +70,27 @@ struct Request<'a> {
     selection: Selection,
 }
 
-impl Request<'_> {
+impl<'a> Request<'a> {
+    fn new(
+        master: &'a Arc<JobContext>,
+        principal: Option<String>,
+        parts: &'a Parts,
+    ) -> Result<Self, Box<Reply>> {
+        let selection = master.acls.selected_team(principal.as_deref(), parts)?;
+        Ok(Self {
+            master,
+            principal,
+            parts,
+            selection,
+        })
+    }
+
+    /// Returns the precondition of a change. Changes have no parameters of their own.
+    fn precondition(&self) -> Result<Precondition, Box<Reply>> {
+        Parameters::of(self.parts, &[])?;
+        tags::precondition(&self.parts.headers)
+    }
+
     async fn jobs(&self, body: &Bytes) -> Answered {
         let name = job_of(self.parts.uri.path());
         match (&self.parts.method, name) {
@@ -104,6 +124,11 @@ impl Request<'_> {
     async fn queue(&self, body: &Bytes) -> Answered {
         let access = self.access();
         if self.parts.method == Method::PUT {
+            if self.precondition()? != Precondition::None {
+                return Err(bad(
+                    "The policy has no revision: remove 'If-Match' and 'If-None-Match'",
+                ));
+            }
             let rules: Rules = serde_json::from_slice(body).map_err(|error| {
                 let example = r#"{"order": "sjf", "backfill": true}"#;
                 bad(format!("Expecting {example}: {error}"))
@@ -116,6 +141,7 @@ impl Request<'_> {
             });
             return set.await;
         }
+        Parameters::of(self.parts, &[])?;
         let queue = self.ask(move |jobs, _| access.visible_queue(jobs)).await?;
         Ok(self.json(&queue))
     }
@@ -201,12 +227,23 @@ fn bad(text: impl Into<String>) -> Box<Reply> {
 }
 
 fn refused(refusal: &Refusal) -> Box<Reply> {
-    let status = match refusal {
-        Refusal::Unknown(_) => StatusCode::NOT_FOUND,
-        Refusal::Conflict(_) | Refusal::Full { .. } => StatusCode::CONFLICT,
-        Refusal::Invalid { .. } | Refusal::UnknownAwaited { .. } => StatusCode::BAD_REQUEST,
+    let (status, code) = match refusal {
+        Refusal::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::JobNotFound),
+        Refusal::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Conflict),
+        Refusal::Full { .. } => (StatusCode::CONFLICT, ErrorCode::QueueFull),
+        Refusal::Invalid { .. } | Refusal::UnknownAwaited { .. } => {
+            (StatusCode::BAD_REQUEST, ErrorCode::InvalidJob)
+        }
     };
-    Box::new(reply::text(status, refusal.to_string()))
+    Box::new(code.mark(reply::text(status, refusal.to_string())))
+}
+
+fn unmet(unmet: &Unmet) -> Box<Reply> {
+    let status = match unmet {
+        Unmet::Changed(_) | Unmet::Missing(_) | Unmet::Exists(_) => StatusCode::PRECONDITION_FAILED,
+        Unmet::Unsupported => StatusCode::CONFLICT,
+    };
+    Box::new(reply::text(status, unmet.to_string()))
 }
 
 /// Returns the part of the path after `/jobs/`.

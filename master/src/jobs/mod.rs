@@ -17,6 +17,7 @@ pub mod limits;
 mod networks;
 pub(crate) mod routes;
 mod session;
+mod waiters;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use session::{Failure, Mode, Session};
+use waiters::Waiters;
 
 use crate::acl::Acls;
 use crate::agent_proxy::AgentProxy;
@@ -85,6 +87,7 @@ pub(crate) struct JobContext {
 pub struct JobsHandle {
     work: mpsc::Sender<Work>,
     load: Arc<Load>,
+    pub waiters: Arc<Waiters>,
 }
 
 /// The runner's metrics. The gauges are zero on followers.
@@ -122,8 +125,15 @@ impl JobsHandle {
     /// Creates a handle and the receiver to pass to [`run`].
     pub fn new() -> (Self, Requests) {
         let (work, requests) = mpsc::channel(QUEUE);
-        let load = Arc::default();
-        (Self { work, load }, Requests(requests))
+        let (load, waiters) = Default::default();
+        (
+            Self {
+                work,
+                load,
+                waiters,
+            },
+            Requests(requests),
+        )
     }
 
     /// Adds the runner's gauges.
@@ -206,6 +216,7 @@ pub async fn run(master: Arc<JobContext>, requests: Requests) {
         });
         let ended = Box::pin(ended).await;
         load.set((0, 0));
+        master.jobs.waiters.notify();
         load.disabled.store(false, Ordering::Relaxed);
         if let Err(error) = ended {
             if error.is_crash() {

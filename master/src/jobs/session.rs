@@ -164,6 +164,11 @@ impl<'a> Session<'a> {
                 Wakeup::Event(Some(first)) => event = Some(first),
                 Wakeup::Event(None) => self.core.disconnected(),
             }
+            // A step that only answers requests notifies if it writes. Otherwise each read of a
+            // waiting request would cause the next one.
+            if work.is_none() {
+                self.master.jobs.waiters.notify();
+            }
             let more = std::iter::from_fn(|| requests.try_recv().ok()).take(BATCH);
             let answers = self.step(work.into_iter().chain(more), event);
             self.apply_effects(answers).await?;
@@ -244,6 +249,7 @@ impl<'a> Session<'a> {
             receipts.extend(trace.receipt);
         }
         if !effects.records.is_empty() {
+            self.master.jobs.waiters.notify();
             let mut pieces = caprock_jobs::split_write(effects.records);
             let last = pieces.pop().unwrap_or_default();
             for records in pieces {

@@ -1,5 +1,7 @@
 //! Requests that change an existing job: cancellation, and the actions on services and schedules.
 
+mod preconditions;
+
 use std::sync::Arc;
 
 use caprock_model::Millis;

@@ -6,19 +6,31 @@ use caprock_http::Reply;
 use caprock_jobs::api::{Affected, Cancelled};
 use caprock_jobs::{Action, JobId, Spec};
 
-use super::{Answered, Request, bad, refused};
+use super::{Answered, Request, bad, refused, unmet};
 use crate::acl::owners;
 use crate::jobs::actions;
 
 impl Request<'_> {
     pub(super) async fn cancel(&self, name: String) -> Answered {
-        let by_name = name.parse::<JobId>().is_err();
+        let (precondition, by_name) = (self.precondition()?, name.parse::<JobId>().is_err());
         let id = self.job_to_change(name, None).await?;
         self.change(move |jobs, now| {
+            jobs.check_change(id, &precondition, "")
+                .map_err(|it| unmet(&it))?;
+            let already_finished = jobs.state(id).filter(|state| state.is_finished());
             jobs.cancel_id(now, id, by_name);
+            let text = already_finished
+                .is_none()
+                .then(|| format!("cancelled {id}"));
             let kept_volumes = jobs.volumes_of_service(id).len();
-            let answer = Cancelled { id, kept_volumes };
-            Ok((vec![format!("cancelled {id}")], answer))
+            Ok((
+                Vec::from_iter(text),
+                Cancelled {
+                    id,
+                    kept_volumes,
+                    already_finished,
+                },
+            ))
         })
         .await
     }
@@ -26,7 +38,7 @@ impl Request<'_> {
     pub(super) async fn act(&self, path: &str, body: &Bytes) -> Answered {
         let (name, action) = path.rsplit_once('/').unwrap_or_default();
         let action = actions::parse(action, body);
-        let key = self.stored_key()?;
+        let (key, precondition) = (self.stored_key()?, self.precondition()?);
         let parsed = action.as_ref().ok().copied();
         let id = self.job_to_change(name.to_owned(), parsed).await?;
         let action = action.map_err(|error| bad(error.to_string()))?;
@@ -34,11 +46,15 @@ impl Request<'_> {
             self.check_rollback(id, version).await?;
         }
         self.change(move |jobs, now| {
+            jobs.check_change(id, &precondition, &key)
+                .map_err(|it| unmet(&it))?;
+            let is_retry = jobs.has_acted(&key);
             let affected = jobs.act(now, id, action, &key).map_err(|it| refused(&it))?;
             let mut answer = Affected {
                 id: affected,
                 version: None,
                 restores: None,
+                revision: jobs.revision(id).filter(|_| !is_retry),
             };
             if let Action::Rollback(requested) = action
                 && let Some((version, original)) = jobs.deployed_version(id)

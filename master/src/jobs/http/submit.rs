@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use caprock_auth::acl::Owner;
+use caprock_http::problem::ErrorCode;
 use caprock_http::{Reply, reply};
 use caprock_jobs::api::Submitted;
 use caprock_jobs::registry::AgentTracker;
@@ -10,7 +11,7 @@ use caprock_jobs::{JobId, Spec, Submission};
 use caprock_model::team;
 use http::StatusCode;
 
-use super::{Answered, Request, bad, refused};
+use super::{Answered, Request, refused, unmet};
 use crate::acl::owners;
 use crate::acl::selection::check_exists;
 use crate::job_file::Found;
@@ -39,7 +40,7 @@ impl Request<'_> {
         let selected = self.selection.team();
         if spec.team.is_some() && self.selection.is_explicit() && spec.team() != selected {
             let [own, selected] = [spec.team(), selected].map(|it| it.unwrap_or(team::DEFAULT));
-            return Err(bad(format!(
+            return Err(invalid(format!(
                 "job '{}': team: the job names the team '{own}', but '{selected}' is selected: \
                  remove the field, or select its team",
                 spec.name
@@ -70,7 +71,7 @@ impl Request<'_> {
         });
         missing.next().map_or(Ok(()), |(field, name)| {
             let name = spec.qualified_secret(name);
-            Err(bad(format!(
+            Err(invalid(format!(
                 "job '{}': {field}: there is no secret '{name}'; create it with 'caprock secret \
                  set {name}'",
                 spec.name
@@ -79,11 +80,13 @@ impl Request<'_> {
     }
 
     pub(super) async fn plan(&self, body: &Bytes) -> Answered {
-        let specs = self.admit(body)?;
+        let (precondition, specs) = (self.precondition()?, self.admit(body)?);
         let (mut jobs, now) = self.ask(|jobs, now| (jobs.clone(), now)).await?;
         let access = self.access();
         let mut hidden = Vec::new();
         access.check_specs(&jobs, &specs)?;
+        jobs.check_submission(&specs, &precondition)
+            .map_err(|it| unmet(&it))?;
         for spec in &specs {
             let (mut users, team) = (jobs.users_of_replaced(spec).into_iter(), spec.team());
             hidden.push(users.any(|user| !access.may_see(Owner { team, user })));
@@ -119,6 +122,7 @@ impl Request<'_> {
     }
 
     pub(super) async fn submit(&self, body: &Bytes) -> Answered {
+        let precondition = self.precondition()?;
         let submission = Submission {
             specs: self.admit(body)?,
             principal: self.principal.clone(),
@@ -127,14 +131,36 @@ impl Request<'_> {
         let access = self.access();
         self.change(move |jobs, now| {
             access.check_specs(jobs, &submission.specs)?;
+            // The receipt of a late retry has expired. Others may have changed its jobs since.
+            let is_retry = jobs.has_submitted(&submission.key);
+            if !is_retry {
+                jobs.check_submission(&submission.specs, &precondition)
+                    .map_err(|it| unmet(&it))?;
+            }
             let specs = submission.specs.iter();
             let count_changes = specs.filter_map(|spec| jobs.count_change(spec)).collect();
             let ids = jobs.submit(now, submission).map_err(|it| refused(&it))?;
             let texts = describe_submission(&ids);
-            Ok((texts, Submitted { ids, count_changes }))
+            let is_lasting = |spec: &Spec| spec.service.is_some() || spec.schedule.is_some();
+            let lasting = ids
+                .iter()
+                .filter(|id| !is_retry && jobs.spec(**id).is_some_and(is_lasting));
+            let revisions = lasting.filter_map(|id| jobs.revision(*id)).collect();
+            Ok((
+                texts,
+                Submitted {
+                    ids,
+                    count_changes,
+                    revisions,
+                },
+            ))
         })
         .await
     }
+}
+
+fn invalid(text: impl Into<String>) -> Box<Reply> {
+    Box::new(ErrorCode::InvalidJob.mark(reply::bad_request(text)))
 }
 
 fn describe_submission(ids: &[JobId]) -> Vec<String> {
@@ -149,7 +175,8 @@ fn describe_submission(ids: &[JobId]) -> Vec<String> {
 
 /// Parses a request body that holds one job or a list of jobs.
 fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
-    let unreadable = |error: serde_json::Error| bad(format!("Expecting a job in JSON: {error}"));
+    let unreadable =
+        |error: serde_json::Error| invalid(format!("Expecting a job in JSON: {error}"));
     // A `Value` would lose the order of the named ports.
     let jobs: Result<Vec<Found>, _> = match body.trim_ascii_start().starts_with(b"[") {
         true => serde_json::from_slice(body),
@@ -157,10 +184,14 @@ fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
     };
     let jobs = jobs.map_err(unreadable)?;
     if jobs.is_empty() {
-        return Err(bad("Expecting a job in JSON: the list is empty"));
+        return Err(invalid("Expecting a job in JSON: the list is empty"));
     }
     let spec = |Found { spec, unknown }| match unknown.first() {
-        Some(field) => Err(bad(format!("job '{}': {}", spec.name, say_unknown(field)))),
+        Some(field) => Err(invalid(format!(
+            "job '{}': {}",
+            spec.name,
+            say_unknown(field)
+        ))),
         None => Ok(spec),
     };
     jobs.into_iter().map(spec).collect()
