@@ -80,6 +80,30 @@ def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
             jobs.status("")
 
 
+def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> None:
+    command = "yes größe | head -n 100000; echo bad >&2; exit 75"
+    with Jobs(cluster.masters) as jobs:
+        (step,) = jobs.submit({"name": "step", "command": command, "labels": {"run": "a b"}})
+        with pytest.raises(JobFailed) as failed:
+            jobs.wait(step, 60)
+        assert failed.value.status["runs"][0]["exit_code"] == 75
+        assert jobs.logs("step").count("größe\n") == 100_000
+        assert jobs.read_log(step, stream="stderr")["text"].endswith("bad\n")
+        assert [it["id"] for it in jobs.summaries(labels={"run": "a b"}, state="failed")] == [step]
+
+
+def test_change_with_a_stale_revision_is_refused(cluster: Cluster) -> None:
+    schedule: Job = {"name": "shared", "command": "true", "schedule": "@yearly"}
+    with Jobs(cluster.masters) as jobs:
+        jobs.submit(schedule)
+        revision = jobs.status("shared")["revision"]
+        jobs.pause("shared", if_revision=revision)
+        with pytest.raises(Refused, match="answered 412: job") as refused:
+            jobs.submit(schedule, if_revision=revision)
+        assert refused.value.code == "precondition_failed"
+        jobs.cancel("shared", if_revision=jobs.status("shared")["revision"])
+
+
 def test_schedule_is_paused_and_run(cluster: Cluster) -> None:
     with Jobs(cluster.masters) as jobs:
         (schedule,) = jobs.submit({"name": "yearly", "command": "true", "schedule": "@yearly"})

@@ -22,6 +22,7 @@ from .errors import (
     Unreachable,
     WaitTimeout,
 )
+from .job_requests import LogPiece
 from .job_types import Instance, Job, JobStatus, JobSummary
 from .jobs import AsyncJobs, AsyncServices, Jobs, Services
 from .nonblocking import AsyncEventStream, AsyncExecutor, AsyncOperator, AsyncScheduler
@@ -44,6 +45,7 @@ __all__ = [
     "JobStatus",
     "JobSummary",
     "Jobs",
+    "LogPiece",
     "NotAnExecutor",
     "Operator",
     "Refused",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import uuid
 from collections.abc import Callable, Mapping
@@ -16,6 +17,7 @@ from .steps import Answer, Lost, Message, Open, Pause, Request, Send, Steps
 # A master redirects only to the leader, but the leader may change meanwhile.
 REDIRECTS_MAX = 5
 RETRY_SECONDS = 0.1
+PROBLEM = "application/problem+json"
 
 Clock = Callable[[], float]
 Outcome = Union[Answer, Lost]
@@ -98,7 +100,7 @@ def deliver(route: Route, call: Call, clock: Clock, patience_seconds: float) -> 
         pause = RETRY_SECONDS
         if endpoint is not None:
             url, outcome = yield from attempt(Send, endpoint, call)
-            if isinstance(outcome, Answer) and outcome.status in (200, 202):
+            if isinstance(outcome, Answer) and outcome.status in (200, 202, 304):
                 return outcome
             error = failure(url, outcome)
             if not may_repeat(call, outcome):
@@ -150,4 +152,10 @@ def retry_after(outcome: Outcome) -> float:
 def failure(url: str, outcome: Outcome) -> CaprockError:
     if isinstance(outcome, Lost):
         return Unreachable(f"{url} has not answered: {outcome.reason}")
-    return Refused(url, outcome.status, outcome.body.decode(errors="replace").strip())
+    text = outcome.body.decode(errors="replace").strip()
+    if outcome.headers.get("content-type") == PROBLEM:
+        # A proxy may send a problem without these members. Its whole body is then the text.
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            problem = json.loads(text)
+            return Refused(url, outcome.status, problem["detail"], problem["code"])
+    return Refused(url, outcome.status, text)

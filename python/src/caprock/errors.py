@@ -26,12 +26,16 @@ class BadAnswer(CaprockError):
 
 
 class Refused(CaprockError):
-    """A call received an error response."""
+    """A call received an error response.
 
-    def __init__(self, address: str, status: int, text: str) -> None:
+    `code` is the stable name of the error. Mesos APIs and older masters send none.
+    """
+
+    def __init__(self, address: str, status: int, text: str, code: str | None = None) -> None:
         super().__init__(f"{address} answered {status}: {text}")
         self.status = status
         self.text = text
+        self.code = code
 
 
 class SubscriptionEnded(CaprockError):

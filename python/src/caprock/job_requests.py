@@ -4,21 +4,39 @@ from __future__ import annotations
 
 import getpass
 import json
-from collections.abc import Iterable
-from typing import Any, Union
-from urllib.parse import quote
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, TypedDict, Union
+from urllib.parse import quote, urlencode
 
-from .delivery import AnyMaster, Call, Clock, authorization, deliver, new_key
+from .delivery import PROBLEM, AnyMaster, Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses, Masters
-from .steps import Message, Pause, Steps
+from .steps import Answer, Message, Pause, Steps
 
+# The least time between two reads of a job.
 POLL_SECONDS = 0.25
+# How long the leader may hold a read. With an election it must fit into ANSWER_SECONDS.
+BLOCK_SECONDS = 9
 DEFAULT_TEAM = "default"
 
 # An ID, or a name, which means the newest job with that name.
 JobRef = Union[int, str]
+# The `revision` from a job's status, or those of the several services in one submission.
+Revision = Union[str, Sequence[str], None]
+Stream = Literal["stdout", "stderr"]
+
+
+class _LogPiece(TypedDict):
+    offset: int
+    next_offset: int
+    text: str
+    more: bool
+    complete: bool
+
+
+class LogPiece(_LogPiece, total=False):
+    task: str
 
 
 class JobRequests:
@@ -37,42 +55,78 @@ class JobRequests:
         self._team = team
         self._team_exists = team in (None, DEFAULT_TEAM)
 
-    def submit(self, jobs: Iterable[Job]) -> Steps[list[int]]:
+    def submit(self, jobs: Iterable[Job], if_revision: Revision = None) -> Steps[list[int]]:
         body = yield from self._encode(list(jobs))
-        response = yield from self._send("POST", "/jobs", body)
+        response = yield from self._send("POST", "/jobs", body, if_revision)
         return list(response["ids"])
 
     def plan(self, jobs: Iterable[Job]) -> Steps[list[Plan]]:
         body = yield from self._encode(list(jobs))
         return list((yield from self._send("POST", "/job-plan", body)))
 
-    def summaries(self, finished: bool) -> Steps[list[JobSummary]]:
-        return list((yield from self._send("GET", "/jobs?all" if finished else "/jobs")))
+    def summaries(
+        self, finished: bool, labels: Mapping[str, str] | None = None, **filters: object
+    ) -> Steps[list[JobSummary]]:
+        label = [f"{key}={value}" for key, value in (labels or {}).items()]
+        query = _query(label=label, **filters)
+        parts = "&".join(filter(None, ["all" if finished else "", query]))
+        answer = yield from self._exchange("GET", f"/jobs?{parts}" if parts else "/jobs")
+        if query and "etag" not in answer.headers:
+            raise CaprockError("the leader runs an older release that ignores filters: upgrade it")
+        return list(_decode(answer))
 
     def status(self, job: JobRef) -> Steps[JobStatus]:
         status: JobStatus = yield from self._send("GET", _path("jobs", job))
         return status
 
-    def cancel(self, job: JobRef) -> Steps[int]:
-        response = yield from self._send("DELETE", _path("jobs", job))
+    def cancel(self, job: JobRef, if_revision: Revision = None) -> Steps[int]:
+        response = yield from self._send("DELETE", _path("jobs", job), b"", if_revision)
         return int(response["id"])
 
-    def act(self, job: JobRef, action: str, message: Message | None = None) -> Steps[int]:
+    def act(
+        self, job: JobRef, action: str, message: Message | None = None, if_revision: Revision = None
+    ) -> Steps[int]:
         body = json.dumps(message or {}).encode()
-        response = yield from self._send("POST", f"{_path('jobs', job)}/{action}", body)
+        response = yield from self._send(
+            "POST", f"{_path('jobs', job)}/{action}", body, if_revision
+        )
         return int(response["id"])
 
     def wait(self, job: JobRef, timeout_seconds: float | None) -> Steps[JobStatus]:
-        started = self._clock()
+        started = asked = self._clock()
+        answer = yield from self._exchange("GET", _path("jobs", job))
         while True:
-            status = yield from self.status(job)
+            if answer.status != 304:
+                status: JobStatus = _decode(answer)
             if _has_succeeded(status):
                 return status
             if timeout_seconds is not None and self._clock() - started >= timeout_seconds:
                 raise WaitTimeout(status, timeout_seconds)
-            # A newer job may take the name.
-            job = status["id"]
-            yield Pause(POLL_SECONDS)
+            yield Pause(max(0, asked + POLL_SECONDS - self._clock()))
+            asked, seconds = self._clock(), BLOCK_SECONDS
+            if timeout_seconds is not None:
+                seconds = max(0, int(min(seconds, started + timeout_seconds - asked)))
+            # A newer job may take the name. An older leader sends no tag, and responds immediately.
+            path = f"{_path('jobs', status['id'])}?wait={seconds}"
+            tag = answer.headers.get("etag")
+            headers = {} if tag is None else {"If-None-Match": tag}
+            answer = yield from self._deliver("GET", path, b"", headers, seconds)
+
+    def read_log(self, job: JobRef, **parameters: object) -> Steps[LogPiece]:
+        path = f"{_path('jobs', job)}/logs?{_query(**parameters)}"
+        piece: LogPiece = yield from self._send("GET", path)
+        return piece
+
+    def logs(self, job: JobRef, **parameters: object) -> Steps[str]:
+        # A newer job may take the name, and a newer attempt the index.
+        job = job if isinstance(job, int) else (yield from self.status(job))["id"]
+        texts = []
+        while True:
+            piece = yield from self.read_log(job, **parameters)
+            texts.append(piece["text"])
+            if not piece["more"]:
+                return "".join(texts)
+            parameters.update(task=piece["task"], offset=piece["next_offset"])
 
     def set_secret(self, name: str, value: str | bytes) -> Steps[None]:
         body = value.encode() if isinstance(value, str) else value
@@ -119,33 +173,64 @@ class JobRequests:
 
     def _usual_team(self) -> Steps[str]:
         try:
-            return str((yield from self._deliver("GET", "/teams"))["current"])
+            return str(_decode((yield from self._deliver("GET", "/teams")))["current"])
         except Refused as error:
             # An older master has no teams.
             if error.status == 404:
                 return DEFAULT_TEAM
             raise
 
-    def _send(self, method: str, path: str, body: bytes = b"") -> Steps[Any]:
+    def _send(
+        self, method: str, path: str, body: bytes = b"", if_revision: Revision = None
+    ) -> Steps[Any]:
+        headers = {}
+        if if_revision is not None:
+            revisions = [if_revision] if isinstance(if_revision, str) else if_revision
+            headers["If-Match"] = '"' + '", "'.join(revisions) + '"'
+        return _decode((yield from self._exchange(method, path, body, headers)))
+
+    def _exchange(
+        self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+    ) -> Steps[Answer]:
         if self._team is None:
-            return (yield from self._deliver(method, path, body))
+            return (yield from self._deliver(method, path, body, headers))
         selection = f"team={quote(self._team, safe='')}"
         if not self._team_exists and not path.startswith("/services"):
             # An older master would ignore the selection, and change the default team's objects.
             yield from self._deliver("GET", f"/teams?{selection}")
             self._team_exists = True
         separator = "&" if "?" in path else "?"
-        return (yield from self._deliver(method, path + separator + selection, body))
+        return (yield from self._deliver(method, path + separator + selection, body, headers))
 
-    def _deliver(self, method: str, path: str, body: bytes = b"") -> Steps[Any]:
-        headers = {"Caprock-Idempotency-Key": new_key(), **self._authorization}
+    def _deliver(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+        held_seconds: float = 0,
+    ) -> Steps[Answer]:
+        headers = {
+            "Accept": f"application/json, {PROBLEM}",
+            "Caprock-Idempotency-Key": new_key(),
+            **self._authorization,
+            **(headers or {}),
+        }
         call = Call(path, {}, headers=headers, method=method, body=body)
-        route = AnyMaster(self._masters)
-        answer = yield from deliver(route, call, self._clock, self._patience_seconds)
-        try:
-            return json.loads(answer.body)
-        except ValueError as error:
-            raise BadAnswer(f"the response is not JSON: {answer.body[:100]!r}") from error
+        route, patience_seconds = AnyMaster(self._masters), self._patience_seconds + held_seconds
+        return (yield from deliver(route, call, self._clock, patience_seconds))
+
+
+def _decode(answer: Answer) -> Any:
+    try:
+        return json.loads(answer.body)
+    except ValueError as error:
+        raise BadAnswer(f"the response is not JSON: {answer.body[:100]!r}") from error
+
+
+def _query(**parameters: object) -> str:
+    given = {name: value for name, value in parameters.items() if value is not None}
+    return urlencode(given, doseq=True)
 
 
 def _path(collection: str, name: JobRef) -> str:

@@ -209,6 +209,8 @@ class _Run(TypedDict):
 class Run(_Run, total=False):
     """One element of an array or one instance of a service, with its latest task."""
 
+    exit_code: int
+    signal: int
     id: str
     agent: dict[str, str]
     ports: list[int]
@@ -229,6 +231,7 @@ class _Status(JobSummary):
 class JobStatus(_Status, total=False):
     """One job with its tasks."""
 
+    revision: str
     rollout: Rollout
     history: list[dict[str, Any]]
     schedule: dict[str, Any]

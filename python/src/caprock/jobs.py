@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Mapping, Sequence
 
 from . import blocking, nonblocking
 from .errors import BadAddress
-from .job_requests import JobRef, JobRequests
+from .job_requests import JobRef, JobRequests, LogPiece, Revision, Stream
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses
 from .transport import File, Tls
@@ -64,19 +65,40 @@ class _Async(_Client, nonblocking._Closing):
 
 
 class Jobs(_Blocking):
-    """Submits and controls jobs. Methods that change a job return its ID."""
+    """Submits and controls jobs. Methods that change a job return its ID.
 
-    def submit(self, *jobs: Job) -> list[int]:
+    With `if_revision`, a change raises `Refused` with the code "precondition_failed" unless the job
+    still has the `revision` from its status.
+    """
+
+    def submit(self, *jobs: Job, if_revision: Revision = None) -> list[int]:
         """Submits all jobs or none, and returns their IDs. A known service is updated."""
-        return self._caller.run(self._requests.submit(jobs))
+        return self._caller.run(self._requests.submit(jobs, if_revision))
 
     def plan(self, *jobs: Job) -> list[Plan]:
         """Returns what `submit` would change."""
         return self._caller.run(self._requests.plan(jobs))
 
-    def summaries(self, *, finished: bool = False) -> list[JobSummary]:
-        """Lists the unfinished jobs, and with `finished` also the others."""
-        return self._caller.run(self._requests.summaries(finished))
+    def summaries(
+        self,
+        *,
+        finished: bool = False,
+        labels: Mapping[str, str] | None = None,
+        state: str | Sequence[str] | None = None,
+        name: str | None = None,
+        user: str | None = None,
+        limit: int | None = None,
+        after: int | None = None,
+    ) -> list[JobSummary]:
+        """Lists the unfinished jobs, and with `finished` also the others, or those in a `state`.
+
+        For the next page, pass the ID of the last job as `after`.
+        """
+        return self._caller.run(
+            self._requests.summaries(
+                finished, labels, state=state, name=name, user=user, limit=limit, after=after
+            )
+        )
 
     def status(self, job: JobRef) -> JobStatus:
         return self._caller.run(self._requests.status(job))
@@ -88,32 +110,67 @@ class Jobs(_Blocking):
         """
         return self._caller.run(self._requests.wait(job, timeout_seconds))
 
-    def cancel(self, job: JobRef) -> int:
-        return self._caller.run(self._requests.cancel(job))
+    def logs(
+        self,
+        job: JobRef,
+        *,
+        index: int = 0,
+        stream: Stream = "stdout",
+        sidecar: str | None = None,
+        task: str | None = None,
+    ) -> str:
+        """Returns the output so far of the latest attempt at `index`, or of the attempt `task`."""
+        return self._caller.run(
+            self._requests.logs(job, index=index, stream=stream, sidecar=sidecar, task=task)
+        )
 
-    def scale(self, job: JobRef, count: int) -> int:
-        return self._caller.run(self._requests.act(job, "scale", {"count": count}))
+    def read_log(
+        self,
+        job: JobRef,
+        offset: int = 0,
+        *,
+        index: int = 0,
+        stream: Stream = "stdout",
+        sidecar: str | None = None,
+        task: str | None = None,
+    ) -> LogPiece:
+        """Returns one piece of the output. Continue with its `next_offset` and its `task`."""
+        return self._caller.run(
+            self._requests.read_log(
+                job, offset=offset, index=index, stream=stream, sidecar=sidecar, task=task
+            )
+        )
 
-    def restart(self, job: JobRef) -> int:
-        return self._caller.run(self._requests.act(job, "restart"))
+    def cancel(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.cancel(job, if_revision))
 
-    def rollback(self, job: JobRef, version: int | None = None) -> int:
+    def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.act(job, "scale", {"count": count}, if_revision))
+
+    def restart(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.act(job, "restart", None, if_revision))
+
+    def rollback(
+        self, job: JobRef, version: int | None = None, *, if_revision: Revision = None
+    ) -> int:
         """Returns a service to a version; by default to the last one that was deployed."""
-        return self._caller.run(self._requests.act(job, "rollback", {"version": version}))
+        return self._caller.run(
+            self._requests.act(job, "rollback", {"version": version}, if_revision)
+        )
 
-    def promote(self, job: JobRef) -> int:
+    def promote(self, job: JobRef, *, if_revision: Revision = None) -> int:
         """Continues an update whose canaries are ready."""
-        return self._caller.run(self._requests.act(job, "promote"))
+        return self._caller.run(self._requests.act(job, "promote", None, if_revision))
 
-    def run(self, job: JobRef) -> int:
+    def run(self, job: JobRef, *, if_revision: Revision = None) -> int:
         """Starts a run of a schedule now, and returns the ID of that run."""
-        return self._caller.run(self._requests.act(job, "run"))
+        return self._caller.run(self._requests.act(job, "run", None, if_revision))
 
-    def pause(self, job: JobRef) -> int:
-        return self._caller.run(self._requests.act(job, "pause"))
+    def pause(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.act(job, "pause", None, if_revision))
 
-    def resume(self, job: JobRef) -> int:
-        return self._caller.run(self._requests.act(job, "resume"))
+    def resume(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.act(job, "resume", None, if_revision))
 
     def set_secret(self, name: str, value: str | bytes) -> None:
         self._caller.run(self._requests.set_secret(name, value))
@@ -125,14 +182,28 @@ class Jobs(_Blocking):
 class AsyncJobs(_Async):
     """Like `Jobs`, in an event loop."""
 
-    async def submit(self, *jobs: Job) -> list[int]:
-        return await self._caller.run(self._requests.submit(jobs))
+    async def submit(self, *jobs: Job, if_revision: Revision = None) -> list[int]:
+        return await self._caller.run(self._requests.submit(jobs, if_revision))
 
     async def plan(self, *jobs: Job) -> list[Plan]:
         return await self._caller.run(self._requests.plan(jobs))
 
-    async def summaries(self, *, finished: bool = False) -> list[JobSummary]:
-        return await self._caller.run(self._requests.summaries(finished))
+    async def summaries(
+        self,
+        *,
+        finished: bool = False,
+        labels: Mapping[str, str] | None = None,
+        state: str | Sequence[str] | None = None,
+        name: str | None = None,
+        user: str | None = None,
+        limit: int | None = None,
+        after: int | None = None,
+    ) -> list[JobSummary]:
+        return await self._caller.run(
+            self._requests.summaries(
+                finished, labels, state=state, name=name, user=user, limit=limit, after=after
+            )
+        )
 
     async def status(self, job: JobRef) -> JobStatus:
         return await self._caller.run(self._requests.status(job))
@@ -140,29 +211,64 @@ class AsyncJobs(_Async):
     async def wait(self, job: JobRef, timeout_seconds: float | None = None) -> JobStatus:
         return await self._caller.run(self._requests.wait(job, timeout_seconds))
 
-    async def cancel(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.cancel(job))
+    async def logs(
+        self,
+        job: JobRef,
+        *,
+        index: int = 0,
+        stream: Stream = "stdout",
+        sidecar: str | None = None,
+        task: str | None = None,
+    ) -> str:
+        return await self._caller.run(
+            self._requests.logs(job, index=index, stream=stream, sidecar=sidecar, task=task)
+        )
 
-    async def scale(self, job: JobRef, count: int) -> int:
-        return await self._caller.run(self._requests.act(job, "scale", {"count": count}))
+    async def read_log(
+        self,
+        job: JobRef,
+        offset: int = 0,
+        *,
+        index: int = 0,
+        stream: Stream = "stdout",
+        sidecar: str | None = None,
+        task: str | None = None,
+    ) -> LogPiece:
+        return await self._caller.run(
+            self._requests.read_log(
+                job, offset=offset, index=index, stream=stream, sidecar=sidecar, task=task
+            )
+        )
 
-    async def restart(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.act(job, "restart"))
+    async def cancel(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.cancel(job, if_revision))
 
-    async def rollback(self, job: JobRef, version: int | None = None) -> int:
-        return await self._caller.run(self._requests.act(job, "rollback", {"version": version}))
+    async def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(
+            self._requests.act(job, "scale", {"count": count}, if_revision)
+        )
 
-    async def promote(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.act(job, "promote"))
+    async def restart(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "restart", None, if_revision))
 
-    async def run(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.act(job, "run"))
+    async def rollback(
+        self, job: JobRef, version: int | None = None, *, if_revision: Revision = None
+    ) -> int:
+        return await self._caller.run(
+            self._requests.act(job, "rollback", {"version": version}, if_revision)
+        )
 
-    async def pause(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.act(job, "pause"))
+    async def promote(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "promote", None, if_revision))
 
-    async def resume(self, job: JobRef) -> int:
-        return await self._caller.run(self._requests.act(job, "resume"))
+    async def run(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "run", None, if_revision))
+
+    async def pause(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "pause", None, if_revision))
+
+    async def resume(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "resume", None, if_revision))
 
     async def set_secret(self, name: str, value: str | bytes) -> None:
         await self._caller.run(self._requests.set_secret(name, value))
