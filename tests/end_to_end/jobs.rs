@@ -1,5 +1,6 @@
 //! Tests that `caprock job` runs every job once, across leader changes.
 
+mod batch_work;
 mod commands;
 
 use std::collections::BTreeMap;

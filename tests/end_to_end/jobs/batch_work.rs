@@ -1,0 +1,149 @@
+//! Working directories, output files, scripts and gangs that end with rank 0, on a real cluster.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use caprock_images::testing::{Access, TestImage, TestRegistry};
+use caprock_tests::Cluster;
+use caprock_tests::process::binary;
+use serde_json::{Value, json};
+
+use crate::cli::{caprock, stderr};
+use crate::jobs::{job, try_job};
+
+/// Creates a directory in which every user may write, with a name that needs quoting.
+fn project() -> Result<tempfile::TempDir> {
+    let mut builder = tempfile::Builder::new();
+    let directory = builder.prefix("ann's \"$HOME\" `dir`").tempdir_in("/tmp")?;
+    fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
+    Ok(directory)
+}
+
+/// Runs a job to its end, and returns its status and its log.
+fn run(cluster: &Cluster, mut spec: Value) -> Result<(Value, String)> {
+    spec["name"] = "fit".into();
+    let file = cluster.dir.path().join("job.json");
+    fs::write(&file, spec.to_string())?;
+    let id = job(cluster, &["submit", &file.to_string_lossy()])[0].to_string();
+    try_job(cluster, &["wait", &id, "--deadline=60secs"]);
+    let logs = caprock(&["job", "logs", &id, "--masters", &cluster.addresses()]);
+    Ok((job(cluster, &["status", &id]), stderr(&logs)))
+}
+
+fn read(directory: impl AsRef<Path>, name: &str) -> Result<String> {
+    Ok(fs::read_to_string(directory.as_ref().join(name))?)
+}
+
+#[tokio::test]
+async fn retry_appends_to_the_output_in_the_working_directory() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let command = "echo out $#; echo err >&2; test -e again || { touch again; exit 1; }";
+    let spec = json!({"command": command, "work_dir": project.path(), "output": "%x %j.log",
+        "retries": 1, "backoff": "1ms"});
+    let (status, log) = run(&cluster, spec)?;
+    assert_eq!(status["state"], "succeeded", "{status} {log}");
+    assert_eq!(read(&project, "fit 1.log")?, "out 0\nerr\n".repeat(2));
+    let path = project.path().join("fit 1.log");
+    assert!(log.contains(&format!("is in {}", path.display())), "{log}");
+
+    let spec =
+        json!({"command": ["echo", "$a b"], "count": 2, "output": project.path().join("%j")});
+    run(&cluster, spec)?;
+    assert_eq!(
+        read(&project, "2_0")? + &read(&project, "2_1")?,
+        "$a b\n$a b\n"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn paths_are_opened_with_the_rights_of_the_user() -> Result<()> {
+    if caprock_prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let path = |name| project.path().join(name);
+    fs::create_dir(path("closed"))?;
+    fs::set_permissions(path("closed"), Permissions::from_mode(0o700))?;
+    fs::write(path("of-root"), "")?;
+    symlink("of-root", path("link"))?;
+    assert!(Command::new("mkfifo").arg(path("fifo")).status()?.success());
+    for (field, name, cause) in [
+        ("work_dir", "missing", "No such file"),
+        ("work_dir", "closed", "Permission denied"),
+        ("output", "missing/log", "missing/log: "),
+        ("output", "link", "Permission denied"),
+        ("output", "fifo", "is a FIFO"),
+    ] {
+        let spec = json!({"command": "echo started", "user": "nobody", field: path(name)});
+        let (status, log) = run(&cluster, spec)?;
+        assert_eq!(status["state"], "failed", "{status}");
+        let reason = status["reason"].as_str().unwrap_or_default();
+        assert!(reason.contains(&format!("its {field} '")), "{reason}");
+        assert!(log.contains(cause), "{name}: {log}");
+    }
+    assert_eq!(read(&project, "of-root")?, "");
+    run(
+        &cluster,
+        json!({"command": "true", "user": "nobody", "output": path("own")}),
+    )?;
+    assert_ne!(path("own").metadata()?.uid(), 0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn paths_of_an_image_are_in_its_container() -> Result<()> {
+    if caprock_prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let registry = TestRegistry::start(Access::Everybody);
+    let spec = json!({
+        "image": registry.push("app:1", &TestImage::busybox()), "command": "pwd",
+        "volumes": [{"host_path": project.path(), "path": "/data"}],
+        "work_dir": "/data", "output": "log",
+    });
+    let (status, log) = run(&cluster, spec)?;
+    assert_eq!(status["state"], "succeeded", "{status} {log}");
+    assert_eq!(read(&project, "log")?, "/data\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn script_runs_as_it_was_when_it_was_submitted() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let script = "#!/bin/bash -e\r\n#SBATCH --array=0-1\r\nall=(\"$@\")\r\n\
+                  echo \"${all[1]} $SLURM_ARRAY_TASK_ID\" | tee result\r\n";
+    fs::write(project.path().join("train.v2.sh"), script)?;
+    job(&cluster, &["submit", "--command=sleep 900"]);
+    let submitted = Command::new(binary())
+        .args(["job", "submit", "--masters", &cluster.addresses()])
+        .args(["--after=sleep:any", "train.v2.sh", "--", "--title", "a b"])
+        .current_dir(&project)
+        .output()?;
+    assert!(submitted.status.success(), "{}", stderr(&submitted));
+    fs::remove_file(project.path().join("train.v2.sh"))?;
+    job(&cluster, &["cancel", "sleep"]);
+    job(&cluster, &["wait", "train", "--deadline=60secs"]);
+    assert_eq!(read(&project, "caprock-2_1.out")?, "a b 1\n");
+    assert!(project.path().join("result").exists());
+    Ok(())
+}
+
+#[tokio::test]
+async fn gang_has_the_result_of_rank_0() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let command = "case $CAPROCK_JOB_INDEX in
+        0) until test -e failing; do sleep 0.1; done; sleep 0.5 ;;
+        1) touch failing; exit 1 ;;
+        2) exec sleep 900 ;;
+        esac";
+    let spec = json!({"command": command, "work_dir": project.path(), "count": 3, "gang": true,
+        "ends_with_rank_0": true});
+    let (status, _) = run(&cluster, spec)?;
+    assert_eq!(status["state"], "succeeded", "{status}");
+    Ok(())
+}
