@@ -365,6 +365,8 @@ pub struct Run {
     pub eviction: Option<Eviction>,
     /// The version of the last update whose new set this run has joined, or 0.
     pub joined: u32,
+    /// The tasks that are in the usage totals. It is absent until the first one is entered.
+    pub counted: Option<Counted>,
 
     /// The run's main task. It is absent while the run waits to start a task.
     pub live: Option<Live>,
@@ -373,6 +375,21 @@ pub struct Run {
     pub cover: Cover,
     /// Tasks that were killed and are not terminal yet.
     pub stopping: Vec<Live>,
+}
+
+/// A set of task numbers. It has gaps, because an instance can outlive its successors.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counted {
+    pub up_to: u32,
+    pub except: Vec<u32>,
+}
+
+impl Counted {
+    /// Returns the set of all numbers up to this one.
+    pub fn all(up_to: u32) -> Self {
+        let except = Vec::new();
+        Self { up_to, except }
+    }
 }
 
 /// The attempts of a run in the new set to start the proven version beside the new one. They have a

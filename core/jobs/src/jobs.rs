@@ -1,5 +1,6 @@
 //! The state machine of the job runner. Each submodule handles one kind of input or decision.
 
+mod accounting;
 mod actions;
 mod agents;
 mod canaries;
@@ -52,6 +53,7 @@ use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
 use crate::routes::Published;
+use crate::usage::Ledger;
 
 pub use actions::Action;
 pub(crate) use claims::Claim;
@@ -127,6 +129,7 @@ pub struct Jobs {
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
     fairness: fairness::Fairness,
+    ledger: Ledger,
 
     hosts: Hosts,
     queue: ready::Queue,
@@ -278,6 +281,7 @@ impl Jobs {
         self.publish_routes();
         self.end_step();
         self.limit_history();
+        self.store_totals();
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
         Effects {
@@ -301,6 +305,7 @@ impl Jobs {
             Key::Silent(agent) => self.services.silent.contains(agent).then(|| b"{}".to_vec()),
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
+            Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
             Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
         };
         Record {

@@ -46,6 +46,7 @@ pub mod session;
 pub mod spec;
 mod synonyms;
 mod task;
+pub mod usage;
 pub mod view;
 
 pub use check::{Problem, check};

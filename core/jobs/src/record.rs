@@ -8,7 +8,7 @@
 //! | 1 | No `schema` field. Keys `common`, `job/ID`, `run/ID/INDEX` and `learnt/NAME` |
 //! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
 //! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
-//! | 2, log revision 7 | Adds optional fields and `silent/AGENT` |
+//! | 2, log revision 7 | Adds optional fields, `silent/AGENT` and `totals/DAY/TEAM/USER` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
@@ -16,6 +16,7 @@
 
 mod routes;
 mod spec;
+mod totals;
 
 use std::sync::Arc;
 
@@ -25,11 +26,12 @@ use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{
-    Agent, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
+    Agent, Counted, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
     ScheduleLog, Version,
 };
 use crate::jobs::{Average, Claim, Common, Learnt};
 use crate::queue::{Order, Rules};
+use crate::usage::{Payer, Slot};
 use spec::SpecRecord;
 
 const SCHEMA: u32 = 2;
@@ -47,6 +49,7 @@ pub(crate) enum Key {
     Routes(JobId),
     Usage(String),
     Silent(String),
+    Totals(Slot),
 }
 
 impl Key {
@@ -60,6 +63,7 @@ impl Key {
             Self::Silent(agent) => format!("{SILENT_PREFIX}{agent}"),
             Self::Learnt(name) => format!("learnt/{name}"),
             Self::Usage(owner) => format!("usage/{owner}"),
+            Self::Totals((day, Payer { team, user })) => format!("totals/{day}/{team}/{user}"),
             Self::Claim(name, index) => format!("claim/{name}/{index}"),
         }
     }
@@ -76,6 +80,10 @@ impl Key {
             ["silent", agent] => Self::Silent(agent.to_owned()),
             ["learnt", name] => Self::Learnt(name.to_owned()),
             ["usage", _, ..] => Self::Usage(text.split_once('/')?.1.to_owned()),
+            ["totals", day, team, user] => {
+                let (team, user) = (team.to_owned(), user.to_owned());
+                Self::Totals((day.parse().ok()?, Payer { team, user }))
+            }
             ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
             _ => return None,
         })
@@ -502,6 +510,11 @@ pub(crate) struct RunRecord {
     /// Added in log revision 7. Older leaders drop it, and it then follows from the run's tasks.
     #[serde(skip_serializing_if = "is_default")]
     joined: u32,
+    /// Added in log revision 7: the tasks up to this number are in the totals, except `uncounted`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counted: Option<u32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    uncounted: Vec<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -542,6 +555,8 @@ impl Stored for Run {
             earlier: self.earlier.iter().map(Ended::to_record).collect(),
             failed_on: self.failed_on.clone(),
             joined: self.joined,
+            counted: self.counted.as_ref().map(|it| it.up_to),
+            uncounted: self.counted.clone().unwrap_or_default().except,
             eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
                 number: eviction.number,
                 reason: eviction.reason.clone(),
@@ -566,6 +581,10 @@ impl Stored for Run {
             earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
             failed_on: record.failed_on,
             joined: record.joined,
+            counted: record.counted.map(|up_to| Counted {
+                up_to,
+                except: record.uncounted,
+            }),
             eviction: record.eviction.map(|eviction| Eviction {
                 number: eviction.number,
                 reason: eviction.reason,

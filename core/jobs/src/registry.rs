@@ -69,6 +69,9 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
                 .map(|it| ExitReport::read(&it.whole()))
                 .unwrap_or_default(),
             launched_at: task.launched_at,
+            ended_at: terminal
+                .and_then(|it| it.timestamp)
+                .map(Millis::from_seconds_f64),
             running_since: since.map(Millis::from_seconds_f64),
             healthy: last.and_then(|last| last.healthy),
         }

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::exit::Consumption;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::readiness::SILENT_REVISION;
@@ -96,13 +97,10 @@ impl Jobs {
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
         }
-        // A killed task on a lost agent is killed again if the agent returns.
-        let is_lost = |task: &mut Live| task.lost_since().is_some();
-        let lost = run.stopping.extract_if(.., is_lost).map(|task| task.number);
-        if let Some(number) = lost.max().filter(|number| *number > run.ended) {
-            run.ended = number;
-            self.changed.insert(Key::Run(id, index));
-        }
+        self.forget_lost_kills(now, id, index);
+        let Some(run) = self.run_mut(id, index) else {
+            return;
+        };
         let lost = run
             .live
             .as_ref()
@@ -117,6 +115,18 @@ impl Jobs {
             let message = format!("its agent was unreachable for {timeout}");
             let end = End::unreported(TaskState::TaskUnreachable, message);
             self.task_ended(now, id, index, &live, &end);
+        }
+    }
+
+    /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
+    fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
+        while let Some(run) = self.run_mut(id, index)
+            && let Some(at) = run.stopping.iter().position(|it| it.lost_since().is_some())
+        {
+            let task = run.stopping.remove(at);
+            run.ended = run.ended.max(task.number);
+            self.changed.insert(Key::Run(id, index));
+            self.count_attempt(now, (id, index), &task, Consumption::default());
         }
     }
 

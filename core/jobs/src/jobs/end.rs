@@ -75,6 +75,7 @@ impl Jobs {
         end: &End,
     ) {
         self.charge(now, id, task);
+        self.count_attempt(now, (id, index), task, end.exit.used);
         let explained = self.end_by_prologue(id, index, end);
         let end = explained.as_ref().unwrap_or(end);
         let excused = self.end_by_eviction(id, index, task, end);

@@ -27,6 +27,8 @@ pub struct KnownTask {
     pub exit: ExitReport,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,
+    /// The time of its terminal status.
+    pub ended_at: Option<Millis>,
     pub healthy: Option<bool>,
 }
 
@@ -57,10 +59,12 @@ impl KnownTask {
     }
 }
 
-/// Returns what the running sidecars of each main task use.
-fn sidecar_resources(tasks: &[KnownTask]) -> BTreeMap<String, Resources> {
+/// Returns what the sidecars among some tasks use, by their main task.
+fn sidecar_resources<'a>(
+    tasks: impl Iterator<Item = &'a KnownTask>,
+) -> BTreeMap<String, Resources> {
     let mut by_main: BTreeMap<String, Resources> = BTreeMap::new();
-    for task in tasks.iter().filter(|task| !is_terminal(task.state)) {
+    for task in tasks {
         if let Some(main) = task::group::main_task(&task.info.task_id.value) {
             // The executor's resources count with the main task.
             let own = Resources::from_protos(&task.info.resources).unwrap_or_default();
@@ -77,7 +81,8 @@ impl Jobs {
         (self.queue.is_open, self.queue.is_due, self.queue.demand) = (true, true, None);
         self.hosts.are_known = true;
         self.kill_stray_sidecars(&tasks);
-        let sidecars = sidecar_resources(&tasks);
+        let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
+        let missed = self.missed_attempts(now, &tasks);
         let mut seen = BTreeSet::new();
         let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
         let running = tasks.iter().filter(|it| it.state == TaskState::TaskRunning);
@@ -113,6 +118,10 @@ impl Jobs {
             };
             self.record_end(now, id, index, &task, &end);
         }
+        for (run, live, task) in missed {
+            let ended_at = task.ended_at.unwrap_or(now).min(now);
+            self.count_attempt(ended_at, run, &live, task.exit.used);
+        }
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);
         }
@@ -121,6 +130,30 @@ impl Jobs {
         self.stop_partial_gangs(now);
         self.review_claims(true);
         self.review_agents(now);
+    }
+
+    /// Returns the terminal tasks that are not in the usage totals, oldest first.
+    fn missed_attempts(
+        &self,
+        now: Millis,
+        tasks: &[KnownTask],
+    ) -> Vec<((JobId, Index), Live, KnownTask)> {
+        let (sidecars, none) = (sidecar_resources(tasks.iter()), Resources::new());
+        let terminal = tasks.iter().filter(|task| is_terminal(task.state));
+        let missed = terminal.filter_map(|task| {
+            let place = task::place(&task.info.task_id.value)?;
+            self.run(place.job, place.index)
+                .filter(|run| run.has_missed(place.number))?;
+            let sidecars = sidecars.get(&task.info.task_id.value).unwrap_or(&none);
+            Some((
+                (place.job, place.index),
+                task.live(&place, sidecars, now),
+                task.clone(),
+            ))
+        });
+        let mut missed: Vec<_> = missed.collect();
+        missed.sort_by_key(|(_, live, _)| live.number);
+        missed
     }
 
     /// Kills the sidecars whose main task has finished, which agents up to 0.3.0 leave running.

@@ -143,6 +143,7 @@ impl Jobs {
                 average.at = average.at.min(now);
                 self.fairness.averages.insert(owner.clone(), average);
             }
+            Key::Totals(slot) => self.ledger.load(slot.clone(), Stored::decode(value)?),
             Key::Silent(agent) => {
                 self.services.silent.insert(agent.clone());
             }

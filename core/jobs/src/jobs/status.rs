@@ -116,6 +116,7 @@ impl Jobs {
         let previous = run.previous.extract_if(.., is_this).next();
         let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
         if let Some(replaced) = replaced {
+            self.count_attempt(now, (job, index), &replaced, end.exit.used);
             self.other_task_ended(now, (job, index), &replaced, end);
         }
     }

@@ -12,7 +12,7 @@ use super::Jobs;
 use super::capacity::Room;
 use super::runs_of;
 use crate::check::COUNT_MAX;
-use crate::job::{Index, Job, JobId, Killed, Live, Phase, Run};
+use crate::job::{Counted, Index, Job, JobId, Killed, Live, Phase, Run};
 use crate::record::Key;
 
 impl Jobs {
@@ -36,6 +36,7 @@ impl Jobs {
         let before = job.runs.len();
         let fresh = Run {
             ended: job.number_floor,
+            counted: Some(Counted::all(job.number_floor)),
             ..Run::default()
         };
         job.runs.resize(length, fresh);

@@ -1,5 +1,6 @@
 //! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
+mod accounting;
 mod canaries;
 mod contacts;
 mod containers;

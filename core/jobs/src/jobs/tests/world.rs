@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply};
-use caprock_model::exit::ExitReport;
+use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
 use caprock_proto::mesos::v1::offer::Operation;
@@ -72,6 +72,8 @@ pub struct World {
     pub dies_after: Option<usize>,
     /// How long a task keeps running after it was killed.
     pub stop_time: DurationMs,
+    /// The end of each task that has ended, and how long it has held its resources.
+    pub ended: BTreeMap<String, (Millis, DurationMs)>,
 }
 
 pub fn spec(name: &str, command: &str) -> Spec {
@@ -110,6 +112,7 @@ impl World {
             started: Vec::new(),
             dies_after: None,
             stop_time: DurationMs::ZERO,
+            ended: BTreeMap::new(),
         };
         world.elect();
         world
@@ -343,7 +346,8 @@ impl World {
                 false => task.state,
             },
             message: task.message.clone(),
-            exit: ExitReport::default(),
+            exit: exit_of(task.state),
+            ended_at: self.ended.get(&task.info.task_id.value).map(|it| it.0),
             launched_at: task.launched_at,
             running_since: task.running_since,
             healthy: task.healthy,
@@ -358,11 +362,31 @@ impl World {
         for _ in 0..seconds {
             self.now += DurationMs::from_secs(1);
             self.describe_agents();
-            self.run_tasks();
+            for status in self.run_tasks() {
+                self.jobs.update(self.now, &status);
+                self.apply_effects();
+            }
             self.step();
             // The runner takes another step at once if it has only added a role.
             self.step();
         }
+    }
+
+    /// Lets the tasks run while no runner receives their updates, and then elects a leader.
+    pub fn run_without_leader(&mut self, seconds: usize) {
+        for _ in 0..seconds {
+            self.now += DurationMs::from_secs(1);
+            self.run_tasks();
+        }
+        self.elect();
+    }
+
+    /// Returns how long all tasks together have held their resources.
+    pub fn time_held(&self) -> DurationMs {
+        let running = self.tasks.values().filter(|task| !is_terminal(task.state));
+        let running = running.map(|task| self.now - task.launched_at);
+        let all = running.chain(self.ended.values().map(|it| it.1));
+        all.fold(DurationMs::ZERO, |sum, it| sum + it)
     }
 
     /// Lets the runner take one step.
@@ -423,7 +447,7 @@ impl World {
         self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFinished));
     }
 
-    fn run_tasks(&mut self) {
+    fn run_tasks(&mut self) -> Vec<TaskStatus> {
         let mut news = Vec::new();
         for (id, task) in &mut self.tasks {
             if self.lost.contains(&task.agent) || self.agents[&task.agent].silent_since.is_some() {
@@ -437,6 +461,8 @@ impl World {
                 }
                 (_, Some((at, end))) if at <= self.now && !is_terminal(task.state) => {
                     task.state = end;
+                    self.ended
+                        .insert(id.clone(), (self.now, self.now - task.launched_at));
                     task.message = format!("ended with {}", end.as_str_name());
                 }
                 _ => {}
@@ -451,13 +477,11 @@ impl World {
                 let uuid = Some(self.serial);
                 let mut status = status(id, &task.agent, task.state, uuid, &task.message);
                 status.healthy = task.healthy.filter(|_| !is_terminal(task.state));
+                exit_of(task.state).write(&mut status);
                 news.push(status);
             }
         }
-        for status in news {
-            self.jobs.update(self.now, &status);
-            self.apply_effects();
-        }
+        news
     }
 
     fn used(&self, agent: &str) -> Resources {
@@ -610,6 +634,18 @@ impl World {
             total.contains(&used),
             "{agent} is overfull: {used} of {total}"
         );
+    }
+}
+
+/// Returns the report of a task, each of which uses one CPU second.
+fn exit_of(state: TaskState) -> ExitReport {
+    let used = Consumption {
+        cpu_ms: is_terminal(state).then_some(1000),
+        ..Consumption::default()
+    };
+    ExitReport {
+        used,
+        ..ExitReport::default()
     }
 }
 

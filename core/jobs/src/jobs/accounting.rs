@@ -1,0 +1,131 @@
+//! Enters each attempt into the usage totals exactly once.
+//!
+//! An attempt is entered in the write that records its end, and the record of its run says that it
+//! was. A new leader enters the other terminal tasks that it finds in the registry. Running tasks
+//! need no writes, because the registry has their launch times.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use caprock_model::exit::Consumption;
+use caprock_model::sizes::truncated;
+use caprock_model::{Millis, account, team};
+
+use super::Jobs;
+use crate::job::{Counted, Index, Job, JobId, Live, Run};
+use crate::record::Key;
+use crate::usage::{Day, Held, Ledger, Payer, Period};
+
+/// The first log revision whose leaders maintain the totals.
+const TOTALS_REVISION: u32 = 7;
+/// A longer name is shortened, so that the size of a row is bounded.
+const USER_BYTES_MAX: usize = 256;
+/// A run waits for the ends of this many tasks that the runner does not know. They have usually
+/// ended during a failover, but the registry may also have forgotten them.
+const UNKNOWN_TASKS_MAX: usize = 8;
+
+impl Job {
+    fn payer(&self) -> Payer {
+        let user = account::owner(None, self.principal.as_deref(), &self.spec.user);
+        Payer {
+            team: self.spec.team().unwrap_or(team::DEFAULT).to_owned(),
+            user: truncated(&user, USER_BYTES_MAX).into_owned(),
+        }
+    }
+}
+
+impl Run {
+    /// Returns whether a task is in the totals. One that was given up as lost is, even if it
+    /// returns.
+    fn has_counted(&self, number: u32) -> bool {
+        let counted = self.counted.as_ref();
+        counted.is_some_and(|it| number <= it.up_to && !it.except.contains(&number))
+    }
+
+    /// Returns whether a terminal task that the runner does not know still has to be counted.
+    pub(super) fn has_missed(&self, number: u32) -> bool {
+        match self.counted {
+            Some(_) => !self.has_counted(number),
+            // The tasks up to `ended` are from before the totals existed.
+            None => number > self.ended,
+        }
+    }
+
+    fn mark_counted(&mut self, number: u32) {
+        let running = self.tasks().map(|task| task.number);
+        let running: Vec<u32> = running.filter(|it| !self.has_counted(*it)).collect();
+        let Counted { up_to, mut except } = self.counted.take().unwrap_or(Counted::all(self.ended));
+        except.retain(|it| !running.contains(it));
+        except.drain(..except.len().saturating_sub(UNKNOWN_TASKS_MAX));
+        except.extend(running);
+        let up_to = up_to.max(number);
+        except.retain(|it| *it != number && *it <= up_to);
+        self.counted = Some(Counted { up_to, except });
+    }
+}
+
+impl Jobs {
+    /// Returns the totals of some days, including the tasks that are running.
+    pub fn usage_totals(&self, now: Millis, days: &RangeInclusive<Day>) -> Ledger {
+        let services = self.services.unfinished.iter();
+        let instances = services.flat_map(|id| self.indexes(*id).map(|index| (*id, index)));
+        let batch = self.batch_tasks().map(|(job, index, _)| (job.id, index));
+        let mut by_job: BTreeMap<JobId, Vec<(Millis, Held)>> = BTreeMap::new();
+        for (id, index) in instances.chain(batch) {
+            let Some(run) = self.run(id, index) else {
+                continue;
+            };
+            let tasks = run.tasks().filter(|task| !run.has_counted(task.number));
+            let tasks = tasks.map(|it| (self.wall_time(it.launched_at), Held::of(&it.resources)));
+            by_job.entry(id).or_default().extend(tasks);
+        }
+        let mut running: BTreeMap<Payer, Vec<_>> = BTreeMap::new();
+        for (id, tasks) in by_job {
+            if let Some(job) = self.jobs.get(&id) {
+                running.entry(job.payer()).or_default().extend(tasks);
+            }
+        }
+        self.ledger.with_running(days, self.wall_time(now), running)
+    }
+
+    /// Enters a task that has ended or is given up, unless that has been done.
+    pub(super) fn count_attempt(
+        &mut self,
+        ended_at: Millis,
+        (id, index): (JobId, Index),
+        task: &Live,
+        used: Consumption,
+    ) {
+        let period = Period::new(self.wall_time(task.launched_at), self.wall_time(ended_at));
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let (payer, run) = (job.payer(), job.runs.get_mut(index.position()));
+        if let Some(run) = run.filter(|run| !run.has_counted(task.number)) {
+            run.mark_counted(task.number);
+            self.ledger
+                .add_attempt(&payer, Held::of(&task.resources), period, used);
+            self.changed.insert(Key::Run(id, index));
+        }
+    }
+
+    /// Adds the records of the totals to the next write.
+    pub(super) fn store_totals(&mut self) {
+        // A new leader knows what a surplus run has counted only if that run has a record.
+        let jobs = self
+            .changed
+            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
+        let jobs = jobs.filter_map(|key| match key {
+            Key::Job(id) => self.jobs.get(id),
+            _ => None,
+        });
+        let surplus = jobs.flat_map(|job| job.surplus_runs().map(|it| Key::Run(job.id, it.0)));
+        let surplus: Vec<Key> = surplus.collect();
+        self.changed.extend(surplus);
+        // An older leader would not continue the totals. They wait in memory for its upgrade.
+        if self.common_revision.is_none_or(|it| it >= TOTALS_REVISION) {
+            let rows = self.ledger.take_changed();
+            self.changed.extend(rows.into_iter().map(Key::Totals));
+        }
+    }
+}

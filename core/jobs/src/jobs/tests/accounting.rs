@@ -1,0 +1,175 @@
+//! The usage totals equal the sum over all attempts, whatever happens to the leader.
+
+use caprock_model::{DurationMs, Millis};
+use proptest::prelude::*;
+
+use super::rollouts::{deploy, web};
+use super::world::World;
+use crate::usage::{Day, Query};
+use crate::{Action, JobId};
+
+/// Returns the attempts, the allocated CPU seconds and the used ones. Each task has one CPU.
+fn totals(world: &World) -> (u64, i64, Option<i64>) {
+    let query = Query::parse(Day::of(world.now), [None, None, Some("team")]).unwrap();
+    let ledger = world.jobs.usage_totals(world.now, &query.days);
+    let row = ledger
+        .report(&query, |_, _| true)
+        .rows
+        .pop()
+        .unwrap_or_default();
+    let seconds = |hours: f64| (hours * 3600.0).round() as i64;
+    (
+        row.attempts,
+        seconds(row.cpu_hours_allocated),
+        row.cpu_hours_used.map(seconds),
+    )
+}
+
+fn expected(world: &World) -> (u64, i64, Option<i64>) {
+    let ended = world.ended.len() as u64;
+    (
+        ended,
+        world.time_held().0 / 1000,
+        (ended > 0).then_some(ended as i64),
+    )
+}
+
+fn stored_rows(world: &World) -> Vec<&str> {
+    let keys = world.records.keys();
+    keys.filter_map(|key| key.strip_prefix("totals/")).collect()
+}
+
+#[test]
+fn service_counts_on_each_day_before_it_ends_and_writes_nothing() {
+    let mut world = World::new(&[4]);
+    deploy(&mut world, web("ok 900000", 2));
+    world.now = Millis(50 * 3_600_000);
+    world.run_without_leader(0);
+    let query = Query::parse(Day::of(world.now), [None, None, Some("day")]).unwrap();
+    let ledger = world.jobs.usage_totals(world.now, &query.days);
+    let rows = ledger.report(&query, |_, _| true).rows;
+    let cpus = rows
+        .iter()
+        .map(|it| (it.cpu_hours_unmeasured, it.cpu_hours_used));
+    assert_eq!(Vec::from_iter(cpus)[1..], [(48.0, None), (4.0, None)]);
+    assert_eq!(stored_rows(&world), [""; 0]);
+}
+
+#[test]
+fn totals_outlive_the_jobs() {
+    let mut world = World::new(&[4]);
+    let id = world.submit("step", "ok 5", |spec| spec.count = 3);
+    world.run_until_over(id);
+    assert_eq!(world.detail(id).runs[0].cpu_ms, Some(1000));
+    world.jobs.forget(id);
+    world.apply_effects();
+    world.elect();
+    assert_eq!(totals(&world), (3, 15, Some(3)));
+    assert_eq!(stored_rows(&world), ["1970-01-01/default/me"]);
+}
+
+#[test]
+fn totals_are_not_written_until_all_masters_are_upgraded() {
+    let mut world = World::new(&[4]);
+    world.jobs.set_common_revision(6);
+    let id = world.submit("step", "ok 5", |_| {});
+    world.run_until_over(id);
+    assert_eq!(stored_rows(&world), [""; 0]);
+    world.jobs.set_common_revision(7);
+    world.step();
+    world.elect();
+    assert_eq!(totals(&world), (1, 5, Some(1)));
+}
+
+#[test]
+fn instance_that_was_given_up_does_not_count_again_when_it_returns() {
+    let mut world = World::new(&[1, 1]);
+    deploy(&mut world, web("ok 900000", 1));
+    let agent = world.places("web").remove(0);
+    world.lose(&agent);
+    world.run(900);
+    let (attempts, before, used) = totals(&world);
+    assert_eq!((attempts, used), (1, None));
+    world.lost.clear();
+    world.elect();
+    world.run(10);
+    assert_eq!(world.ended.len(), 1);
+    assert_eq!(totals(&world), (1, before + 10, None));
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// Submits a version of the service, with this count.
+    Deploy(&'static str, u32),
+    /// Submits an array, which may be a gang.
+    Batch(&'static str, bool),
+    Act(Action),
+    Cancel(u64),
+    Crash(usize),
+    FailoverAfterCalls(usize),
+    Outage(usize),
+    Reconcile,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let version = prop::sample::select(vec!["ok 9000", "ok 9001", "fail 3", "sick 9000"]);
+    let command = prop::sample::select(vec!["ok 2", "ok 9", "fail 3"]);
+    let action = prop::sample::select(vec![Action::Rollback(None), Action::Restart]);
+    prop_oneof![
+        3 => (version, 1u32..4).prop_map(|(how, count)| Step::Deploy(how, count)),
+        2 => (command, any::<bool>()).prop_map(|(how, gang)| Step::Batch(how, gang)),
+        2 => (0u32..4).prop_map(|count| Step::Act(Action::Scale(count))),
+        1 => action.prop_map(Step::Act),
+        1 => (1u64..4).prop_map(Step::Cancel),
+        2 => (0usize..8).prop_map(Step::Crash),
+        2 => (0usize..4).prop_map(Step::FailoverAfterCalls),
+        4 => (0usize..8).prop_map(Step::Outage),
+        1 => Just(Step::Reconcile),
+    ]
+}
+
+fn apply(world: &mut World, service: JobId, step: Step) {
+    match step {
+        // A refused request is as good a step as any other.
+        Step::Deploy(command, count) => drop(world.submit_all(vec![web(command, count)])),
+        Step::Act(action) => drop(world.act(service, action)),
+        Step::Batch(command, gang) => {
+            world.submit("array", command, |it| {
+                (it.count, it.retries, it.gang) = (2, 1, gang)
+            });
+        }
+        Step::Cancel(id) => {
+            world.jobs.cancel_id(world.now, JobId(id), false);
+            world.apply_effects();
+        }
+        Step::Crash(choice) => {
+            let tasks = world.lives();
+            if let Some(task) = choice.checked_rem(tasks.len()).map(|at| tasks[at].clone()) {
+                world.crash(&task);
+            }
+        }
+        Step::FailoverAfterCalls(calls) => world.dies_after = Some(calls),
+        Step::Outage(seconds) => world.run_without_leader(seconds),
+        Step::Reconcile => world.reconcile(),
+    }
+}
+
+proptest! {
+    #[test]
+    fn totals_equal_the_sum_over_attempts_across_leader_changes(
+        steps in prop::collection::vec((step(), prop_oneof![0usize..3, 0usize..25]), 1..20),
+    ) {
+        let mut world = World::new(&[4, 4]);
+        // Midnight falls into most sequences.
+        world.now = Millis(86_400_000 - 60_000);
+        world.stop_time = DurationMs::from_secs(3);
+        let service = deploy(&mut world, web("ok 9000", 2));
+        for (step, seconds) in steps {
+            apply(&mut world, service, step);
+            world.run(seconds);
+            prop_assert_eq!(totals(&world), expected(&world), "after {:?}", step);
+        }
+        world.elect();
+        prop_assert_eq!(totals(&world), expected(&world));
+    }
+}
