@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Literal, TypedDict, Union
 from urllib.parse import quote, urlencode
 
@@ -47,7 +48,9 @@ class JobRequests:
         patience_seconds: float,
         clock: Clock,
         team: str | None = None,
+        token_file: Path | None = None,
     ) -> None:
+        self._token_file = token_file
         self._masters = Masters(masters)
         self._authorization = authorization(credentials)
         self._patience_seconds = patience_seconds
@@ -216,6 +219,9 @@ class JobRequests:
             **self._authorization,
             **(headers or {}),
         }
+        if self._token_file is not None and path.startswith("/services"):
+            # The agent replaces the token before it expires.
+            headers = {**headers, "Authorization": f"Bearer {self._token_file.read_text()}"}
         call = Call(path, {}, headers=headers, method=method, body=body)
         route, patience_seconds = AnyMaster(self._masters), self._patience_seconds + held_seconds
         return (yield from deliver(route, call, self._clock, patience_seconds))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from . import blocking, nonblocking
 from .errors import BadAddress
@@ -28,12 +29,21 @@ class _Client:
     ) -> None:
         """`masters` defaults to $CAPROCK_MASTERS, and in a job's task to its cluster.
 
-        `team` defaults to $CAPROCK_TEAM, which is set in the tasks of teams.
+        `team` defaults to $CAPROCK_TEAM, which is set in the tasks of teams. A task with an
+        `identity` trusts its cluster's CA, and discovers services with its token.
         """
+        # The token must not go to any other cluster.
+        is_own_cluster = masters is None and not os.getenv("CAPROCK_MASTERS")
+        tokens = os.getenv("CAPROCK_TOKENS") if is_own_cluster else None
+        if tokens and ca_file is None and os.getenv("CAPROCK_DISCOVERY", "").startswith("https:"):
+            ca_file = Path(tokens, "ca.pem")
+        token_file = Path(tokens, "token") if tokens and not (credentials or cert_file) else None
         tls = Tls(ca_file, cert_file, key_file)
         urls = tls.urls(_masters_of_environment() if masters is None else masters)
         team = team or os.getenv("CAPROCK_TEAM") or None
-        self._requests = JobRequests(urls, credentials, patience_seconds, time.monotonic, team)
+        self._requests = JobRequests(
+            urls, credentials, patience_seconds, time.monotonic, team, token_file
+        )
         self._connect(tls)
 
     def _connect(self, tls: Tls) -> None:
