@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A key is used only after a majority of the members has stored it, so it is as durable as the
-//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys. `identity`
-//! keeps the keys that sign the tokens of tasks in a secret of its own.
+//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys.
+//! `identity` keeps the keys that sign the tokens of tasks in a secret of its own.
 
 pub(crate) mod grpc;
 pub(crate) mod http;
