@@ -88,7 +88,8 @@ export class Cluster {
     writeFileSync(join(this.directory, name), text, { mode: 0o600 });
   }
 
-  async start() {
+  /** Takes further flags. The console has to work on followers that redirect other clients. */
+  async start({ masters = "--follower-mode redirect", agents = "" } = {}) {
     const addresses = await freeAddresses(6);
     this.masters = addresses.slice(0, 3);
     this.gateway = addresses[3];
@@ -104,8 +105,7 @@ export class Cluster {
     for (const [index, address] of this.masters.entries()) {
       const name = `master-${index + 1}`;
       const own = `--id ${index + 1} --quorum ${quorum} --data-dir ${name}`;
-      // The console has to work on followers that redirect other clients.
-      const common = "--credentials credentials --acls acls.json --follower-mode redirect";
+      const common = `--credentials credentials --acls acls.json ${masters}`;
       start("master", name, address, `${own} ${common} ${LASTING_LEADER} --cluster shop-test`);
     }
     await eventually(() => this.run("login --data-dir master-1 --name operator"));
@@ -119,7 +119,7 @@ export class Cluster {
     for (const [index, name] of ["node-a", "node-b"].entries()) {
       const flags = `--hostname ${name} --work-dir ${join(this.directory, name)} --resources cpus:4;mem:4096`;
       // By default, a disk that is 90% full would lose the sandboxes whose logs the tests read.
-      start("agent", name, addresses[4 + index], `${flags} --gc-disk-headroom 0`);
+      start("agent", name, addresses[4 + index], `${flags} --gc-disk-headroom 0 ${agents}`.trim());
     }
   }
 

@@ -11,7 +11,7 @@ import { installShortcuts } from "./lib/keyboard.js";
 import { finishRendering, leavePage } from "./lib/live.js";
 import { onRedraw, redraw } from "./lib/redraw.js";
 import { currentRoute } from "./lib/router.js";
-import { adoptLink, checkSession, session } from "./lib/session.js";
+import { adoptLink, checkSession, resumeLogin, session } from "./lib/session.js";
 import { agentPage } from "./pages/agent.js";
 import { agentsPage } from "./pages/agents.js";
 import { eventsPage } from "./pages/events.js";
@@ -105,5 +105,6 @@ export async function start() {
   document.addEventListener("visibilitychange", redraw);
   setInterval(() => document.hidden || redraw(), TICK_MS);
   installShortcuts(SECTIONS, showShortcuts);
+  await resumeLogin();
   if (!(await adoptLink())) await checkSession();
 }

@@ -24,6 +24,7 @@ interface Session {
   principal: string | null;
   login_required: boolean;
   has_passwords: boolean;
+  has_provider?: boolean;
   is_relayed?: boolean;
   local_user?: string | null;
 }

@@ -1,11 +1,13 @@
 // The login state of this browser.
 
 import { getJson, messageOf, send } from "./api.js";
+import { goToProvider, refreshIfDue, returnFromProvider } from "./provider.js";
 import { redraw } from "./redraw.js";
 import { currentRoute, setQuery } from "./router.js";
 import { store, stored } from "./storage.js";
 
 const RETRY_MS = 2000;
+const REFRESH_CHECK_MS = 1000;
 
 export const session = {
   /** Undefined until the member has answered. @type {Session | undefined} */
@@ -22,6 +24,7 @@ let isChecking = false;
 export async function checkSession() {
   if (isChecking) return;
   isChecking = true;
+  await refreshIfDue();
   const token = stored("session");
   try {
     /** @type {Session} */
@@ -45,7 +48,7 @@ export async function logIn(proof) {
   try {
     /** @type {{token: string}} */
     const { token } = await send("POST", "console/session", proof);
-    store("session", token);
+    replaceSession(token);
     session.notice = "";
   } catch (error) {
     session.notice = messageOf(error);
@@ -53,8 +56,34 @@ export async function logIn(proof) {
   await checkSession();
 }
 
+export async function logInAtProvider() {
+  await goToProvider().catch(showProblem);
+}
+
+/** Completes a login at the provider, and from then on keeps its token current. */
+export async function resumeLogin() {
+  await returnFromProvider().catch(showProblem);
+  const keepCurrent = async () => {
+    if ((await refreshIfDue()) && !session.info?.principal) await checkSession();
+    setTimeout(keepCurrent, REFRESH_CHECK_MS);
+  };
+  keepCurrent();
+}
+
+/** @param {unknown} error */
+function showProblem(error) {
+  session.notice = messageOf(error);
+  redraw();
+}
+
+/** @param {string | null} token */
+function replaceSession(token) {
+  store("refresh", null);
+  store("session", token);
+}
+
 export function logOut() {
-  store("session", null);
+  replaceSession(null);
   return checkSession();
 }
 
@@ -63,7 +92,7 @@ export async function adoptLink() {
   const { code, session: token } = currentRoute().query;
   if (!code && !token) return false;
   setQuery({ code: undefined, session: undefined });
-  if (token && /^[\w.~-]+$/.test(token)) store("session", token);
+  if (token && /^[\w.~-]+$/.test(token) && token !== stored("session")) replaceSession(token);
   await (code ? logIn({ code }) : checkSession());
   return true;
 }

@@ -4,7 +4,7 @@ import { code, notice } from "../components/basics.js";
 import { field } from "../components/dialog.js";
 import { logo } from "../components/icons.js";
 import { h, submitted } from "../lib/dom.js";
-import { logIn, session } from "../lib/session.js";
+import { logIn, logInAtProvider, session } from "../lib/session.js";
 
 function passwordForm() {
   const onsubmit = (/** @type {Event} */ event) => logIn(submitted(event));
@@ -46,6 +46,8 @@ export function loginPage() {
       null,
       h("h1.brand", null, logo(), "Caprock"),
       h("div", { role: "alert" }, problem && notice("error", problem)),
+      info?.has_provider &&
+        h("button.button.primary", { onclick: logInAtProvider }, "Log in with single sign-on"),
       info?.has_passwords && passwordForm(),
       info && h("p.muted", null, advice),
     ),
