@@ -29,6 +29,7 @@ import { closeTerminal } from "./pages/task/terminal.js";
 import { taskPage } from "./pages/task.js";
 import { tasksPage } from "./pages/tasks.js";
 import { teamPage, teamsPage } from "./pages/teams.js";
+import { usagePage } from "./pages/usage.js";
 import { volumesPage } from "./pages/volumes.js";
 
 /** The redraw interval. Displayed ages and staleness change even without new data. */
@@ -50,6 +51,7 @@ const PAGES = new Map([
   ["frameworks/*", frameworkPage],
   ["roles", rolesPage],
   ["roles/*", rolePage],
+  ["usage", usagePage],
   ["volumes", volumesPage],
   ["secrets", secretsPage],
   ["teams", teamsPage],

@@ -336,10 +336,33 @@ interface Run {
   unready_message?: string;
   failures: number;
   next_try?: number;
+  ended_at?: number;
+  cpu_ms?: number;
+  peak_mem_bytes?: number;
   message?: string;
   version?: number;
   replaces?: Run;
   attempts?: { id: string; message: string }[];
+}
+
+interface UsageRow {
+  day?: string;
+  team?: string;
+  user?: string;
+  attempts: number;
+  cpu_hours_allocated: number;
+  cpu_hours_used: number | null;
+  cpu_hours_unmeasured: number;
+  mem_gib_hours_allocated: number;
+  mem_gib_hours_used: number | null;
+  mem_gib_hours_unmeasured: number;
+  gpu_hours_allocated: number;
+}
+
+interface UsageReport {
+  from: string;
+  to: string;
+  rows: UsageRow[];
 }
 
 interface ClusterEvent {

@@ -20,6 +20,7 @@ const ENTRIES = [
   ["agents", "Agents", "a"],
   ["frameworks", "Frameworks", "f"],
   ["roles", "Roles", "r"],
+  ["usage", "Usage", "u"],
   ["volumes", "Volumes", "v"],
   ["secrets", "Secrets", "s"],
   ["teams", "Teams", "m"],

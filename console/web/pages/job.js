@@ -23,7 +23,7 @@ import { eventCard } from "../components/events.js";
 import { list, listQuery, table } from "../components/table.js";
 import { teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
-import { amount, dateTime, number, plural, relative, resources } from "../lib/format.js";
+import { amount, bytes, dateTime, number, plural, relative, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
 import { actionsOf, rollBack } from "./job/actions.js";
@@ -36,6 +36,14 @@ import { runList } from "./jobs.js";
 /** Whether an instance receives traffic. @param {Run} run */
 const readiness = ({ ready }) =>
   ready === undefined ? muted("–") : badge(ready ? "ready" : "not ready");
+
+/** What a finished task has used. @param {Run} run */
+function consumption({ ended_at, cpu_ms, peak_mem_bytes }) {
+  if (!ended_at) return muted("–");
+  const cpu = cpu_ms === undefined ? "unknown" : `${number(cpu_ms / 1000)} s`;
+  const peak = peak_mem_bytes === undefined ? "unknown" : bytes(peak_mem_bytes);
+  return [`CPU ${cpu}`, h("small", null, `peak memory ${peak}`)];
+}
 
 /** @param {JobDetail} job @returns {import("../components/table.js").Column<Run>[]} */
 function runColumns({ framework_id, kind }) {
@@ -85,6 +93,7 @@ function runColumns({ framework_id, kind }) {
     },
     { title: "Ports", kind: "label", cell: (run) => run.ports?.join(", ") ?? muted("–") },
     { title: "Started", cell: (run) => ago(run.started_at) },
+    { title: "Used", cell: consumption, isShown: () => kind !== "service" },
     { title: "Failures", sort: "-failures", kind: "number", cell: (run) => run.failures },
     {
       title: "Message",
