@@ -33,6 +33,8 @@ struct Known {
     sleep: Sleep,
     /// When a system suspend was last detected. Responses to messages sent before then are ignored.
     awake_since: Option<Instant>,
+    /// The last term in which this member released its followers from their promises.
+    released_term: u64,
 }
 
 impl Known {
@@ -69,6 +71,16 @@ impl Acks {
             let until = known.promised_until.entry(member).or_insert(sent_at);
             *until = (sent_at + lease).max(*until);
         }
+    }
+
+    /// Gives up the lease of this term, because a transfer lets its target win at any time.
+    pub(crate) fn release(&self, term: u64) {
+        let mut known = self.known();
+        known.released_term = term.max(known.released_term);
+    }
+
+    pub(crate) fn is_released(&self, term: u64) -> bool {
+        self.known().released_term >= term
     }
 
     /// Returns the latest time, at most `now`, at which a majority of each voter set still followed

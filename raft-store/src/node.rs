@@ -62,8 +62,6 @@ pub(crate) struct Node {
     pub(crate) caught_up_in_us: AtomicU64,
     /// The reason why the cluster rejected this member.
     pub(crate) refusal: OnceLock<Refusal>,
-    /// The last term in which this member asked another one to take over.
-    pub(crate) transfer_term: AtomicU64,
     /// The newest term and leader that were seen while a sync hung. They are kept after that sync,
     /// because the reported term must not decrease.
     pub(crate) unstored_leader: Mutex<Option<(u64, MemberId)>>,
@@ -384,8 +382,8 @@ impl Node {
     /// then invalid, because the target may be elected at any time. Even if the transfer fails,
     /// openraft accepts no proposals until the next election.
     pub(crate) fn is_transferring(&self) -> bool {
-        self.transfer_term.load(Ordering::Acquire)
-            == self.raft.metrics().borrow_watched().current_term
+        let term = self.raft.metrics().borrow_watched().current_term;
+        self.acks.is_released(term)
     }
 
     /// Recomputes the status.

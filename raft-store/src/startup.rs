@@ -131,7 +131,6 @@ impl Node {
             member_addresses: watch::Sender::default(),
             caught_up_in_us: AtomicU64::new(0),
             refusal: OnceLock::new(),
-            transfer_term: AtomicU64::new(0),
             unstored_leader: Mutex::default(),
             changing_members: tokio::sync::Mutex::default(),
             paused,

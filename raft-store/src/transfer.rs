@@ -1,6 +1,5 @@
 //! Transfers leadership to another member.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use caprock_quorum::Survey;
@@ -84,7 +83,7 @@ impl Node {
     async fn transfer_to(&self, target: MemberId) -> Result<MemberId, TransferError> {
         tracing::info!(target, "transferring leadership");
         let term = self.metrics().current_term;
-        self.transfer_term.store(term, Ordering::Release);
+        self.acks.release(term);
         self.publish_status();
         self.wait_for_other_leader(target, term).await
     }
@@ -105,8 +104,11 @@ impl Node {
                 // The target refuses the transfer as long as it lacks an entry. The leader accepts
                 // no new entries now, so the target can catch up.
                 let _late = tokio::time::timeout(ask_again, self.has_all(target)).await;
-                let ask = self.raft.trigger().transfer_leader(target).await;
-                ask.map_err(|_| TransferError::Stopped)?;
+                // The engine would apply the request to a later term of this member too.
+                if self.metrics().current_term == term {
+                    let ask = self.raft.trigger().transfer_leader(target).await;
+                    ask.map_err(|_| TransferError::Stopped)?;
+                }
                 let other = tokio::time::timeout(ask_again, async {
                     loop {
                         metrics.borrow_and_update();

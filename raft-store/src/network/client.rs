@@ -467,6 +467,9 @@ impl NetTransferLeader<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Error> {
+        // Only the message says for which term the engine has begun the transfer.
+        let term = request.from_leader().leader_id.term;
+        self.network.acks.release(term);
         let mut client = self.client(Lane::Control)?;
         let message = pb::TransferLeaderRequest {
             header: Some(self.header()),
