@@ -70,6 +70,14 @@ impl Node {
         let confirmed = Box::pin(self.ensure_linearizable()).await;
         self.must_lead()?;
         confirmed.map_err(|_| MemberError::NotLeader { leader: None })?;
+        // The list includes a change as soon as it is proposed, but the next leader may discard it.
+        // A repeated request must not take it as done.
+        let is_committed =
+            |metrics: &Metrics| *metrics.membership_config.log_id() <= metrics.last_applied;
+        let wait = self.raft.wait(Some(limit));
+        let committed = wait.metrics(is_committed, "the previous change").await;
+        committed.map_err(|_| MemberError::InProgress)?;
+        self.must_lead()?;
         Ok(turn)
     }
 
