@@ -297,6 +297,7 @@ impl Agent {
     fn send_attach(&mut self) {
         let Some(Attachment {
             link,
+            leadership,
             state: State::Asked { fully, exits, .. },
             ..
         }) = &mut self.attachment
@@ -306,19 +307,20 @@ impl Agent {
         // A report that corrects an earlier one must be sent in full, not as a digest.
         *fully |= !exits.is_empty();
         exits.clear();
-        let (link, fully) = (*link, *fully);
+        let (link, term, fully) = (*link, leadership.term, *fully);
         let message = match fully {
-            true => from_agent::Message::Attach(self.fit_report(self.full_report())),
+            true => from_agent::Message::Attach(self.fit_report(self.full_report(term))),
             false => from_agent::Message::Confirm(self.confirmation()),
         };
         self.send_health();
         self.send_to_master(link, message);
     }
 
-    fn full_report(&self) -> Attach {
+    fn full_report(&self, term: u64) -> Attach {
         let report = |(framework, executor, task)| self.reported_task(framework, executor, task);
         Attach {
             tasks: self.tasks_to_report().map(report).collect(),
+            term,
             ..self.report_without_tasks()
         }
     }

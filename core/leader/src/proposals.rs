@@ -185,6 +185,7 @@ pub(crate) enum Doubt {
         launches: Vec<PendingLaunch>,
     },
     Subscribe(IdClaim),
+    Attach(AgentId),
 }
 
 impl Doubt {
@@ -192,7 +193,7 @@ impl Doubt {
         match self {
             Self::Launch(launch) => launch.key.as_ref(),
             Self::Steps { key, .. } => key.as_ref(),
-            Self::Subscribe(_) => None,
+            Self::Subscribe(_) | Self::Attach(_) => None,
         }
     }
 }
@@ -260,7 +261,7 @@ impl Proposals {
                 Doubt::Steps { launches, .. } => {
                     all.extend(launches.iter_mut().map(|one| (id, one)));
                 }
-                Doubt::Subscribe(_) => {}
+                Doubt::Subscribe(_) | Doubt::Attach(_) => {}
             }
         }
         all.sort_by_key(|(id, _)| *id);
@@ -462,8 +463,8 @@ impl LeaderState {
                 self.task_handler().executor_forgotten(cx, exit, &verdict);
             }
             Pending::Admit(pending) => self.admission_applied(cx, &pending, &verdict),
-            Pending::Attach(pending) => self.attach_applied(cx, *pending, &verdict),
-            Pending::Adoption(pending) => self.adoption_applied(cx, *pending, verdict),
+            Pending::Attach(pending) => self.attach_applied(cx, proposal, *pending, &verdict),
+            Pending::Adoption(pending) => self.adoption_applied(cx, proposal, *pending, verdict),
             Pending::RemoveAgent(pending) => self.agent_removal_applied(cx, &pending, &verdict),
             Pending::AgentCall(pending) => self.agent_call_applied(cx, &pending, &verdict),
             Pending::FinishDrain(agent) => self.drain_finished(cx, &agent, &verdict),
@@ -506,6 +507,7 @@ impl LeaderState {
                 } => self
                     .offer_handler()
                     .resolve_steps(cx, proposal, &agent, launches),
+                Doubt::Attach(agent) => self.resolve_attach(cx, &agent),
                 Doubt::Subscribe(_) => {}
             }
         }

@@ -14,6 +14,7 @@ use prost::Message;
 use super::attach::PendingAttach;
 use crate::admission::NotAdmitted;
 use crate::context::StepContext;
+use crate::input::ProposalId;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
@@ -69,22 +70,24 @@ impl LeaderState {
     pub(crate) fn adoption_applied(
         &mut self,
         cx: &mut StepContext<'_>,
+        proposal: ProposalId,
         mut pending: PendingAdoption,
         verdict: Verdict,
     ) {
         let Verdict::Applied(outcome) = verdict else {
-            return self.attach_applied(cx, *pending.attach, &verdict);
+            return self.attach_applied(cx, proposal, *pending.attach, &verdict);
         };
         pending.outcome = combine(pending.outcome, outcome);
         let Some(next) = pending.rest.pop_front() else {
-            return self.attach_applied(cx, *pending.attach, &Verdict::Applied(pending.outcome));
+            let verdict = Verdict::Applied(pending.outcome);
+            return self.attach_applied(cx, proposal, *pending.attach, &verdict);
         };
         // A further entry would undo a removal, or overwrite a newer report.
         let (agent, session) = (&pending.attach.agent, pending.attach.session);
         let peer = self.agents.peer(agent).filter(|peer| !peer.removing);
         let known = cx.registry.agent(agent).filter(|it| it.is_reachable());
         if known.is_none() || peer.is_none_or(|peer| peer.attaching != Some(session)) {
-            return self.attach_applied(cx, *pending.attach, &Verdict::NotCommitted);
+            return self.attach_applied(cx, proposal, *pending.attach, &Verdict::NotCommitted);
         }
         let pending = Pending::Adoption(Box::new(pending));
         self.proposals

@@ -22,11 +22,11 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::agents::reservations::{cover_reservations, id_to_adopt_as};
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
-use crate::input::AgentSessionId;
+use crate::input::{AgentSessionId, ProposalId};
 use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::expected_of;
-use crate::proposals::{Pending, Verdict};
+use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
 /// A first registration that is waiting to be committed.
@@ -57,6 +57,11 @@ impl LeaderState {
     ) {
         if !self.agents.is_linked(session) {
             return;
+        }
+        // Other leaders may have recorded the end of its tasks since then. The agent sends a new
+        // report when it learns of this term.
+        if attach.term != 0 && attach.term != self.term {
+            return cx.metrics.count(metrics::DROPPED_MESSAGES);
         }
         if attach.info.is_none() {
             return self.refuse_agent(cx, session, "AgentInfo is missing".to_owned(), false);
@@ -259,6 +264,34 @@ impl LeaderState {
     }
 
     pub(crate) fn attach_applied(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        proposal: ProposalId,
+        pending: PendingAttach,
+        verdict: &Verdict,
+    ) {
+        let agent = pending.agent.clone();
+        self.finish_attach(cx, pending, verdict);
+        // The entry may still change the agent's resources and tasks, so nothing is offered on a
+        // previous stream of the agent until its outcome is known.
+        if let (Verdict::Unknown, Some(peer)) = (verdict, self.agents.peer_mut(&agent)) {
+            peer.attachments += 1;
+            self.proposals.doubt(proposal, Doubt::Attach(agent));
+        }
+    }
+
+    /// Ends the wait for an attachment with an unknown outcome, which the registry now reflects.
+    pub(crate) fn resolve_attach(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
+        if let Some(peer) = self.agents.peer_mut(agent) {
+            peer.attachments = peer.attachments.saturating_sub(1);
+        }
+        if let Some(known) = cx.registry.agent(agent) {
+            self.agents.index(known);
+            self.allocation.mark_dirty(cx, agent);
+        }
+    }
+
+    fn finish_attach(
         &mut self,
         cx: &mut StepContext<'_>,
         pending: PendingAttach,

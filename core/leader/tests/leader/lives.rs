@@ -1,6 +1,8 @@
 //! Tests for frameworks and agents that disconnect and return, and for leader changes.
 
-use caprock_leader::{AgentSessionId, Effect, Input, Reply, SubscribeError};
+use std::collections::VecDeque;
+
+use caprock_leader::{AgentSessionId, Effect, Input, ProposalFailure, Reply, SubscribeError};
 use caprock_proto::caprock::session::{
     Attach, ReportedFramework, ReportedTask, Unregister, from_agent, from_master, order::Order,
 };
@@ -386,4 +388,69 @@ fn agent_is_told_about_the_leader_and_its_attachment() {
         (attached.ping_timeout_ms, attached.max_ping_timeouts),
         (15_000, 5)
     );
+}
+
+#[test]
+fn report_for_an_earlier_term_does_not_bring_a_finished_task_back() {
+    let (mut harness, agent, scheduler) = running(framework_info(&[]));
+    let delayed = Attach {
+        term: 1,
+        ..report(&harness, &scheduler, TaskState::TaskRunning)
+    };
+    let id = harness.only_agent().to_string();
+    // These bytes are a valid UUID of version 4.
+    let uuid = "aaaaaa@\u{80}aaaaaaa";
+    harness.update(agent, (&scheduler.id, "t"), TaskState::TaskFailed, uuid);
+    harness.pass(10);
+    let acknowledge = call::Acknowledge {
+        agent_id: harness.only_agent().to_proto(),
+        task_id: delayed.tasks[0].info.as_ref().unwrap().task_id.clone(),
+        uuid: uuid.into(),
+    };
+    let acknowledge = Call {
+        acknowledge: Some(acknowledge),
+        ..Call::default()
+    };
+    let reply = harness.call(&scheduler, call::Type::Acknowledge, acknowledge);
+    assert_eq!(reply, Reply::Accepted);
+    let has_task = |harness: &Harness| {
+        let framework = scheduler.id.as_str().into();
+        harness.registry.task(&framework, &"t".into()).is_some()
+    };
+    assert!(!has_task(&harness));
+
+    harness.elect();
+    let session = harness.connect(delayed);
+    assert!(!has_task(&harness));
+    harness.take();
+    let current = Attach {
+        term: 2,
+        ..harness.attach("a", &id, AGENT)
+    };
+    harness.receive(session, from_agent::Message::Attach(current));
+    let messages = harness.messages(session);
+    assert!(matches!(messages[0], from_master::Message::Attached(_)));
+}
+
+#[test]
+fn agent_is_not_offered_while_its_attachment_may_still_be_committed() {
+    let (mut harness, _, scheduler) = running(framework_info(&[]));
+    let smaller = Attach {
+        info: harness.attach("a", "", "cpus:2;mem:1024").info,
+        ..report(&harness, &scheduler, TaskState::TaskRunning)
+    };
+    harness.held = Some(VecDeque::new());
+    harness.connect(smaller);
+    let proposal = harness.held.as_ref().unwrap()[0].0;
+    let result = Err(ProposalFailure::Unknown);
+    harness.step(Input::Applied { proposal, result });
+    harness.take();
+    harness.pass(10_000);
+    assert_eq!(harness.offers(scheduler.session), []);
+
+    // The entry is lost. The result of a later one shows that.
+    harness.held.as_mut().unwrap().pop_front();
+    harness.let_go();
+    harness.pass(10_000);
+    assert_eq!(harness.offers(scheduler.session).len(), 1);
 }

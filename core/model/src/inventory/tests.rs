@@ -78,7 +78,7 @@ prop_compose! {
             capabilities: AgentCapabilities::ALL.to_protos(),
             checkpointed_resources: Vec::new(),
             applied_operations: operations.iter().map(|o| vec![*o; 16].into()).collect(),
-            certified_id: String::new(),
+            ..Attach::default()
         }
     }
 }
