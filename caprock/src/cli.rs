@@ -45,7 +45,7 @@ pub use gateway::GatewayFlags;
 pub use identity::{
     CertCommand, CertFlags, CreateTokenFlags, LoginFlags, TokenCommand, TokenFlags,
 };
-pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, PlanFlags, Policy, SubmitFlags};
+pub use job::{JobCommand, JobFlags, LogsFlags, PlanFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
 pub use migrate::{MigrateCommand, MigrateFlags};
 pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};

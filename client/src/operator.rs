@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_proto::mesos::v1::master::{Call, Event, Response, call};
-use http::header::{ACCEPT, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use prost::Message;
 
@@ -104,6 +104,29 @@ impl Operator {
         body_of(&address, response).await
     }
 
+    /// Fetches an endpoint like [`Self::get_path`], and also returns its entity tag. The body is
+    /// empty if the tag is still the `known` one.
+    ///
+    /// # Errors
+    /// Fails if no master responds in time, or if the request is rejected.
+    pub async fn get_tagged(
+        &self,
+        path: &str,
+        known: Option<HeaderValue>,
+    ) -> Result<(Bytes, Option<HeaderValue>), ClientError> {
+        let mut headers = headers_for(JSON);
+        headers.extend(known.map(|tag| (IF_NONE_MATCH, tag)));
+        let request = Request {
+            method: Method::GET,
+            path,
+            headers,
+            body: Bytes::new(),
+        };
+        let (address, response) = self.send_request(&request).await?;
+        let tag = response.headers().get(ETAG).cloned();
+        Ok((body_of(&address, response).await?, tag))
+    }
+
     /// Posts JSON to an idempotent endpoint. The request is retried if a master does not respond.
     ///
     /// # Errors
@@ -151,6 +174,23 @@ impl Operator {
         self.send_bytes(method, path, JSON, Bytes::from(json)).await
     }
 
+    /// Sends a request like [`Self::send_json`], which takes effect only if `If-Match` holds.
+    ///
+    /// # Errors
+    /// Fails if no master responds in time, or if the request is rejected.
+    pub async fn send_json_if(
+        &self,
+        method: Method,
+        path: &str,
+        json: String,
+        if_match: Option<HeaderValue>,
+    ) -> Result<Bytes, ClientError> {
+        let mut headers = headers_for(JSON);
+        headers.extend(if_match.map(|tags| (IF_MATCH, tags)));
+        self.send_once(method, path, headers, Bytes::from(json))
+            .await
+    }
+
     /// Sends a request like [`Self::send_json`], with a body of any media type.
     ///
     /// # Errors
@@ -162,7 +202,17 @@ impl Operator {
         media_type: &'static str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let mut headers = headers_for(media_type);
+        self.send_once(method, path, headers_for(media_type), body)
+            .await
+    }
+
+    async fn send_once(
+        &self,
+        method: Method,
+        path: &str,
+        mut headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
         headers.insert(IDEMPOTENCY_KEY, new_key());
         let request = Request {
             method,
@@ -234,7 +284,11 @@ impl Operator {
         let answer = in_time(address, ANSWER_TIMEOUT, answer).await?;
         retry_after.note(address, &answer.1);
         let (address, response) = answer;
-        let expected = [StatusCode::OK, StatusCode::ACCEPTED];
+        let expected = [
+            StatusCode::OK,
+            StatusCode::ACCEPTED,
+            StatusCode::NOT_MODIFIED,
+        ];
         let response = expect_status(&address, response, &expected).await?;
         Ok((address, response))
     }

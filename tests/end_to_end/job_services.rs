@@ -109,7 +109,10 @@ async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
     let refused = stderr(&try_job(&cluster, &["rollback", "web"]));
     assert!(refused.contains("already back on version 2"), "{refused}");
     let answer = job(&cluster, &["rollback", "web", "--to=1", "--wait"]);
-    assert_eq!(answer, json!({"id": 1, "version": 4, "restores": 1}));
+    assert_eq!(
+        [&answer["id"], &answer["version"], &answer["restores"]],
+        [1, 4, 1]
+    );
     assert_eq!(job(&cluster, &["status", "web"])["spec"]["command"], first);
     assert_eq!(
         job(&cluster, &["history", "web"])[2]["state"],

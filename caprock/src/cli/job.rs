@@ -74,6 +74,8 @@ pub enum JobCommand {
         #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
         #[command(flatten)]
+        condition: Condition,
+        #[command(flatten)]
         query: QueryFlags,
     },
     /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
@@ -90,7 +92,7 @@ pub enum JobCommand {
     /// Set the number of instances of a service
     Scale {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         /// Number of instances; 0 stops the service and keeps its definition
         count: u32,
         #[command(flatten)]
@@ -99,7 +101,7 @@ pub enum JobCommand {
     /// Replace all instances of a service in a rolling update
     Restart {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         #[command(flatten)]
         wait: Wait,
     },
@@ -108,7 +110,7 @@ pub enum JobCommand {
     /// Return a service to an earlier version
     Rollback {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         /// Version to return to; defaults to the last one that was fully deployed
         #[arg(long, value_name = "VERSION")]
         to: Option<u32>,
@@ -118,7 +120,7 @@ pub enum JobCommand {
     /// Continue an update whose canaries are ready
     Promote {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         #[command(flatten)]
         wait: Wait,
     },
@@ -127,21 +129,21 @@ pub enum JobCommand {
     /// Its old volumes stay on that agent until `caprock volume destroy` deletes them.
     Detach {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         /// Index of the instance, counted from 0
         index: u32,
     },
     /// Start a run of a scheduled job now
     Run {
         #[command(flatten)]
-        target: JobTarget,
+        target: ActionTarget,
         #[command(flatten)]
         wait: Wait,
     },
     /// Stop a scheduled job from starting runs
-    Pause(JobTarget),
+    Pause(ActionTarget),
     /// Resume a paused schedule; missed runs are not started
-    Resume(JobTarget),
+    Resume(ActionTarget),
     /// Show the policy of the queue, or change it
     #[command(after_help = POLICY_HELP)]
     Policy {
@@ -163,6 +165,24 @@ pub struct JobTarget {
     pub job: String,
     #[command(flatten)]
     pub query: QueryFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct ActionTarget {
+    /// Job ID or name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub job: String,
+    #[command(flatten)]
+    pub condition: Condition,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct Condition {
+    /// Fail unless the job still has this revision from 'job status'; repeat it for several jobs
+    #[arg(long, value_name = "REVISION", value_parser = NonEmptyStringValueParser::new())]
+    pub if_revision: Vec<String>,
 }
 
 pub type Wait = Sourced<WaitFlags>;
@@ -232,6 +252,8 @@ pub struct SubmitFlags {
     /// Print the parsed jobs as JSON instead of submitting them
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
+    #[command(flatten)]
+    pub condition: Condition,
     #[command(flatten)]
     pub wait: Wait,
     #[command(flatten)]

@@ -21,26 +21,31 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use caprock_client::{ClientError, Operator};
+use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, Summary};
 use caprock_master::job_file as file;
 use caprock_model::team;
-use http::Method;
+use http::{HeaderValue, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::OnceCell;
 
-use crate::cli::job::Wait;
-use crate::cli::{JobCommand, JobFlags, JobTarget, Target};
+use crate::cli::job::{ActionTarget, Condition, Wait};
+use crate::cli::{JobCommand, JobFlags, Target};
 use crate::teams::Selection;
 
 /// The timeout of commands that wait, which is long enough for a failover.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the leader may hold a request. With an election it must fit into the 15 seconds that
+/// the client gives a master to respond.
+const BLOCK_SECONDS: u32 = 9;
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
-    let act = |target: &JobTarget, name, body, outcome: &str, wait: Option<&Wait>| {
+    let act = |target: &ActionTarget, name, body, outcome: &str, wait: Option<&Wait>| {
         let action = action::Action {
             job: &target.job,
+            condition: &target.condition,
             name,
             body,
             outcome: outcome.to_owned(),
@@ -56,7 +61,11 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
-        JobCommand::Cancel { jobs, query } => cancel::run(jobs, query),
+        JobCommand::Cancel {
+            jobs,
+            condition,
+            query,
+        } => cancel::run(jobs, condition, query),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,
@@ -168,6 +177,23 @@ impl Client {
         read(&sent.await.map_err(plain)?)
     }
 
+    /// Sends a change that fails unless its jobs have the revisions of the condition.
+    async fn send_if<T: DeserializeOwned>(
+        &self,
+        condition: &Condition,
+        method: Method,
+        path: &str,
+        json: String,
+    ) -> anyhow::Result<T> {
+        let tags = condition.if_revision.iter().map(|it| format!("\"{it}\""));
+        let tags = Some(tags.collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
+        let tags = tags.map(HeaderValue::try_from).transpose();
+        let tags = tags.context("--if-revision: expected a revision from 'caprock job status'")?;
+        let path = self.in_team(path).await?;
+        let sent = self.operator.send_json_if(method, &path, json, tags);
+        read(&sent.await.map_err(plain)?)
+    }
+
     pub(super) async fn put_bytes<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -182,6 +208,23 @@ impl Client {
 
     async fn detail(&self, job: &str) -> anyhow::Result<Detail> {
         self.get(&path_of(job)).await
+    }
+
+    /// Returns a job with its entity tag. A leader that sends none cannot wait for a change.
+    async fn tagged_detail(&self, job: &str) -> anyhow::Result<(Detail, Option<HeaderValue>)> {
+        let path = self.in_team(&path_of(job)).await?;
+        let (body, tag) = self.operator.get_tagged(&path, None).await.map_err(plain)?;
+        Ok((read(&body)?, tag))
+    }
+
+    /// Waits until a job may no longer have this entity tag.
+    async fn changed(&self, job: JobId, tag: HeaderValue) -> anyhow::Result<()> {
+        let path = format!("/jobs/{job}?wait={BLOCK_SECONDS}");
+        self.operator
+            .get_tagged(&path, Some(tag))
+            .await
+            .map_err(plain)?;
+        Ok(())
     }
 }
 

@@ -2,30 +2,20 @@
 
 use std::process::ExitCode;
 
+use caprock_jobs::api::Affected;
 use http::Method;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Client, path_of, wait};
 use crate::block_on;
 use crate::cli::QueryFlags;
-use crate::cli::job::WaitFlags;
+use crate::cli::job::{Condition, WaitFlags};
 use crate::output::{self, Format};
-
-#[derive(Deserialize, Serialize)]
-struct Affected {
-    id: u64,
-    /// The version that a rollback deploys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    version: Option<u32>,
-    /// The earlier version whose definition that version has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    restores: Option<u32>,
-}
 
 /// One request, and how to report it.
 pub struct Action<'a> {
     pub job: &'a str,
+    pub condition: &'a Condition,
     /// The last segment of the path.
     pub name: &'static str,
     pub body: Value,
@@ -37,7 +27,12 @@ pub struct Action<'a> {
 pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
     let path = format!("{}/{}", path_of(action.job), action.name);
-    let affected: Affected = block_on(client.send(Method::POST, &path, action.body.to_string()))??;
+    let affected: Affected = block_on(client.send_if(
+        action.condition,
+        Method::POST,
+        &path,
+        action.body.to_string(),
+    ))??;
     match flags.output {
         Format::Json => output::print_one(&affected)?,
         Format::Table => {

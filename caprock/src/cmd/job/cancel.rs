@@ -3,30 +3,24 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use caprock_jobs::api::Cancelled;
 use caprock_jobs::view::{State, Summary};
 use caprock_model::team;
 use http::Method;
-use serde::Deserialize;
 
-use super::{Client, name_of, path_of};
+use super::{Client, list, name_of, path_of};
 use crate::cli::QueryFlags;
+use crate::cli::job::Condition;
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
-#[derive(Deserialize)]
-struct Cancelled {
-    id: u64,
-    #[serde(default)]
-    kept_volumes: usize,
-}
-
-pub fn run(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+pub fn run(jobs: &[String], condition: &Condition, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
-    let (mut ids, mut failures) = (Vec::new(), 0);
+    let (mut answers, mut failures) = (Vec::new(), 0);
     block_on(async {
         for job in jobs {
-            match cancel(&client, job).await {
-                Ok(id) => ids.push(id),
+            match cancel(&client, condition, job).await {
+                Ok(answer) => answers.push(answer),
                 Err(error) if jobs.len() == 1 => return Err(error),
                 Err(error) => {
                     failures += 1;
@@ -38,11 +32,10 @@ pub fn run(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         Ok(())
     })??;
     match flags.output {
-        Format::Json => output::print_one(&ids)?,
-        Format::Table if ids.is_empty() => {}
+        Format::Json => output::print_one(&answers.iter().map(|it| it.id).collect::<Vec<_>>())?,
+        Format::Table if answers.is_empty() => {}
         Format::Table => {
-            let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
-            output::write_out(format!("cancelled: {}\n", ids.join(" ")).as_bytes())?;
+            output::write_out(describe(&answers).as_bytes())?;
             if let Err(error) = block_on(report_namesakes(&client, jobs))? {
                 let text = format!("cannot check for other jobs with the same name: {error:#}");
                 eprintln!("warning: {}", output::visible(&text));
@@ -57,16 +50,40 @@ pub fn run(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn cancel(client: &Client, job: &str) -> anyhow::Result<u64> {
+fn describe(answers: &[Cancelled]) -> String {
+    let (mut ids, mut lines) = (Vec::new(), Vec::new());
+    for Cancelled {
+        id,
+        already_finished,
+        ..
+    } in answers
+    {
+        match already_finished.map(list::word) {
+            Some(state) => lines.push(format!("job {id} has already finished ({state})\n")),
+            None => ids.push(id.to_string()),
+        }
+    }
+    if !ids.is_empty() {
+        lines.insert(0, format!("cancelled: {}\n", ids.join(" ")));
+    }
+    lines.concat()
+}
+
+async fn cancel(client: &Client, condition: &Condition, job: &str) -> anyhow::Result<Cancelled> {
     let path = path_of(job);
-    let Cancelled { id, kept_volumes } = client.send(Method::DELETE, &path, String::new()).await?;
+    let answer = client
+        .send_if(condition, Method::DELETE, &path, String::new())
+        .await?;
+    let Cancelled {
+        id, kept_volumes, ..
+    } = answer;
     if kept_volumes > 0 {
         eprintln!(
             "job {id} keeps its persistent volumes ({kept_volumes}): 'caprock job status {id}' \
              lists them, and 'caprock volume destroy' deletes one"
         );
     }
-    Ok(id)
+    Ok(answer)
 }
 
 /// A name means only the newest job, so the user must learn about older ones that continue.

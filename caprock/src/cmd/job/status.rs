@@ -238,6 +238,8 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     {
         facts.push(Fact::new("expected to take", &expected));
     }
+    let revision = detail.revision.as_ref().filter(|_| job.kind != "batch");
+    facts.extend(revision.map(|revision| Fact::new("revision", revision)));
     facts.extend(detail.notes.iter().map(|note| Fact::new("note", note)));
     facts
 }

@@ -53,7 +53,8 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let current = block_on(client.team())??;
     owner::fill_in_users(&mut specs, current);
     let json = serde_json::to_string(&specs)?;
-    let Submitted { ids, count_changes } = block_on(client.send(Method::POST, "/jobs", json))??;
+    let Submitted { ids, count_changes } =
+        block_on(client.send_if(&flags.condition, Method::POST, "/jobs", json))??;
     match flags.query.output {
         Format::Json => output::print_one(&ids)?,
         Format::Table => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use caprock_jobs::view::{Detail, RolloutState, State, Summary};
@@ -11,7 +12,11 @@ use crate::block_on;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, first_paragraph};
 
-/// The poll interval is this fraction of the time waited so far, so that short jobs return quickly.
+/// Up to this many jobs are awaited with blocking queries, each of which needs a connection. More
+/// are polled, as they are at an older leader.
+const BLOCKING_MAX: usize = 16;
+/// The time between two reads is at least this fraction of the time waited so far, so that short
+/// jobs return quickly.
 const POLL_DIVISOR: u32 = 20;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
@@ -103,8 +108,9 @@ async fn follow(client: &Client, jobs: &[String], seen: &mut Seen) -> anyhow::Re
     let mut reported: BTreeMap<usize, String> = BTreeMap::new();
     let started = Instant::now();
     while !open.is_empty() {
+        let mut changes = Vec::new();
         for (position, job) in open.clone() {
-            let detail = client.detail(&job).await?;
+            let (detail, tag) = client.tagged_detail(&job).await?;
             let (id, name) = (detail.summary.id, name_of(&detail.summary));
             let reason = output::visible(first_paragraph(&detail.summary.reason)).into_owned();
             if let Some((succeeded, word)) = result(&detail)? {
@@ -115,6 +121,7 @@ async fn follow(client: &Client, jobs: &[String], seen: &mut Seen) -> anyhow::Re
                 continue;
             }
             seen.insert(position, (detail.summary, None));
+            changes.extend(tag.map(|tag| Box::pin(client.changed(id, tag))));
             // Use the ID from now on, because a newer job may take the name.
             open.insert(position, id.to_string());
             if !reason.is_empty() && reported.get(&position) != Some(&reason) {
@@ -124,7 +131,15 @@ async fn follow(client: &Client, jobs: &[String], seen: &mut Seen) -> anyhow::Re
         }
         if !open.is_empty() {
             let interval = started.elapsed() / POLL_DIVISOR;
-            tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+            let pause = tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
+            if changes.len() == open.len() && open.len() <= BLOCKING_MAX {
+                let any = std::future::poll_fn(|context| {
+                    let mut polled = changes.iter_mut().map(|it| it.as_mut().poll(context));
+                    polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+                });
+                any.await?;
+            }
+            pause.await;
         }
     }
     Ok(())
