@@ -101,6 +101,8 @@ pub const ROUTES: &[Route] = &[
         "Submit jobs. Replacing a job also needs `run_tasks` for that job's user"),
     leader(POST, "/job-plan", E::JobPlan, Jobs, SUBMISSION, "Predict what a submission would do"),
     leader(GET, "/jobs/{job}", E::Jobs, Query, PerObject(&[ViewTasks]), "Show a job"),
+    leader(GET, "/jobs/{job}/logs", E::Jobs, Query, PerObject(&[ViewTasks, AccessSandboxes]),
+        "Read the output of one of a job's tasks"),
     leader(DELETE, "/jobs/{job}", E::Jobs, Jobs, PerObject(&[RunTasks]), "Cancel a job"),
     leader(POST, "/jobs/{job}/scale", E::Jobs, Jobs, PerObject(&[RunTasks]),
         "Set the number of instances of a service"),

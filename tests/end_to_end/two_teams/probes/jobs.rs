@@ -21,7 +21,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         for (place, job) in team.jobs.iter().enumerate() {
             let is_run = place == team.jobs.len() - 1;
             let applies = match suffix {
-                "/scale" | "/restart" => job.name == SERVICE,
+                "/scale" | "/restart" | "/logs" => job.name == SERVICE,
                 "/run" | "/pause" | "/resume" => job.name == SCHEDULE && !is_run,
                 other => other.is_empty(),
             };
@@ -43,6 +43,12 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         }
         "POST /jobs" | "POST /job-plan" => submissions(path, aim),
         "GET /jobs/{job}" => on_jobs("", "", &|request, _| Probe::show(request)),
+        "GET /jobs/{job}/logs" => {
+            let mut probes = on_jobs("/logs", "", &|it, applies| Probe::act(it).applies(applies));
+            // A schedule has no task, and so no log.
+            probes.retain(|it| matches!(it.owner, super::Owner::Succeeds));
+            probes
+        }
         "DELETE /jobs/{job}" => on_jobs("", "", &|it, _| Probe::act(it).at(Stage::Remove)),
         "POST /jobs/{job}/scale" => on_jobs("/scale", r#"{"count": 0}"#, &change),
         "POST /jobs/{job}/detach" => on_jobs("/detach", r#"{"index": 0}"#, &change),
