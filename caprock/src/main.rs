@@ -8,6 +8,8 @@
 
 #[cfg(test)]
 mod access_reference;
+#[cfg(test)]
+mod api_reference;
 mod bearer;
 mod cli;
 mod cmd;

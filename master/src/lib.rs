@@ -60,6 +60,7 @@ mod mesos_agents;
 mod metrics;
 pub mod node;
 pub mod offline;
+pub mod openapi;
 mod own_log;
 pub mod peer_identity;
 pub mod pki;

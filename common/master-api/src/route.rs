@@ -19,6 +19,7 @@ pub enum Endpoint {
     Health,
     Ready,
     Version,
+    OpenApi,
     Redirect,
     Flags,
     MetricsSnapshot,

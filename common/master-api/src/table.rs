@@ -1,9 +1,9 @@
 //! Everything that a master serves, and who may call it. Anything that is not here is rejected.
 //!
-//! To add a route, add its row and its arm in `master/src/http/server.rs`. Then regenerate the
-//! reference with `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test
-//! `access_table` sends every row of that page to real processes; a `PerObject` row needs a sample
-//! request there.
+//! To add a route, add its row, its arm in `master/src/http/server.rs` and its description in
+//! `master/src/openapi`. Then regenerate the references with
+//! `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test `access_table` sends
+//! every row of `api.md` to real processes; a `PerObject` row needs a sample request there.
 
 use caprock_auth::acl::Action::*;
 use caprock_auth::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
@@ -54,6 +54,8 @@ pub const ROUTES: &[Route] = &[
     local(ANY, "/health", E::Health, Public, Open, "200 while the process is running"),
     local(GET, "/ready", E::Ready, Public, Open, "200 if in contact with a leader and caught up"),
     local(GET, "/version", E::Version, Public, Open, "Versions of Caprock and the Mesos API"),
+    local(GET, "/openapi.json", E::OpenApi, Public, Open,
+        "OpenAPI description of the routes that are not a Mesos API"),
     local(ANY, "/redirect", E::Redirect, Public, Open, "307 to the leader"),
     local(ANY, "/system/stats.json", E::SystemStats, Public, Open, "Load and memory of the host"),
     local(GET, "/flags", E::Flags, ReadOnly, Require(ViewFlags), "Flags of this master"),

@@ -76,6 +76,7 @@ impl Kind {
             | Endpoint::Events
             | Endpoint::Audit
             | Endpoint::Log
+            | Endpoint::OpenApi
             | Endpoint::AgentProblems => Some(Self::CostlyCall),
             Endpoint::Console(Console::Session) => Some(Self::CostlyCall),
             Endpoint::Console(Console::TransferLeader) => Some(Self::Urgent),

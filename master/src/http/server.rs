@@ -391,6 +391,7 @@ impl Server {
             Endpoint::Audit => {
                 audit::http::handle(&self.acls, &self.published, principal.as_deref(), parts)
             }
+            Endpoint::OpenApi => crate::openapi::handle(parts),
             Endpoint::Log => crate::own_log::handle(parts),
             Endpoint::AgentProblems => crate::agent_problems::handle(
                 &self.acls,

@@ -15,7 +15,8 @@ use caprock_tls::Mode;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{SecretError, SecretStore, keyring, propose, sharing};
 use crate::acl::Selection;
@@ -30,6 +31,36 @@ const NO_TLS: &str = "the masters do not run with --tls require, so anybody who 
                       read their traffic can obtain secrets";
 
 type Answered<T> = Result<T, Box<Reply>>;
+
+/// A secret without its value.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Secret<'a> {
+    name: &'a str,
+    /// Absent for the default team.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<&'a str>,
+    version: u64,
+    updated_at: i64,
+    /// The principal that set the value.
+    principal: &'a str,
+    /// Whether the leader has the key that decrypts it.
+    readable: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct StoredSecret<'a> {
+    name: &'a str,
+    /// It is null if the secret has been deleted in the meantime.
+    version: Option<u64>,
+    /// Why the secret is not safe in this cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'a str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct DeletedSecret<'a> {
+    name: &'a str,
+}
 
 pub(crate) async fn handle(
     secrets: &SecretStore,
@@ -48,7 +79,11 @@ pub(crate) async fn handle(
         Method::DELETE => Box::pin(request.delete(&request.name()?)).await?,
         _ => Box::pin(request.list()).await,
     };
-    Ok(reply::json(&parts.headers, None, answer.to_string()))
+    Ok(reply::json(&parts.headers, None, answer))
+}
+
+fn encode(answer: &impl Serialize) -> String {
+    serde_json::to_string(answer).expect("the answers are plain data")
 }
 
 fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
@@ -75,7 +110,7 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
-    async fn list(&self) -> Value {
+    async fn list(&self) -> String {
         let (registry, acls) = (
             self.secrets.published.registry_to_keep(),
             &self.secrets.acls,
@@ -93,14 +128,16 @@ impl Request<'_> {
         let listed = visible.filter(|it| self.selection.lists(team::split(&it.name).1));
         let rows = listed.map(|it| {
             let (name, team) = team::split(&it.name);
-            let mut row = json!({"name": name, "version": it.version, "updated_at": it.updated_ms,
-                   "principal": it.principal, "readable": readable.contains(&it.key_id)});
-            if let Some(team) = team {
-                row["team"] = team.into();
+            Secret {
+                name,
+                team,
+                version: it.version,
+                updated_at: it.updated_ms,
+                principal: &it.principal,
+                readable: readable.contains(&it.key_id),
             }
-            row
         });
-        rows.collect()
+        encode(&rows.collect::<Vec<_>>())
     }
 
     /// Returns the qualified name in the path, if the caller may manage that secret.
@@ -119,7 +156,7 @@ impl Request<'_> {
         Ok(name)
     }
 
-    async fn set(&self, name: &str, value: &[u8]) -> Answered<Value> {
+    async fn set(&self, name: &str, value: &[u8]) -> Answered<String> {
         let secrets = self.secrets;
         if !(1..=VALUE_BYTES_MAX).contains(&value.len()) {
             let size = value.len();
@@ -144,11 +181,12 @@ impl Request<'_> {
             .unwrap_or_default()
             .clone_into(&mut secret.principal);
         let answer = |version: Option<u64>| {
-            let mut answer = json!({"name": name, "version": version});
-            if secrets.tls.mode() != Mode::Require {
-                answer["warning"] = NO_TLS.into();
-            }
-            answer
+            let warning = (secrets.tls.mode() != Mode::Require).then_some(NO_TLS);
+            encode(&StoredSecret {
+                name,
+                version,
+                warning,
+            })
         };
         let version = |registry: &Registry| registry.secret(name).map(|it| it.version);
         // The lock keeps other changes out, so the next version is known.
@@ -190,12 +228,12 @@ impl Request<'_> {
         })
     }
 
-    async fn delete(&self, name: &str) -> Answered<Value> {
+    async fn delete(&self, name: &str) -> Answered<String> {
         let secrets = self.secrets;
         let delete = DeleteSecret {
             name: name.to_owned(),
         };
-        let answer = json!({"name": name});
+        let answer = encode(&DeletedSecret { name });
         let entry = self.entry(name, Command::DeleteSecret(delete), &answer)?;
         let _writing = secrets.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
@@ -238,7 +276,7 @@ impl Request<'_> {
         })
     }
 
-    fn entry(&self, name: &str, command: Command, answer: &Value) -> Answered<Entry> {
+    fn entry(&self, name: &str, command: Command, answer: &str) -> Answered<Entry> {
         let mut entry = caprock_registry::entry(clock::now(), command);
         self.principal
             .unwrap_or_default()
@@ -248,7 +286,7 @@ impl Request<'_> {
         let has_receipts = self.secrets.store.common_revision() >= RECEIPTS_REVISION;
         if let Some(claim) = requester.claim().filter(|_| has_receipts) {
             entry.idempotency_key.clone_from(&claim.key);
-            claim.attach(&mut entry, claim.receipt(answer.to_string()));
+            claim.attach(&mut entry, claim.receipt(answer.to_owned()));
         } else if let Some(key) = idempotency_key(&self.parts.headers)? {
             entry.idempotency_key = format!("secret:{}:{name}:{key}", self.parts.method);
             // Expire no idempotency keys, because only the leader's state machine knows which are

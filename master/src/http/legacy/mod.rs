@@ -107,6 +107,7 @@ pub async fn handle(
         | Endpoint::Events
         | Endpoint::KillTask
         | Endpoint::Log
+        | Endpoint::OpenApi
         | Endpoint::AgentProblems
         | Endpoint::AgentVersions
         | Endpoint::Migration
