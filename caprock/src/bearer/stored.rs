@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use caprock_client::Operator;
+use caprock_client::{ClientError, Operator};
 use caprock_login::api::{LoginProgress, LoginStep, LoginTokens};
 use caprock_login::now;
 use rustls::pki_types::CertificateDer;
@@ -38,9 +38,16 @@ pub struct Stored {
 
 /// Performs one step of a login.
 pub async fn step(masters: &Operator, step: &LoginStep) -> anyhow::Result<LoginProgress> {
-    let body = masters
+    let body = match masters
         .post_path("/login", serde_json::to_string(step)?)
-        .await?;
+        .await
+    {
+        // As a client's error, it would come with the advice to log in.
+        Err(ClientError::Status {
+            status: 403, text, ..
+        }) => bail!("{}", output::visible(&text)),
+        answer => answer?,
+    };
     serde_json::from_slice(&body).context("the master's answer to a login is invalid")
 }
 
@@ -51,7 +58,7 @@ impl Stored {
         let mut stored = Self {
             masters: Connection::current().masters.clone(),
             has_own_ca: !authorities.is_empty()
-                && authorities.iter().all(|it| tokens.authorities.contains(it)),
+                && authorities.iter().any(|it| tokens.authorities.contains(it)),
             authorities,
             ..Self::default()
         };

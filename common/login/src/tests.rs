@@ -51,9 +51,11 @@ impl Fake {
 
     fn file(&self, branch: &str) -> String {
         let claims = json!({"repository": "acme/shop", "ref": branch, "protected": true});
+        let pipeline =
+            json!({"name": "deploy", "issuer": self.url, "audience": "ci", "claims": claims});
         json!({
             "provider": {"issuer": self.url, "client_id": "caprock"},
-            "pipelines": [{"name": "deploy", "issuer": self.url, "audience": "ci", "claims": claims}],
+            "pipelines": [pipeline],
         })
         .to_string()
     }
