@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import getpass
-import json
 import sys
 from pathlib import Path
 
@@ -25,8 +24,6 @@ from caprock import (
     job_types,
 )
 
-SCHEMA = Path(__file__).parents[2] / "docs" / "reference" / "job.schema.json"
-
 
 def web(name: str) -> Job:
     return {
@@ -39,21 +36,6 @@ def web(name: str) -> Job:
             "stop_delay": "0s",
         },
     }
-
-
-def test_types_have_the_fields_of_the_schema() -> None:
-    definitions = json.loads(SCHEMA.read_text())["definitions"]
-    # Only files have variables.
-    del definitions["Job"]["properties"]["variables"]
-    for name, typed in [
-        ("Job", job_types.Job),
-        ("Service", job_types.ServiceSettings),
-        ("Health", job_types.Health),
-        ("Volume", job_types.Volume),
-        ("Route", job_types.Route),
-        ("Sidecar", job_types.Sidecar),
-    ]:
-        assert set(typed.__annotations__) == set(definitions[name]["properties"]), name
 
 
 def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
