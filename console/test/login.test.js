@@ -149,7 +149,7 @@ test("people and pipelines log in through a provider", async (context) => {
     opened = Date.now();
     await Promise.all(streams.map((stream) => printed(stream, /inside/)));
     for (const address of [...cluster.masters, cluster.gateway]) {
-      assert.match(await run("ann", `job logs web --masters ${address}`), /serving/);
+      assert.match(await run("ben", `job logs web --masters ${address}`), /serving/);
     }
     await assert.rejects(run("ann", "team create blog"), /'oidc:ann' is not authorized/);
     await assert.rejects(run("ann", "token list"), /'oidc:ann' is not authorized/);
