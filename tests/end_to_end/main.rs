@@ -52,6 +52,7 @@ mod job_features;
 mod job_services;
 mod job_templates;
 mod jobs;
+mod jobs_api;
 mod launch;
 mod leader_health;
 mod libmesos;

@@ -124,6 +124,7 @@ impl Asked {
             let mut answer = self.0.head().await?;
             answer.body = match answer.header("content-length") {
                 Some(length) => self.0.exactly(length.parse()?).await?,
+                None if answer.status == 304 => Vec::new(),
                 None => self.0.chunks().await?,
             };
             Ok(answer)

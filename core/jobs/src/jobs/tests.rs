@@ -17,6 +17,7 @@ mod placement;
 mod plans;
 mod preemption;
 mod rank_zero;
+mod programs;
 mod records;
 mod roles;
 mod rollouts;
