@@ -83,7 +83,7 @@ fn describe_teams(api: &mut Api) {
     let (team, principal) = ("The name of the team.", "The principal of the member.");
     api.route("GET /teams", "listTeams")
         .in_team()
-        .returns::<teams::TeamList>();
+        .returns::<teams::TeamList<'_>>();
     api.route("POST /teams", "createTeam")
         .idempotent()
         .body::<teams::Settings>()

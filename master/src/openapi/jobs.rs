@@ -37,6 +37,12 @@ pub(super) fn describe(api: &mut Api) {
         .idempotent()
         .body::<Rules>()
         .returns::<Queue>();
+    api.route("GET /usage", "getUsage")
+        .in_team()
+        .query::<String>("from", "The first day, as YYYY-MM-DD in UTC.")
+        .query::<String>("to", "The last day. By default, today.")
+        .query::<String>("by", "Any of `day`, `team` and `user`, with commas.")
+        .returns::<caprock_jobs::usage::Report>();
     describe_secrets(api);
     describe_services(api);
 }
@@ -116,19 +122,19 @@ fn describe_secrets(api: &mut Api) {
     let name = "The name of the secret.";
     api.route("GET /secrets", "listSecrets")
         .in_team()
-        .returns::<Vec<Secret>>();
+        .returns::<Vec<Secret<'_>>>();
     api.route("PUT /secrets/{name}", "setSecret")
         .path("name", name)
         .in_team()
         .idempotent()
         .raw_body("application/octet-stream", "The value, of up to 64 KB.")
-        .returns::<StoredSecret>();
+        .returns::<StoredSecret<'_>>();
     api.route("DELETE /secrets/{name}", "deleteSecret")
         .path("name", name)
         .in_team()
         .query::<bool>("force", "Deletes the secret although a job uses it.")
         .idempotent()
-        .returns::<DeletedSecret>();
+        .returns::<DeletedSecret<'_>>();
 }
 
 fn describe_services(api: &mut Api) {
