@@ -28,7 +28,8 @@ fn longest_chain_fails_without_recursion_in_either_order() {
         world.run(4);
         assert_eq!((world.started.len(), world.jobs.list(false).len()), (1, 0));
         assert_eq!(world.jobs.list(true).len(), 1_000);
-        assert_eq!(world.records.len(), 1 + 2 * 1_000);
+        // Besides the jobs and their runs, there are the common record and one row of totals.
+        assert_eq!(world.records.len(), 2 + 2 * 1_000);
     }
 }
 
