@@ -52,6 +52,7 @@ pub enum Endpoint {
     Simulate,
     Jobs,
     JobQueue,
+    Usage,
     Services,
     OpenIdConfiguration,
     KeySet,

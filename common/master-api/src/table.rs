@@ -125,6 +125,8 @@ pub const ROUTES: &[Route] = &[
     leader(GET, "/job-queue", E::JobQueue, Query, Open, "Policy and length of the job queue"),
     leader(PUT, "/job-queue", E::JobQueue, Jobs, Require(UpdateJobQueue),
         "Set the policy of the job queue"),
+    leader(GET, "/usage", E::Usage, Query, Filter(&[ViewTasks]),
+        "Resource hours of jobs by day, team and user"),
     leader(GET, "/secrets", E::Secrets, Query, Filter(&[UseSecrets, ManageSecrets]),
         "List secrets, without their values"),
     leader(PUT, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]), "Set a secret"),

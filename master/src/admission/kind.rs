@@ -56,7 +56,9 @@ impl Kind {
     /// Classifies a request to one of Caprock's own routes.
     pub fn of_route(endpoint: Endpoint, method: &Method) -> Self {
         match (endpoint, method) {
-            (Endpoint::Explain | Endpoint::Simulate | Endpoint::JobPlan, _) => Self::Read,
+            (Endpoint::Explain | Endpoint::Simulate | Endpoint::JobPlan | Endpoint::Usage, _) => {
+                Self::Read
+            }
             (Endpoint::Jobs | Endpoint::JobQueue, &Method::GET | &Method::HEAD) => Self::JobRead,
             (Endpoint::Jobs, &Method::POST) | (Endpoint::Secrets, _) => Self::JobChange,
             (_, &Method::GET | &Method::HEAD) => Self::CostlyCall,

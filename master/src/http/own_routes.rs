@@ -140,6 +140,9 @@ async fn dispatch(
                 .map(|answer| answer.unwrap_or_else(|refused| *refused))
                 .boxed()
         }
+        Endpoint::Usage => jobs::usage::handle(&routes.job_context, principal, parts)
+            .map(|answer| answer.unwrap_or_else(|refused| *refused))
+            .boxed(),
         Endpoint::Teams => {
             crate::teams::handle(&routes.job_context, principal.as_deref(), parts, &body)
                 .map(|answer| answer.unwrap_or_else(|refused| *refused))

@@ -345,6 +345,7 @@ impl Server {
             | Endpoint::Jobs
             | Endpoint::JobQueue
             | Endpoint::JobPlan
+            | Endpoint::Usage
             | Endpoint::AgentVersions
             | Endpoint::Migration
             | Endpoint::MigrationImport

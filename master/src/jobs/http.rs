@@ -218,7 +218,7 @@ fn encode(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the answers are plain data with text as keys")
 }
 
-fn not_ready() -> Box<Reply> {
+pub(super) fn not_ready() -> Box<Reply> {
     Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY))
 }
 

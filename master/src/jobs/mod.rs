@@ -17,6 +17,7 @@ pub mod limits;
 mod networks;
 pub(crate) mod routes;
 mod session;
+pub(crate) mod usage;
 mod waiters;
 
 use std::panic::AssertUnwindSafe;

@@ -116,6 +116,7 @@ pub async fn handle(
         | Endpoint::AgentProxy
         | Endpoint::Jobs
         | Endpoint::JobPlan
+        | Endpoint::Usage
         | Endpoint::Secrets
         | Endpoint::Teams
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),

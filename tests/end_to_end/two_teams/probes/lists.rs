@@ -25,6 +25,15 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         Key::Route("GET /events") => return events(aim),
         Key::Route("GET /services") => return services(aim),
         Key::Route("GET /explain") => return explanations(aim),
+        Key::Route("GET /usage") => {
+            let paths = [
+                "/usage".to_owned(),
+                format!("/usage?team={}", aim.team.name),
+            ];
+            return paths
+                .map(|path| named(Probe::list(Request::get(path))))
+                .into();
+        }
         Key::Route(route) if route.starts_with("GET /console/") => return console(route, aim),
         Key::Route(
             route @ ("ANY /state"
