@@ -26,6 +26,7 @@ mod team;
 #[cfg(test)]
 mod tests;
 mod ui;
+pub mod usage;
 pub mod values;
 
 use std::net::{IpAddr, SocketAddr};
@@ -115,6 +116,11 @@ pub enum Command {
     /// Jobs are scheduled by a built-in framework that runs in the leading master. Its queue is
     /// stored in the replicated log, so a new leader resumes it after a failover.
     Job(JobFlags),
+    /// Report the CPU, memory and GPU hours of jobs by team, user and day
+    ///
+    /// Shows what was allocated, and how much of it was used. The use of a task is known when it
+    /// has exited, and that of GPUs is not measured. The tasks of Mesos frameworks do not count.
+    Usage(usage::UsageFlags),
     /// Find the healthy instances of a service by name
     Service(ServiceFlags),
     /// Store passwords and keys for jobs and tasks

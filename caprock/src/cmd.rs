@@ -45,6 +45,7 @@ pub mod teardown;
 pub mod token;
 pub mod top;
 pub mod ui;
+pub mod usage;
 pub mod version;
 pub mod volume;
 pub mod weight;

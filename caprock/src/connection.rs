@@ -31,7 +31,7 @@ const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
 const WATCHABLE: [&str; 6] = ["explain", "files", "history", "list", "status", "top"];
 
 /// The commands that act in a team, with all their subcommands.
-const IN_A_TEAM: [&str; 9] = [
+const IN_A_TEAM: [&str; 10] = [
     "events",
     "explain",
     "framework",
@@ -40,6 +40,7 @@ const IN_A_TEAM: [&str; 9] = [
     "secret",
     "service",
     "task",
+    "usage",
     "volume",
 ];
 

@@ -140,6 +140,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Gateway(flags) => cmd::gateway::run(&flags),
         Command::Dev(flags) => cmd::dev::run(&flags),
         Command::Job(flags) => cmd::job::run(&flags),
+        Command::Usage(flags) => cmd::usage::run(&flags),
         Command::Service(flags) => cmd::service::run(&flags),
         Command::Secret(flags) => cmd::secret::run(&flags),
         Command::Team(flags) => cmd::team::run(&flags),

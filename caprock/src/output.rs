@@ -148,11 +148,17 @@ impl Row for Fact {
     }
 }
 
-fn table<R: Row>(rows: &[R]) -> Table {
+/// Returns a table without rows, for a command whose columns vary.
+pub fn empty_table() -> Table {
     let mut table = Table::new();
     table
         .load_preset(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
+    table
+}
+
+fn table<R: Row>(rows: &[R]) -> Table {
+    let mut table = empty_table();
     let has_teams = rows.iter().any(|row| row.team().is_some());
     let mut titles = R::TITLES.to_vec();
     if has_teams {

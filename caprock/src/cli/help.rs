@@ -5,7 +5,7 @@ use clap::Command;
 /// The headings of the list of commands. Every command is in a group.
 #[rustfmt::skip]
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
-    ("Running work", &["job", "task", "service", "secret", "volume", "framework"]),
+    ("Running work", &["job", "task", "service", "secret", "volume", "framework", "usage"]),
     ("Operating the cluster", &[
         "cluster", "agent", "maintenance", "quorum", "snapshot", "team", "token", "cert", "role",
         "quota", "weight", "reservation", "offer", "client", "migrate",

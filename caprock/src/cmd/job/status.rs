@@ -17,7 +17,15 @@ struct TaskRow(Task);
 
 impl Row for TaskRow {
     const TITLES: &'static [&'static str] = &[
-        "TASK", "STATE", "AGENT", "PORTS", "STARTED", "ENDED", "MESSAGE",
+        "TASK",
+        "STATE",
+        "AGENT",
+        "PORTS",
+        "STARTED",
+        "ENDED",
+        "CPU TIME",
+        "PEAK MEMORY",
+        "MESSAGE",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -42,6 +50,10 @@ impl Row for TaskRow {
             Some(next) => format!("next retry at {}; {message}", output::utc(next.0)),
             None => message.to_owned(),
         };
+        let measured = |value: Option<String>| match task.ended_at {
+            Some(_) => value.unwrap_or_else(|| "unknown".to_owned()),
+            None => String::new(),
+        };
         vec![
             task.index.to_string(),
             format!("{}{health}", task.state),
@@ -49,6 +61,14 @@ impl Row for TaskRow {
             ports.join(", "),
             time(task.started_at),
             time(task.ended_at),
+            measured(
+                task.cpu_ms
+                    .map(|ms| format!("{}s", output::number(ms as f64 / 1000.0))),
+            ),
+            measured(
+                task.peak_mem_bytes
+                    .map(|bytes| format!("{} MB", bytes.div_ceil(1 << 20))),
+            ),
             message,
         ]
     }
