@@ -97,6 +97,7 @@ mod terminal;
 mod third_party;
 mod tutorial;
 mod two_teams;
+mod usage;
 mod volume_recovery;
 mod volumes;
 mod watchdog;
