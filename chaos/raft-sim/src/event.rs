@@ -150,7 +150,7 @@ impl fmt::Display for What {
             Self::Leaves { member } => write!(f, "m{member} is to be removed"),
             Self::Wiped { member } => write!(f, "m{member} loses its disk"),
             Self::Differs { member } => write!(f, "m{member} is found to differ"),
-            Self::Forked => f.write_str("the power fails everywhere, and a disk is rolled back"),
+            Self::Forked => f.write_str("a rollback that no member can detect loses entries"),
             Self::Note(text) => write!(f, "** {text}"),
         }
     }

@@ -2,6 +2,7 @@
 //! loss, and slow or hung disks. From `heal_at_ms` on, there are no faults.
 
 mod outage;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -73,6 +74,7 @@ pub struct Nemesis {
     /// The last term that each member has reported.
     terms: BTreeMap<MemberId, u64>,
     outage: Option<outage::Outage>,
+    witnesses: witnesses::Witnesses,
     aim: Aim,
     is_healed: bool,
 }
@@ -100,6 +102,7 @@ impl Nemesis {
             leader: None,
             terms: BTreeMap::new(),
             outage: None,
+            witnesses: witnesses::Witnesses::default(),
             aim: Aim::default(),
             is_healed: false,
         }
@@ -131,6 +134,10 @@ impl Nemesis {
             if view.ready && !self.world.is_frozen(*member) {
                 self.leader = Some(*member);
             }
+        }
+        if self.witnesses.is_fork(&event.what, self.up()) {
+            self.world.note_fork();
+            self.world.record(What::Forked);
         }
         if let Some((member, blow)) = self.aim.observe(event) {
             self.deal(sim, member, blow);
@@ -388,6 +395,7 @@ impl Nemesis {
             }
             self.next_fault_ms = now_ms + ROLLBACK_AFTERMATH_MS;
             self.world.note_rolled_back(victim);
+            self.witnesses.note_rollback(victim);
             self.doom(sim, victim, Loss::RolledBack, DOWN_FOR_ROLLBACK_MS);
         }
         Ok(())

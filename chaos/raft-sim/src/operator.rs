@@ -43,9 +43,9 @@ pub async fn run(world: World) -> turmoil::Result {
             .find(|id| wiped.contains(id))
             .copied()
         {
-            operator.replace(id).await;
+            operator.replace(id).await?;
         } else if operator.world.now_ms() < plan.heal_at_ms {
-            operator.act(plan.changes_members).await;
+            operator.act(plan.changes_members).await?;
         } else if operator.world.now_ms() > plan.workload_end_ms {
             operator.world.note_client_idle();
             return Ok(());
@@ -58,7 +58,7 @@ impl Operator {
         self.world.record(What::Note(text));
     }
 
-    async fn act(&mut self, changes_members: bool) {
+    async fn act(&mut self, changes_members: bool) -> turmoil::Result {
         match self.rng.between(0, 9) {
             0..3 if self.world.plan().scenario.keeps_its_leader() => {}
             0..3 => {
@@ -68,7 +68,7 @@ impl Operator {
             3..5 => {
                 self.insist(&Request::Snapshot, 3).await;
             }
-            5..8 if changes_members && self.voters.len() < VOTERS_MAX => self.grow().await,
+            5..8 if changes_members && self.voters.len() < VOTERS_MAX => self.grow().await?,
             _ if self.world.plan().scenario.keeps_its_leader() => {}
             _ if changes_members && self.voters.len() > VOTERS_MIN => {
                 let voters: Vec<MemberId> = self.voters.iter().copied().collect();
@@ -78,6 +78,7 @@ impl Operator {
             }
             _ => {}
         }
+        Ok(())
     }
 
     /// Retries a request on the current leader until it gets a final response, or `None` after too
@@ -101,10 +102,11 @@ impl Operator {
         self.rng.pick(&voters).unwrap_or(1)
     }
 
-    /// Adds a member with an empty disk as a learner, and then promotes it.
-    async fn grow(&mut self) {
+    /// Adds a member with an empty disk as a learner, and then promotes it. Fails if a leader does
+    /// not know the member although its addition was acknowledged.
+    async fn grow(&mut self) -> turmoil::Result {
         if self.next_id > MEMBERS_MAX {
-            return;
+            return Ok(());
         }
         let id = self.next_id;
         self.next_id += 1;
@@ -119,19 +121,26 @@ impl Operator {
         }
         if !matches!(added, Some(Response::Done)) {
             self.note(format!("operator: m{id} is not added: {added:?}"));
-            return;
+            return Ok(());
         }
         for _ in 0..60 {
+            if self.world.wiped().contains(&id) {
+                return Box::pin(self.replace(id)).await;
+            }
             match self.insist(&Request::Promote { id }, 5).await {
                 Some(Response::Done) => {
                     self.note(format!("operator: m{id} has a vote"));
                     self.voters.insert(id);
-                    return;
+                    return Ok(());
+                }
+                Some(Response::Refused(reason)) if reason.contains("not a member") => {
+                    return Err(format!("the acknowledged addition of m{id} is lost").into());
                 }
                 _ => tokio::time::sleep(Duration::from_millis(200)).await,
             }
         }
         self.note(format!("operator: m{id} stays a learner"));
+        Ok(())
     }
 
     /// Removes a member permanently, after transferring leadership if it is the leader.
@@ -152,8 +161,8 @@ impl Operator {
         self.world.wish(OperatorRequest::Retire(id));
     }
 
-    async fn replace(&mut self, id: MemberId) {
+    async fn replace(&mut self, id: MemberId) -> turmoil::Result {
         self.remove(id).await;
-        self.grow().await;
+        self.grow().await
     }
 }

@@ -41,7 +41,10 @@ impl Oracle for Converged {
         Ok(())
     }
 
-    fn finish(&mut self, _end: &End, _history: &History) -> Result<()> {
+    fn finish(&mut self, end: &End, _history: &History) -> Result<()> {
+        // A member that was removed keeps the state that it had then.
+        self.registries
+            .retain(|id, _| end.log_entries.contains_key(id));
         let mut digests = self.registries.iter().map(|(id, it)| (id, it.digest()));
         let (first, digest) = digests.next().context("no member has a registry")?;
         match digests.find(|(_, other)| *other != digest) {
