@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_auth::acl::Action;
+use caprock_auth::policy::Denied;
 use caprock_gateway::relay;
 use caprock_http::{Reply, reply};
 use caprock_jobs::view::{LogFile, LogName, LogPiece, LogSource};
@@ -48,10 +50,23 @@ pub async fn handle(
         stream,
     };
     let offset = parameters.number("offset")?.unwrap_or_default();
-    let source = request
-        .view(job, move |jobs, id| jobs.log_source(id, &name))
+    let (source, spec) = request
+        .view(job, move |jobs, id| {
+            (jobs.log_source(id, &name), jobs.spec(id).cloned())
+        })
         .await?;
     drop(permit);
+    // The proxy checks the owner of a sandbox. Until there is one, the job's owner decides.
+    if let Some(spec) = spec.filter(|_| !matches!(source, Ok(LogSource::File(_)))) {
+        let (action, principal) = (Action::AccessSandboxes, request.principal.as_deref());
+        if !master
+            .acls
+            .common()
+            .allows_in(action, principal, spec.team(), Some(&spec.user))
+        {
+            return Err(Denied::in_team(principal, action, spec.team()).into());
+        }
+    }
     let piece =
         match source.map_err(|error| reply::text(StatusCode::NOT_FOUND, error.to_string()))? {
             LogSource::None { is_finished } => LogPiece {
