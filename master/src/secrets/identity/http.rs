@@ -37,7 +37,7 @@ pub(crate) async fn handle(
     let mut max_age = CACHE_SECONDS;
     let text = match endpoint {
         Endpoint::KeySet => {
-            let keys = load(secrets).await.map_err(unreadable)?;
+            let keys = load(secrets).await.map_err(|it| unreadable(&it))?;
             // The first key signs immediately, and a master that is not ready may lack a key.
             if keys.is_empty() || secrets.store.readiness().is_err() {
                 max_age = 0;
@@ -75,7 +75,7 @@ fn configuration(secrets: &SecretStore) -> OpenIdConfiguration {
 }
 
 /// Builds the response of a master that cannot decrypt the signing keys.
-pub(super) fn unreadable(error: SecretError) -> Box<Reply> {
+pub(super) fn unreadable(error: &SecretError) -> Box<Reply> {
     let text = format!("Cannot read the keys that sign the tokens of tasks: {error}\n");
     Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
 }

@@ -216,7 +216,9 @@ pub(crate) async fn authenticate(
     let Some(token) = credentials::token(headers, "bearer").filter(is_own) else {
         return Ok(None);
     };
-    let keys = load(secrets).await.map_err(super::http::unreadable)?;
+    let keys = load(secrets)
+        .await
+        .map_err(|it| super::http::unreadable(&it))?;
     let registry = secrets.published.registry_to_keep();
     let claims = verify(&keys.published(now()), &own_audience(&registry), token, 0);
     let claims = claims.map_err(|rejected| unauthorized(&rejected.to_string()))?;

@@ -135,7 +135,7 @@ fn apply(world: &mut World, service: JobId, step: Step) {
         Step::Act(action) => drop(world.act(service, action)),
         Step::Batch(command, gang) => {
             world.submit("array", command, |it| {
-                (it.count, it.retries, it.gang) = (2, 1, gang)
+                (it.count, it.retries, it.gang) = (2, 1, gang);
             });
         }
         Step::Cancel(id) => {

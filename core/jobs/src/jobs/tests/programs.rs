@@ -37,7 +37,7 @@ fn filters_are_combined_and_pages_skip_hidden_jobs() {
     world.jobs.cancel(world.now, "c").unwrap();
     let labelled = |labels: &[&str]| {
         ids(&world, |it| {
-            it.labels = labels.iter().map(|&it| it.into()).collect()
+            it.labels = labels.iter().map(|&it| it.into()).collect();
         })
     };
     assert_eq!(labelled(&["run"]), [1, 3]);
@@ -52,7 +52,7 @@ fn filters_are_combined_and_pages_skip_hidden_jobs() {
     );
     let page = |after| {
         ids(&world, |it| {
-            (it.all, it.after, it.limit) = (true, Some(JobId(after)), NonZeroUsize::new(2))
+            (it.all, it.after, it.limit) = (true, Some(JobId(after)), NonZeroUsize::new(2));
         })
     };
     assert_eq!([0, 3, u64::MAX].map(page), [vec![1, 3], vec![4], vec![]]);
