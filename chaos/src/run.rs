@@ -162,7 +162,7 @@ async fn note_digests(world: &World) {
             let Ok(admin) = world.admin() else { break };
             let address = slot.real.to_string();
             if let Ok(digest) = admin.digest(&address).await {
-                let text: String = digest.digest.iter().map(|b| format!("{b:02x}")).collect();
+                let text = hex::encode(&digest.digest);
                 digests.push((slot.name, digest.applied_index, text));
             }
         }

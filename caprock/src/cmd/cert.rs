@@ -144,10 +144,7 @@ fn whose(text: &str) -> anyhow::Result<RevokeCertificatesRequest> {
         });
     }
     let digits = text.trim().replace(':', "");
-    let is_serial = digits.is_ascii() && digits.len().is_multiple_of(2) && !digits.is_empty();
-    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    let serial: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
-    match serial.filter(|_| is_serial) {
+    match hex::decode(digits).ok().filter(|serial| !serial.is_empty()) {
         Some(serial) => Ok(RevokeCertificatesRequest {
             serial: serial.into(),
             ..RevokeCertificatesRequest::default()

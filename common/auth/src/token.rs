@@ -66,9 +66,8 @@ mod tests {
         // This is test case 2 of RFC 4231.
         let mac = Key::new(b"Jefe").mac(b"what do ya want for nothing?");
         let code = mac.finalize().into_bytes();
-        let hex: String = code.iter().map(|byte| format!("{byte:02x}")).collect();
         let expected = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
-        assert_eq!(hex, expected);
+        assert_eq!(format!("{code:x}"), expected);
     }
 
     #[test]

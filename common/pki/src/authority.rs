@@ -11,7 +11,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use crate::request::PublicKey;
-use crate::{IdentityError, LocalCertificate, Request, UnlockKey, hex, random, sha256};
+use crate::{IdentityError, LocalCertificate, Request, UnlockKey, random, sha256};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// A CA is valid from 1970 until long after its creation, so that it stays usable even if it was
@@ -54,7 +54,7 @@ impl Authority {
     ) -> Result<Self, IdentityError> {
         // A random suffix gives each CA a distinct name.
         let number: [u8; 4] = random()?;
-        let name = format!("Caprock {cluster} {}", hex::encode(&number));
+        let name = format!("Caprock {cluster} {}", hex::encode(number));
         let mut params = params(&name, UNIX_EPOCH, now + LIFETIME);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.self_signed(&key)?.into();

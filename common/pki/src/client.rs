@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use crate::{IdentityError, JoinToken, LocalCertificate, Request, hex, sha256};
+use crate::{IdentityError, JoinToken, LocalCertificate, Request, sha256};
 
 /// The metadata key in which a follower returns the leader's address.
 pub const LEADER: &str = "caprock-leader";
@@ -56,7 +56,7 @@ pub enum Proof<'a> {
 
 /// Returns a CA's fingerprint for display.
 pub fn fingerprint(authority: &[u8]) -> String {
-    hex::encode(&sha256(authority))
+    hex::encode(sha256(authority))
 }
 
 impl Masters {

@@ -18,7 +18,6 @@ pub mod client;
 pub mod directory;
 mod file;
 pub mod flags;
-mod hex;
 pub mod keeper;
 pub mod names;
 pub mod new_cluster;

@@ -4,7 +4,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{IdentityError, NewCluster, hex, random, sha256};
+use hex::FromHex;
+
+use crate::{IdentityError, NewCluster, random, sha256};
 
 const JOIN: &str = "caprock-join";
 const NEW: &str = "caprock-new";
@@ -54,12 +56,12 @@ impl JoinToken {
 
     /// Returns the public ID that identifies the token in listings.
     pub fn id(&self) -> String {
-        hex::encode(&self.id)
+        hex::encode(self.id)
     }
 
     /// Returns the secret, whose hash the masters store.
     pub fn secret(&self) -> String {
-        hex::encode(&self.secret)
+        hex::encode(self.secret)
     }
 
     /// Returns whether the token was created for the cluster with this CA.
@@ -106,9 +108,9 @@ impl FromStr for AnyToken {
             };
             let token = || {
                 Some(JoinToken {
-                    pin: hex::decode(pin)?,
-                    id: hex::decode(id)?,
-                    secret: hex::decode(secret)?,
+                    pin: decode(pin)?,
+                    id: decode(id)?,
+                    secret: decode(secret)?,
                 })
             };
             return token().map(Self::Join).ok_or(BadToken::Damaged);
@@ -117,9 +119,14 @@ impl FromStr for AnyToken {
         let [until, seed] = &parts[..] else {
             return Err(BadToken::Damaged);
         };
-        let cluster = || NewCluster::read(hex::decode(until)?, hex::decode(seed)?);
+        let cluster = || NewCluster::read(decode(until)?, decode(seed)?);
         cluster().map(Self::New).ok_or(BadToken::Damaged)
     }
+}
+
+/// Decodes as many bytes as the array has, or returns `None`.
+fn decode<T: FromHex>(text: &str) -> Option<T> {
+    T::from_hex(text).ok()
 }
 
 /// Formats a new-cluster token.

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::path::Path;
 
+use hex::FromHex;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::{IdentityError, file, hex, random, sha256};
+use crate::{IdentityError, file, random, sha256};
 
 /// The minimum length of a key file, so that it cannot be guessed.
 const TEXT_BYTES_MIN: usize = 32;
@@ -53,7 +54,7 @@ impl UnlockKey {
         let text = file::read(path)?.unwrap_or_default();
         let lines = std::str::from_utf8(&text).ok().map(str::lines);
         let keys = lines.and_then(|lines| {
-            let key = |line: &str| hex::decode(line.trim()).map(Self);
+            let key = |line: &str| FromHex::from_hex(line.trim()).ok().map(Self);
             lines.map(key).collect()
         });
         keys.ok_or_else(|| IdentityError::Damaged(path.to_owned()))
@@ -66,7 +67,7 @@ impl UnlockKey {
     pub fn store(keys: &[Self], path: &Path) -> Result<(), IdentityError> {
         let lines: String = keys
             .iter()
-            .map(|key| format!("{}\n", hex::encode(&key.0)))
+            .map(|key| format!("{}\n", hex::encode(key.0)))
             .collect();
         file::write(path, lines.as_bytes())
     }

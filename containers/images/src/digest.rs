@@ -1,7 +1,5 @@
 //! Computes and verifies content digests.
 
-use std::fmt::Write;
-
 use oci_spec::image::{Digest, DigestAlgorithm};
 use sha2::{Digest as _, Sha256, Sha512};
 
@@ -58,12 +56,7 @@ pub fn check(bytes: &[u8], expected: &Digest) -> Result<(), PullError> {
 }
 
 fn format_digest(algorithm: &str, hash: &[u8]) -> String {
-    let mut text = format!("{algorithm}:");
-    for byte in hash {
-        // Writing into a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    format!("{algorithm}:{}", hex::encode(hash))
 }
 
 #[cfg(test)]

@@ -25,14 +25,8 @@ impl Ids {
     /// Generates a UUID as text.
     pub fn uuid_text(&mut self) -> String {
         let bytes = self.next();
-        let mut text = String::with_capacity(36);
-        for (at, byte) in bytes.iter().enumerate() {
-            if matches!(at, 4 | 6 | 8 | 10) {
-                text.push('-');
-            }
-            text.push_str(&format!("{byte:02x}"));
-        }
-        text
+        let groups = [0..4, 4..6, 6..8, 8..10, 10..16];
+        groups.map(|group| hex::encode(&bytes[group])).join("-")
     }
 
     fn next(&mut self) -> [u8; 16] {

@@ -76,7 +76,7 @@ impl Registration {
     /// retry.
     pub fn first(mut self, process: &[u8]) -> Result<Report, BadReport> {
         self.info.id = None;
-        let process: String = process.iter().map(|byte| format!("{byte:02x}")).collect();
+        let process = hex::encode(process);
         self.report(format!("{MESOS_REGISTRATION}new:{process}"))
     }
 

@@ -253,11 +253,7 @@ impl Restorer {
         registry.estimate_vacated();
         let digest = registry.digest();
         if trailer.digest != digest.0[..] {
-            let expected = trailer
-                .digest
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect();
+            let expected = hex::encode(&trailer.digest);
             return Err(RestoreError::DigestMismatch {
                 expected,
                 found: digest,
