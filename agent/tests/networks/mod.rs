@@ -1,6 +1,6 @@
 //! Tests of Docker networks and volumes, each in its own simulated host. They need root.
 
-#[path = "../../../containers/networks/tests/networks/own_host.rs"]
+#[path = "../../containers/networks/tests/networks/own_host.rs"]
 pub mod own_host;
 
 use std::fs;

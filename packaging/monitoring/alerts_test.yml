@@ -1,4 +1,4 @@
-# Run with: promtool test rules monitoring/alerts_test.yml
+# Run with: promtool test rules packaging/monitoring/alerts_test.yml
 # Each test injects one problem, and checks exactly which alerts fire before and after it.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
