@@ -36,7 +36,8 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub image: Option<String>,
-    /// The user that runs the tasks. The default is the submitter.
+    /// The user that runs the tasks; by default the team's first. Without one, the CLI names the
+    /// local user, and other clients must name a user.
     #[serde(default, with = "Text")]
     #[schemars(transform = Since(2))]
     pub user: String,

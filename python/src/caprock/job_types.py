@@ -236,7 +236,7 @@ class Job(_Job, total=False):
     time_zone: str
     """The time zone of the schedule. The default is UTC."""
     user: str
-    """The user that runs the tasks. The default is the submitter."""
+    """The user that runs the tasks; by default the team's first. Without one, the CLI names the local user, and other clients must name a user."""
     volumes: list[Volume]
     """Persistent volumes and directories of the host."""
     work_dir: str
