@@ -25,10 +25,10 @@ use tokio::sync::watch;
 use super::forward::ForwardError;
 use super::hold::{self, Begun};
 use super::in_flight::InFlight;
-use super::sessions::{SharedSession, Upstream};
+use super::session_table::{SharedSession, Upstream};
 use super::subscription::Subscription;
 use super::tracked::Subscribe;
-use super::{Gateway, remove_internal_headers, session, unavailable};
+use super::{Gateway, event_stream, remove_internal_headers, unavailable};
 
 /// A stream that this master has opened as the leader.
 pub struct DirectStream {
@@ -154,7 +154,7 @@ impl Gateway {
     /// Opens a session for a stream of this master, and returns the response to its SUBSCRIBE.
     pub fn keep_open(&self, mut parts: Parts, subscribe: Subscribe, stream: DirectStream) -> Reply {
         remove_internal_headers(&mut parts.headers);
-        session::begin_direct(self, parts, subscribe, stream)
+        event_stream::begin_direct(self, parts, subscribe, stream)
     }
 
     /// Lets the direct streams end with the leadership, because this master is about to stop. A

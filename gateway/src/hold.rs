@@ -26,7 +26,7 @@ use super::batch::Batchable;
 use super::forward::{Attempt, ForwardError, LeaderResponse, RETRY};
 use super::in_flight::Ticket;
 use super::response::pass_on;
-use super::sessions::{NoUpstream, SharedSession, Upstream};
+use super::session_table::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
 use super::{Gateway, unavailable};
 

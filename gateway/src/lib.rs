@@ -8,16 +8,17 @@
 //!                      └───────────────► leader of term 8: SUBSCRIBE with the same id
 //! ```
 //!
-//! Reading order: `leader`, `forward`, `batch`, `response`, `session`, `sessions`, `subscription`,
-//! `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`direct`]
-//! keeps the streams that a master opens while it leads, [`libmesos`] serves schedulers that use
-//! the older protocol, [`relay`] streams requests for agents, and [`zookeeper`] supports discovery
-//! through `zk://`.
+//! Reading order: `leader`, `forward`, `batch`, `response`, `event_stream`, `session_table`,
+//! `subscription`, `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the
+//! process. [`direct`] keeps the streams that a master opens while it leads, [`libmesos`] serves
+//! schedulers that use the older protocol, [`relay`] streams requests for agents, and [`zookeeper`]
+//! supports discovery through `zk://`.
 
 mod access;
 mod batch;
 mod blocking;
 pub mod direct;
+mod event_stream;
 mod forward;
 mod hold;
 mod in_flight;
@@ -25,8 +26,7 @@ mod leader;
 pub mod libmesos;
 pub mod relay;
 mod response;
-mod session;
-mod sessions;
+mod session_table;
 mod small_call;
 mod standalone;
 mod subscription;
@@ -63,7 +63,7 @@ use batch::Batchable;
 use forward::{ForwardError, Forwarder, RetryPolicy};
 use in_flight::InFlight;
 use response::pass_on;
-use sessions::GatewaySessions;
+use session_table::GatewaySessions;
 use tracked::Subscribe;
 
 /// The `Retry-After` value of a 503 response.
@@ -228,7 +228,7 @@ impl Gateway {
         subscribe.set_key(&mut parts.headers);
         let deadline = Instant::now() + self.settings.hold;
         match tracked::open(self, parts.clone(), &subscribe, deadline).await {
-            Ok(opened) => session::begin(self, parts, subscribe, opened),
+            Ok(opened) => event_stream::begin(self, parts, subscribe, opened),
             Err(error) => unavailable(&error),
         }
     }

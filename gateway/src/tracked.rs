@@ -17,7 +17,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::forward::{self, ForwardError, Responded, RetryPolicy};
-use super::sessions::SharedSession;
+use super::session_table::SharedSession;
 use super::{Gateway, hold};
 
 /// Upper bound on the memory that one encoded byte of a view takes when it is decoded.

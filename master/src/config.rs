@@ -1,8 +1,8 @@
 //! Master configuration, with the defaults of Mesos (Mesos: src/master/flags.cpp).
 
-mod admission;
 mod backups;
 mod dns;
+mod overload;
 mod shown;
 mod sizes;
 mod values;
@@ -18,10 +18,10 @@ use caprock_pki::JoinFlags;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
-pub use admission::AdmissionFlags;
 pub use backups::BackupFlags;
 pub use caprock_gateway::zookeeper::ZooKeeperFlags;
 pub use dns::DnsFlags;
+pub use overload::AdmissionFlags;
 pub use sizes::SizeFlags;
 use values::{NO_QUORUM, domain, percent, quorum_or_none};
 pub use values::{Quorum, milliseconds, quorum};

@@ -5,8 +5,8 @@
 //!   browser ── HTTP, session token ──► relay ── TLS, certificate or password ──► any master
 //! ```
 
+mod login;
 mod relay;
-mod session;
 mod upstream;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,8 +23,8 @@ use caprock_tls::{Mode, Tls};
 use super::lookup;
 use crate::cli::UiFlags;
 use crate::{block_on, output, stop};
+use login::Session;
 use relay::Relay;
-use session::Session;
 use upstream::Upstream;
 
 /// How long open requests may take when the command exits.

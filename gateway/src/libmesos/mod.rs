@@ -2,11 +2,11 @@
 //! towards the gateway, even on the leader, so failover, fencing and idempotency keys work as for
 //! any scheduler.
 //!
-//! Reading order: this file, `session`, `upstream`, `offers`, `view`, `authentication`.
+//! Reading order: this file, `driver_session`, `upstream`, `offers`, `view`, `authentication`.
 
 mod authentication;
+mod driver_session;
 mod offers;
-mod session;
 mod upstream;
 mod view;
 
@@ -85,7 +85,7 @@ impl Drivers {
                 continue;
             };
             if drivers
-                .open((pid, address.ip()), record, session::run)
+                .open((pid, address.ip()), record, driver_session::run)
                 .is_err()
             {
                 tracing::warn!(%address, "driver not resumed (--max-connections-per-address)");
@@ -122,7 +122,9 @@ impl Drivers {
         };
         let sender = (letter.from.clone(), peer.address.ip());
         let inbox = match message {
-            FromScheduler::Subscribe { .. } => Some(self.open(sender, record(), session::run)?),
+            FromScheduler::Subscribe { .. } => {
+                Some(self.open(sender, record(), driver_session::run)?)
+            }
             FromScheduler::Authenticate(_) => {
                 Some(self.open(sender, record(), authentication::run)?)
             }

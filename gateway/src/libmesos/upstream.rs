@@ -17,7 +17,7 @@ use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
 use prost::Message;
 
-use crate::sessions::SharedSession;
+use crate::session_table::SharedSession;
 use crate::tracked::Subscribe;
 use crate::{Gateway, hold};
 

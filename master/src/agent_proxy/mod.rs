@@ -45,7 +45,7 @@ use permission::Permission;
 
 use crate::acl::Acls;
 use crate::audit::Requester;
-use crate::audit::sessions::SessionLog;
+use crate::audit::exec_sessions::SessionLog;
 use crate::config::MasterConfig;
 use crate::published::Published;
 

@@ -4,8 +4,8 @@
 //! Reading order: `Requester`, `describe` (the text of the records), `http` (`GET /audit`).
 
 mod describe;
+pub(crate) mod exec_sessions;
 pub(crate) mod http;
-pub(crate) mod sessions;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -7,8 +7,8 @@
 //! counts cover only that team. A single object is found in any team, so that its link works
 //! whichever team is selected.
 //!
-//! Reading order: [`session`], `members`, `listing` (search, sorting and paging), then one file
-//! for each kind of object.
+//! Reading order: [`password_login`], `members`, `listing` (search, sorting and paging), then one
+//! file for each kind of object.
 
 mod agents;
 mod effects;
@@ -20,10 +20,10 @@ mod log;
 mod login;
 mod members;
 mod overview;
+pub mod password_login;
 mod permissions;
 mod roles;
 mod secrets;
-pub mod session;
 mod status;
 mod tasks;
 mod teams;
@@ -95,7 +95,7 @@ pub async fn handle(
     let value = match endpoint {
         ConsoleEndpoint::Assets => return Ok(asset(parts)),
         ConsoleEndpoint::Session => {
-            session::handle(&console.authenticator, &console.published, parts, &body)?
+            password_login::handle(&console.authenticator, &console.published, parts, &body)?
         }
         ConsoleEndpoint::Login => return Box::pin(login::handle(console, parts, &body)).await,
         ConsoleEndpoint::Members => members::show(&reader()?).await,

@@ -20,7 +20,7 @@ use super::Command;
 use super::agents::Agents;
 use super::announcements::Announcements;
 use super::proposer::{Ended, Proposer};
-use super::sessions::Sessions;
+use super::scheduler_streams::Sessions;
 use super::timers::Timers;
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   http ──► DriverHandle ──┐                        ┌──► proposer ──► raft-store
-//!   grpc ──► (commands) ────┼──► event_loop ─ step ──┼──► sessions ──► scheduler streams
+//!   grpc ──► (commands) ────┼──► event_loop ─ step ──┼──► scheduler_streams ──► schedulers
 //!   timers, applied ────────┘        │               └──► agents ────► agent streams
 //!                                    └──► published view (before the effects)
 //! ```
@@ -12,7 +12,7 @@ mod agents;
 mod announcements;
 mod event_loop;
 mod proposer;
-mod sessions;
+mod scheduler_streams;
 mod spool;
 mod timers;
 
@@ -37,7 +37,7 @@ use agent_queues::AgentBudgets;
 pub use agent_queues::{Expander, Queued};
 pub use agents::AgentStream;
 pub use event_loop::{Driver, DriverSettings};
-pub use sessions::{Answer, EventStream};
+pub use scheduler_streams::{Answer, EventStream};
 
 /// The number of commands that can be queued. Senders wait when the queue is full.
 const COMMAND_QUEUE: usize = 4_096;

@@ -14,7 +14,7 @@ use caprock_tls::{Identity, Peer, Role};
 use tonic::{Request, Response, Status};
 
 use crate::access::{self, Access};
-use crate::audit::sessions::SessionLog;
+use crate::audit::exec_sessions::SessionLog;
 use crate::machine::{Leading, RegistryStore};
 use crate::published::Published;
 

@@ -27,7 +27,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
-use crate::pki::{self, Pki, admission, names};
+use crate::pki::{self, Pki, enrollment, names};
 use crate::secrets::{self, SecretStore};
 
 /// The maximum lifetime of a join token.
@@ -127,7 +127,7 @@ impl identities_server::Identities for CertificateService {
         check_leads(&self.pki)?;
         let role = role_from_proto(request.role())
             .ok_or_else(|| Status::invalid_argument("the request does not name a role"))?;
-        let id = admission::admit(&self.pki, role, &request).await?;
+        let id = enrollment::admit(&self.pki, role, &request).await?;
         let names = names::granted(&self.pki, role, &request.names, address).await;
         let wanted = IssueRequest {
             role,
@@ -161,7 +161,7 @@ impl identities_server::Identities for CertificateService {
             // Masters sign their first certificates themselves.
             None if role == Role::Master => {}
             None if pki::is_own(&pki.published, identity) => {
-                admission::adopt(pki, identity, certificate).await?;
+                enrollment::adopt(pki, identity, certificate).await?;
             }
             _ => {
                 return Err(Status::permission_denied(format!(
@@ -175,7 +175,7 @@ impl identities_server::Identities for CertificateService {
             (Role::Master, "") => (role, id.to_owned()),
             (Role::Master, operator) => (Role::Operator, operator.to_owned()),
             (Role::Agent, _) if request.as_new_agent => {
-                (role, admission::successor_of(&registry, id)?)
+                (role, enrollment::successor_of(&registry, id)?)
             }
             _ => (role, id.to_owned()),
         };
@@ -195,7 +195,7 @@ impl identities_server::Identities for CertificateService {
         if role == Role::Agent && new_id != id {
             // One certificate must not be used to create a second new agent.
             let cause = format!("succeeded by agent {new_id}");
-            admission::revoke(pki, role_to_proto(role), id, Bytes::new(), &cause).await?;
+            enrollment::revoke(pki, role_to_proto(role), id, Bytes::new(), &cause).await?;
         }
         Ok(Response::new(issued))
     }

@@ -15,7 +15,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 
 use crate::config::{FollowerMode, MasterConfig};
-use crate::console::session::is_from_console;
+use crate::console::password_login::is_from_console;
 use crate::machine::{Leading, RegistryStore};
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).

@@ -88,8 +88,8 @@ impl Server {
         let in_flight = self.requests.begin();
         let (mut parts, body) = request.into_parts();
         adopt_standard_key(&mut parts.headers);
-        let is_from_console = console::session::is_from_console(&parts.headers);
-        console::session::resolve(&self.authenticator, &self.published, &mut parts.headers);
+        let is_from_console = console::password_login::is_from_console(&parts.headers);
+        console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
         self.authenticator.admit(&mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
@@ -98,7 +98,7 @@ impl Server {
             .unwrap_or_else(|refused| *refused);
         drop(in_flight);
         if is_from_console {
-            console::session::replace_challenge(&mut answer);
+            console::password_login::replace_challenge(&mut answer);
         }
         self.requests.answered(answer.status());
         if self.logging_level.get() > 0 {

@@ -17,7 +17,7 @@ use crate::acl::Acls;
 use crate::admission::Admission;
 use crate::agent_proxy::AgentProxy;
 use crate::agent_versions::AgentVersions;
-use crate::audit::sessions::SessionLog;
+use crate::audit::exec_sessions::SessionLog;
 use crate::auth::Authenticator;
 use crate::backups::{BackupTask, Backups};
 use crate::config::MasterConfig;

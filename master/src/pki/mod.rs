@@ -4,14 +4,14 @@
 //! ```text
 //!   log ──► registry ─── PkiState ───► keep ──► Tls of this process
 //!    ▲                                  │ leader: authority (create, rotate, retire)
-//!    └── issue ◄── admission ◄── grpc ◄─┴─ other processes request certificates
+//!    └── issue ◄── enrollment ◄─ grpc ◄─┴─ other processes request certificates
 //! ```
 //!
 //! `names` decides which host names a certificate contains, `unlock` holds the key that encrypts
 //! the CA's private key, and [`restore`] prepares both for a restored cluster.
 
-pub(crate) mod admission;
 pub(crate) mod authority;
+pub(crate) mod enrollment;
 pub(crate) mod issue;
 mod keep;
 pub(crate) mod names;
@@ -75,7 +75,7 @@ pub struct Keystore {
     lifetime: Duration,
     /// False if the certificates come from an external PKI, or TLS is off.
     managed: bool,
-    reserved: ArcSwap<admission::ReservedNames>,
+    reserved: ArcSwap<enrollment::ReservedNames>,
     state: Mutex<State>,
 }
 
@@ -124,7 +124,7 @@ impl Keystore {
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
-            reserved: ArcSwap::from_pointee(admission::ReservedNames::new(config)?),
+            reserved: ArcSwap::from_pointee(enrollment::ReservedNames::new(config)?),
             state: Mutex::default(),
         };
         if managed {
@@ -135,7 +135,7 @@ impl Keystore {
 
     /// Reads again which names `--acls` gives rights to.
     pub(crate) fn reload_reserved_names(&self, config: &MasterConfig) -> anyhow::Result<()> {
-        let names = admission::ReservedNames::new(config)?;
+        let names = enrollment::ReservedNames::new(config)?;
         self.reserved.store(Arc::new(names));
         Ok(())
     }

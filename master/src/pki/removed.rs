@@ -8,8 +8,8 @@ use bytes::Bytes;
 use caprock_proto::caprock::registry::IdentityRole;
 
 use super::Pki;
-use super::admission::revoke;
 use super::authority::failure;
+use super::enrollment::revoke;
 use crate::MemberId;
 use crate::machine::Leading;
 

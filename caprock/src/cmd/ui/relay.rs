@@ -15,7 +15,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
-use super::session::Session;
+use super::login::Session;
 use super::upstream::Upstream;
 use crate::operator;
 

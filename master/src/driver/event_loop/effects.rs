@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::scheduler::Event;
 use super::Driver;
 use crate::driver::agent_queues::Content;
 use crate::driver::proposer::LeadershipId;
-use crate::driver::sessions::Undelivered;
+use crate::driver::scheduler_streams::Undelivered;
 use crate::{audit, events};
 
 impl Driver {

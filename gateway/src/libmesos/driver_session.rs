@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use super::offers::{self, HeldOffers};
 use super::view::{self, StoredView};
 use super::{Drivers, Inbox, Sender, lock, upstream};
-use crate::sessions::SharedSession;
+use crate::session_table::SharedSession;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -28,7 +28,7 @@ use super::Gateway;
 use super::direct::{Direct, DirectStream};
 use super::forward::{RETRY, Responded};
 use super::response::{RECORD_BYTES_MAX, pass_on};
-use super::sessions::{SharedSession, Upstream};
+use super::session_table::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
 use super::tracked::{self, Opened, Subscribe};
 
