@@ -42,10 +42,11 @@ pub(crate) fn staggered(limit: u64, member: MemberId) -> u64 {
 pub(crate) async fn renew_for_new_member(node: &Node) {
     let metrics = node.metrics();
     // If no entry was purged, the member receives the log instead of a snapshot.
-    if metrics.purged.is_none() || node.replicas.is_any_catching_up() {
+    if metrics.purged.is_none() || node.followers.replicas.is_any_catching_up() {
         return;
     }
-    let log_bytes = (node.log_sizes).bytes_after(metrics.snapshot.map_or(0, |id| id.index()));
+    let snapshot = metrics.snapshot.map_or(0, |id| id.index());
+    let log_bytes = node.compaction.log_sizes.bytes_after(snapshot);
     if log_bytes <= RENEWAL_BYTES_MIN.max(state_bytes(node) / RENEWAL_DIVISOR) {
         return;
     }
@@ -58,13 +59,13 @@ pub(crate) async fn renew_for_new_member(node: &Node) {
 
 /// Returns the size of the current snapshot.
 fn state_bytes(node: &Node) -> u64 {
-    let current = node.snapshots().and_then(|store| store.current());
+    let current = node.storage.snapshots().and_then(|store| store.current());
     current.map_or(0, |current| current.meta().byte_count)
 }
 
 /// Triggers snapshots and purges until this member stops.
 pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
-    let sizes = &node.log_sizes;
+    let (sizes, deferral) = (&node.compaction.log_sizes, &node.compaction.deferral);
     // The engine purges in the background, and later if a follower still needs the entries.
     let mut purging: Option<u64> = None;
     // The last purged entry, and the bytes that had been applied when no purge was waiting.
@@ -79,7 +80,7 @@ pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
         }
         let budget = node.options.snapshot_every_bytes.max(state_bytes(&node));
         let growth = budget / node.options.snapshot_every_bytes.max(1);
-        node.deferral.note_state_size(growth > 1);
+        deferral.note_state_size(growth > 1);
         let entries = metrics
             .last_applied
             .map_or(0, |id| id.index())
@@ -90,16 +91,17 @@ pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
         match purging.filter(|_| purged == unblocked.0) {
             // A follower that is slower than the writes would let the log grow without a bound.
             Some(point) if total - unblocked.1 > budget.saturating_mul(BUDGETS_FOR_CATCH_UP) => {
-                node.replicas.abandon_before(point);
+                node.followers.replicas.abandon_before(point);
             }
             Some(_) => {}
             None => unblocked = (purged, total),
         }
-        let (budget, is_overdue) = match node.replicas.is_any_catching_up() {
+        let (budget, is_overdue) = match node.followers.replicas.is_any_catching_up() {
             true => (budget.saturating_mul(BUDGETS_FOR_CATCH_UP), false),
-            false => (budget, has_many_entries || node.deferral.is_overdue()),
+            false => (budget, has_many_entries || deferral.is_overdue()),
         };
         let is_damaged = node
+            .storage
             .snapshots()
             .is_some_and(|store| store.current().is_some_and(|it| store.report_damage(&it)));
         if is_damaged || is_overdue || sizes.bytes_after(snapshot) > staggered(budget, node.id()) {

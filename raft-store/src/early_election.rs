@@ -75,7 +75,7 @@ async fn after_resignations(node: &Node) {
 }
 
 async fn after_leases(node: &Node) {
-    let mut status = node.status.subscribe();
+    let mut status = node.published.watch_status();
     loop {
         let Ok(leader) = other_leader(node, &mut status).await else {
             return;
@@ -93,7 +93,7 @@ async fn after_leases(node: &Node) {
             () = timeout(node) => SETTLE,
             never = probe(node, &leader) => match never {},
         };
-        node.channels.forget(&leader.address, Lane::Control);
+        node.links.channels.forget(&leader.address, Lane::Control);
         ask_for_election(node, &leader, rest_of_lease).await;
         // Wait before retrying, because the other members may still reach the leader.
         let _elected = tokio::time::timeout(lease, status.wait_for(has_changed)).await;
@@ -124,7 +124,7 @@ async fn probe(node: &Node, leader: &Leader) -> Infallible {
     loop {
         let overdue = heartbeat * HEARTBEATS_BEFORE_PROBE;
         node.contact.lost_for(overdue).await;
-        if node.timeouts.is_short() && node.channels.answers(&leader.address).await {
+        if node.timeouts.is_short() && node.links.channels.answers(&leader.address).await {
             node.timeouts.leader_is_alive();
         }
         tokio::time::sleep(heartbeat).await;
@@ -156,7 +156,7 @@ async fn departure(node: &Node, leader: &Leader) {
 }
 
 async fn watch_leader(node: &Node, leader: &Leader) -> Option<Streaming<pb::Gone>> {
-    let mut client = node.channels.client(&leader.address, Lane::Control).ok()?;
+    let mut client = node.links.control_client(&leader.address).ok()?;
     let header = header(&node.identity, leader.member_id);
     let limit = Duration::from_millis(node.options.lease_ms());
     let presence = tokio::time::timeout(limit, client.presence(header))

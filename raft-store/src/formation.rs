@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,7 +18,7 @@ use pb::join_response::Verdict;
 use crate::blocking::blocking;
 use crate::convert::ConvertError;
 use crate::identity::random_id;
-use crate::network::{AdmitJoin, Lane, Throttle, header};
+use crate::network::{AdmitJoin, Throttle, header};
 use crate::node::Node;
 use crate::options::describe_members;
 use crate::peers::{self, Peers};
@@ -130,7 +129,7 @@ async fn become_admitted(node: &Node) -> anyhow::Result<()> {
 async fn outlast_leases(node: &Node) {
     let guaranteed_ms = node.identity.value().guaranteed_ms;
     let lease = Duration::from_millis(node.options.lease_ms().max(guaranteed_ms));
-    tokio::time::sleep_until(node.opened_at + lease).await;
+    tokio::time::sleep_until(node.lifecycle.opened_at() + lease).await;
 }
 
 /// Lets this member vote and acknowledge entries, and records that on disk.
@@ -139,7 +138,7 @@ async fn admit(node: &Node) -> anyhow::Result<()> {
     let lease_ms = node.timeouts.guaranteed_ms();
     let noted = blocking(move || identity.set_admitted(lease_ms));
     noted.await?;
-    node.admitted.store(true, Ordering::Release);
+    node.lifecycle.set_admitted(true);
     node.raft.runtime_config().elect(true);
     Ok(())
 }
@@ -274,7 +273,7 @@ async fn join_any(node: &Node, peers: &Peers, log: &Throttle) -> anyhow::Result<
 }
 
 async fn ask_to_join(node: &Node, leader: MemberId, address: &str) -> Option<pb::JoinResponse> {
-    let mut client = node.channels.client(address, Lane::Control).ok()?;
+    let mut client = node.links.control_client(address).ok()?;
     let request = pb::JoinRequest {
         header: Some(header(&node.identity, leader)),
         member_id: node.id(),
@@ -391,7 +390,7 @@ async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<Strin
     // The member's log may be shorter than before. Until its ID is bound, its acknowledgements do
     // not count, except while the cluster is being formed.
     let last_index = node.metrics().last_log_index.unwrap_or(0);
-    node.rollback.note_binding(member_id, last_index);
+    node.integrity.rollback.note_binding(member_id, last_index);
     if let Err(error) = node
         .raft
         .trigger()
@@ -419,17 +418,24 @@ impl AdmitJoin for Node {
         let known = self.identity.cluster_id();
         let asking = request.header.as_ref();
         if !known.is_empty() && asking.is_some_and(|header| header.cluster_id == known) {
-            self.addresses.claim(request.member_id, &request.address);
-            self.rollback
+            self.links
+                .addresses
+                .claim(request.member_id, &request.address);
+            self.integrity
+                .rollback
                 .note_report(request.member_id, request.rolled_back);
-            self.replicas
+            self.followers
+                .replicas
                 .note_contradiction(request.member_id, request.contradicted_index);
         }
         if let Some(header) = asking {
-            (self.differing).merge(&header.cluster_id, header.epoch, &header.differing);
+            self.integrity
+                .differing
+                .merge(&header.cluster_id, header.epoch, &header.differing);
         }
         let asked = request.checksum_of.filter(|_| self.leads());
-        let entry_checksum = asked.and_then(|question| self.landmark.answer(self.id(), question));
+        let entry_checksum =
+            asked.and_then(|question| self.integrity.landmark.answer(self.id(), question));
         let leader = self.known_leader().unwrap_or_default();
         let cluster = self.cluster.borrow();
         let bound_disk = cluster
@@ -439,7 +445,9 @@ impl AdmitJoin for Node {
             .unwrap_or_default();
         // Older versions do not report their cluster, but their disk ID identifies it.
         if bound_disk.is_empty() || bound_disk == request.disk_id {
-            self.revisions.note(request.member_id, request.revision);
+            self.links
+                .revisions
+                .note(request.member_id, request.revision);
         }
         pb::IdentifyResponse {
             member_id: self.id(),
@@ -449,17 +457,17 @@ impl AdmitJoin for Node {
             first_quorum: self.options.first_quorum(),
             leader_id: leader.member_id,
             leader_address: leader.address,
-            admitted: self.admitted.load(Ordering::Acquire),
+            admitted: self.lifecycle.is_admitted(),
             stopped: self.is_stopped(),
             epoch: self.identity.epoch(),
             removed: cluster.used.contains(&request.member_id)
                 && !cluster.members.contains(&request.member_id),
             address: self.options.address.clone(),
             revision: self.options.revision,
-            acknowledged: self.rollback.acknowledged(),
-            voted: self.rollback.voted(),
+            acknowledged: self.integrity.rollback.acknowledged(),
+            voted: self.integrity.rollback.voted(),
             entry_checksum,
-            differing: self.differing.members(),
+            differing: self.integrity.differing.members(),
         }
     }
 

@@ -36,10 +36,10 @@ pub(crate) async fn run(node: Arc<Node>) {
             "this leader cannot commit; pausing heartbeats so that another leader can be elected"
         );
         // Replication pauses too, because each resent entry counts as a heartbeat.
-        node.paused.store(true, Ordering::Relaxed);
+        node.followers.paused.store(true, Ordering::Relaxed);
         let stated = Duration::from_millis(node.timeouts.stated_ms());
         tokio::time::sleep(lease * LEASES_PAUSED + stated).await;
-        node.paused.store(false, Ordering::Relaxed);
+        node.followers.paused.store(false, Ordering::Relaxed);
         without_quorum = 0;
     }
 }

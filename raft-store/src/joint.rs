@@ -36,7 +36,7 @@ fn pending_voters(metrics: &Metrics) -> Option<&BTreeSet<crate::MemberId>> {
 
 /// Finishes interrupted changes for as long as this member runs.
 pub(crate) async fn run(node: Arc<Node>) {
-    let mut status = node.status.subscribe();
+    let mut status = node.published.watch_status();
     loop {
         let is_joint = pending_voters(&node.raft.metrics().borrow_watched()).is_some();
         if !is_joint {

@@ -6,7 +6,6 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,27 +22,27 @@ const LEASES: u32 = 4;
 
 /// Publishes leadership changes until this member stops.
 pub(crate) async fn run(node: Arc<Node>) {
-    let mut status = node.status.subscribe();
+    let mut status = node.published.watch_status();
     let mut without_lease_since = None;
     let mut serial = 0;
-    while *node.leadership.borrow() != Leadership::Stopped {
+    while *node.published.leadership() != Leadership::Stopped {
         let now = node.current_status();
         node.contact.catch_up.note_applied(now.applied_index);
         if now.role != Role::Leader {
             without_lease_since = None;
-            node.publish_leadership(as_follower(&node, now));
+            node.published.set_leadership(as_follower(&node, now));
         } else if !now.has_quorum_lease {
             let since: Instant = *without_lease_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= grace(&node) {
-                node.publish_leadership(Leadership::Unknown);
+                node.published.set_leadership(Leadership::Unknown);
             }
         } else if now.cluster_id.is_empty() {
-            node.publish_leadership(Leadership::Preparing);
+            node.published.set_leadership(Leadership::Preparing);
         } else {
             without_lease_since = None;
-            let led = node.leadership.borrow().own().map(|(term, _)| term);
+            let led = node.published.leadership().own().map(|(term, _)| term);
             if led != Some(now.term) {
-                node.publish_leadership(Leadership::Preparing);
+                node.published.set_leadership(Leadership::Preparing);
                 if let Err(error) = prepare(&node, now.term).await {
                     tracing::info!(%error, "not ready to lead yet");
                     tokio::time::sleep(TICK).await;
@@ -51,7 +50,8 @@ pub(crate) async fn run(node: Arc<Node>) {
                 }
                 serial += 1;
                 let term = now.term;
-                node.publish_leadership(Leadership::Ready { term, serial });
+                node.published
+                    .set_leadership(Leadership::Ready { term, serial });
             }
         }
         tokio::select! {
@@ -63,8 +63,8 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Returns how long the published value stays valid if the status does not change.
 fn next_check(node: &Node) -> Duration {
-    let follows = matches!(*node.leadership.borrow(), Leadership::Following(_));
-    let leads = node.leadership.borrow().own().is_some();
+    let follows = matches!(*node.published.leadership(), Leadership::Following(_));
+    let leads = node.published.leadership().own().is_some();
     if follows {
         grace(node).saturating_sub(node.contact.silence())
     } else if leads && node.has_quorum_lease() {
@@ -108,8 +108,7 @@ async fn prepare(node: &Node, term: u64) -> Result<(), ProposeError> {
         Box::pin(formation::wait_for_late_members(node)).await;
         Box::pin(node.propose(Some(term), command)).await?;
     }
-    let took_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-    node.caught_up_in_us.store(took_us, Ordering::Relaxed);
+    node.published.set_caught_up_in(begun.elapsed());
     Ok(())
 }
 
@@ -121,21 +120,6 @@ impl Node {
             member_id: self.id(),
             address: self.options.address.clone(),
         };
-        self.leadership
-            .send_if_modified(|published| match published {
-                Leadership::Ready {
-                    term,
-                    serial: ready,
-                } if *ready == serial => {
-                    let term = *term;
-                    *published = Leadership::Leading {
-                        leader,
-                        term,
-                        serial,
-                    };
-                    true
-                }
-                _ => false,
-            });
+        self.published.serve(leader, serial);
     }
 }

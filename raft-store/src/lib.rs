@@ -20,6 +20,7 @@
 //!
 //! | | |
 //! |---|---|
+//! | state of `Node` | `lifecycle`, `published`, `storage`, `parts` |
 //! | membership | `identity`, `formation`, `membership`, `joint`, `epoch` |
 //! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
 //! | leases and reads | `acks`, `lease`, `reads`, `read_rounds`, `heartbeat_pause`, `resignation` |
@@ -64,6 +65,7 @@ mod joint;
 mod latencies;
 mod leadership;
 mod lease;
+mod lifecycle;
 mod log;
 mod log_sizes;
 mod machine;
@@ -73,7 +75,9 @@ mod network;
 mod node;
 pub mod offline;
 mod options;
+mod parts;
 mod peers;
+mod published;
 mod read_rounds;
 mod readiness;
 mod reads;
@@ -92,6 +96,7 @@ mod space;
 mod startup;
 mod state;
 mod status;
+mod storage;
 mod store;
 mod supervision;
 #[cfg(test)]

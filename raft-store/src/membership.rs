@@ -154,7 +154,7 @@ impl Node {
         let Err(problem) = survey.ok_or_else(|| self.not_leader())?.check(member_id) else {
             return Ok(());
         };
-        let report = self.replicas.reports().remove(&member_id);
+        let report = self.followers.replicas.reports().remove(&member_id);
         let report = report.filter(|report| report.state != ReplicationState::Current);
         let reason = match (problem, report) {
             (Unusable::Behind, Some(report)) => format!("it {report}; wait until it has caught up"),

@@ -27,7 +27,9 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
         metrics.borrow_and_update();
         let standing = Standing::of(&node);
         record_acknowledgements(&node);
-        node.replicas.note_log_end(&metrics.borrow_watched());
+        node.followers
+            .replicas
+            .note_log_end(&metrics.borrow_watched());
         let status = node.publish_status();
         log_changes(&before, &status);
         let is_followed = node.is_followed();
@@ -53,7 +55,8 @@ pub(crate) async fn publish_status(node: Arc<Node>) {
         let is_steady = follows || (status.has_quorum_lease && status.is_ready_to_lead);
         let paused_until = Instant::now() + STEADY_PACE;
         let longest = node.timeouts.longest_lease();
-        let wake = match lease_left(&node.metrics(), &node.acks, longest, Instant::now()) {
+        let acks = &node.followers.acks;
+        let wake = match lease_left(&node.metrics(), acks, longest, Instant::now()) {
             Some(left) if status.has_quorum_lease => left,
             None if status.has_quorum_lease => STEADY_PACE,
             _ => Duration::from_secs(1),
@@ -130,7 +133,8 @@ fn record_acknowledgements(node: &Node) {
     for (member, matched) in progress {
         if bound.contains(&member) {
             let matched = matched.map_or(0, |id| id.index());
-            node.rollback
+            node.integrity
+                .rollback
                 .note_matched(member, matched, committed.index());
         }
     }
@@ -140,6 +144,8 @@ fn record_acknowledgements(node: &Node) {
 pub(crate) async fn track_replication(node: Arc<Node>) {
     loop {
         tokio::time::sleep(replication::TICK).await;
-        node.replicas.tick(&node.metrics(), &node.contacts());
+        node.followers
+            .replicas
+            .tick(&node.metrics(), &node.contacts());
     }
 }

@@ -2,8 +2,8 @@
 //! this one do not compile it again.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,28 +13,19 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::acks::Acks;
-use crate::addresses::Addresses;
 use crate::contact::Contact;
-use crate::contradiction::Landmark;
-use crate::deferral::Deferral;
-use crate::differing::Differing;
 use crate::identity::MemberIdentity;
 use crate::lease::{engine_refuses_writes, followed_at, lease_left};
-use crate::log::{LogView, Syncs};
-use crate::log_sizes::LogSizes;
+use crate::lifecycle::{Lifecycle, Refusal};
 use crate::machine::AnyOutcome;
-use crate::network::Channels;
-use crate::read_rounds::Rounds;
-use crate::replication::Replicas;
-use crate::revisions::Revisions;
-use crate::rollback::Rollback;
-use crate::snapshot::SnapshotStore;
+use crate::parts::{Compaction, Followers, Integrity, Links};
+use crate::published::Published;
+use crate::read_rounds::ReadRounds;
 use crate::state::Raft;
 use crate::status::{self, Role, Status};
+use crate::storage::Storage;
 use crate::timeouts::Timeouts;
 use crate::types::{ClusterState, Command, CommittedLeaderId, Metrics};
 use crate::{Leader, Leadership, LogIndex, MemberId, OpenError, Options, ProposeError};
@@ -48,58 +39,39 @@ pub(crate) struct Node {
     pub(crate) options: Options,
     pub(crate) raft: Raft,
     pub(crate) identity: Arc<MemberIdentity>,
-    pub(crate) channels: Arc<Channels>,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) revisions: Revisions,
+    pub(crate) links: Links,
     pub(crate) cluster: watch::Receiver<ClusterState>,
-    pub(crate) opened_at: Instant,
-    /// Whether this member may vote and acknowledge entries.
-    pub(crate) admitted: Arc<AtomicBool>,
-    pub(crate) status: watch::Sender<Status>,
-    pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) member_addresses: watch::Sender<Vec<String>>,
-    /// How long this member took to catch up after its last election.
-    pub(crate) caught_up_in_us: AtomicU64,
-    /// The reason why the cluster rejected this member.
-    pub(crate) refusal: OnceLock<Refusal>,
+    pub(crate) published: Published,
     /// The newest term and leader that were seen while a sync hung. They are kept after that sync,
     /// because the reported term must not decrease.
     pub(crate) unstored_leader: Mutex<Option<(u64, MemberId)>>,
     /// Locked during a change of members, so that there is only one at a time.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
-    /// While set, this leader sends neither heartbeats nor entries: during a `heartbeat_pause`, and
-    /// once it stops.
-    pub(crate) paused: Arc<AtomicBool>,
-    /// When each follower last acknowledged this leader.
-    pub(crate) acks: Arc<Acks>,
+    pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,
-    pub(crate) rollback: Arc<Rollback>,
-    pub(crate) differing: Arc<Differing>,
-    pub(crate) landmark: Landmark,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) read_rounds: Rounds,
-    pub(crate) follower_rounds: Rounds,
-    pub(crate) deferral: Arc<Deferral>,
-    pub(crate) log: LogView,
-    pub(crate) log_sizes: Arc<LogSizes>,
-    /// The latencies of log syncs.
-    pub(crate) syncs: Syncs,
-    /// This member stopped because its disk is full.
-    pub(crate) disk_full: Arc<AtomicBool>,
-    pub(crate) stopping: watch::Sender<bool>,
-    pub(crate) snapshots: Arc<Mutex<Option<Arc<SnapshotStore>>>>,
-    pub(crate) proposals: Semaphore,
-    /// Keeps the writes that wait for the engine's lease in order.
-    pub(crate) waiting_writes: tokio::sync::Mutex<()>,
-    pub(crate) tasks: Mutex<Vec<AbortHandle>>,
-    pub(crate) closed: watch::Receiver<()>,
+    pub(crate) integrity: Integrity,
+    pub(crate) read_rounds: ReadRounds,
+    pub(crate) compaction: Compaction,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) writes: Writes,
+    pub(crate) storage: Storage,
 }
 
-/// Why a member has stopped by itself.
-pub(crate) struct Refusal {
-    reason: String,
-    is_permanent: bool,
+/// Limits and orders the writes that are in flight.
+pub(crate) struct Writes {
+    proposals: Semaphore,
+    /// Keeps the writes that wait for the engine's lease in order.
+    waiting: tokio::sync::Mutex<()>,
+}
+
+impl Writes {
+    pub(crate) fn new(options: &Options) -> Self {
+        Self {
+            proposals: Semaphore::new(options.max_in_flight_proposals),
+            waiting: tokio::sync::Mutex::default(),
+        }
+    }
 }
 
 /// A proposal that was applied.
@@ -114,20 +86,12 @@ impl Node {
         self.options.member_id
     }
 
-    /// Returns the snapshot store, or `None` once the store is closed.
-    pub(crate) fn snapshots(&self) -> Option<Arc<SnapshotStore>> {
-        self.snapshots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
     pub(crate) fn leads(&self) -> bool {
         self.raft.is_leader()
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        *self.stopping.borrow() || self.raft.metrics().borrow_watched().running_state.is_err()
+        self.lifecycle.is_stopping() || self.raft.metrics().borrow_watched().running_state.is_err()
     }
 
     /// Proposes a command for the application's state machine.
@@ -147,6 +111,7 @@ impl Node {
             return Err(ProposeError::NotLeader { leader: None });
         }
         let _permit = self
+            .writes
             .proposals
             .try_acquire()
             .map_err(|_| ProposeError::Overloaded)?;
@@ -206,10 +171,10 @@ impl Node {
     async fn wait_for_engine_lease(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         let lease = Duration::from_millis(self.options.lease_ms());
         let refuses = || engine_refuses_writes(&self.raft.metrics().borrow_watched(), lease);
-        if self.waiting_writes.try_lock().is_ok() && !refuses() {
+        if self.writes.waiting.try_lock().is_ok() && !refuses() {
             return None;
         }
-        let turn = self.waiting_writes.lock().await;
+        let turn = self.writes.waiting.lock().await;
         while refuses() && self.is_followed() {
             tokio::time::sleep(FOLLOWED_POLL).await;
         }
@@ -222,14 +187,17 @@ impl Node {
         while deadline > Instant::now() {
             tokio::time::sleep_until(deadline).await;
             let membership = self.metrics().membership_config;
-            let progress = self.replicas.last_bulk_progress(membership.voter_ids());
+            let progress = self
+                .followers
+                .replicas
+                .last_bulk_progress(membership.voter_ids());
             deadline = progress.map_or(deadline, |at| at + limit);
         }
     }
 
     /// Takes a snapshot now, regardless of the snapshot policy.
     pub(crate) async fn take_snapshot(&self) {
-        self.deferral.demand();
+        self.compaction.deferral.demand();
         if let Err(error) = self.raft.trigger().snapshot().await {
             tracing::warn!(%error, "cannot take a snapshot: Raft has stopped");
         }
@@ -240,13 +208,10 @@ impl Node {
         let reason = format!("{error:#}");
         let is_permanent = error.downcast_ref().is_some_and(OpenError::is_permanent);
         tracing::error!(member = self.id(), reason, "stopping this member");
-        self.admitted.store(false, Ordering::Release);
-        // Only the first reason counts.
-        let _already_refused = self.refusal.set(Refusal {
+        self.lifecycle.refuse(Refusal {
             reason,
             is_permanent,
         });
-        self.stopping.send_replace(true);
         self.resign();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
@@ -270,33 +235,19 @@ impl Node {
     }
 
     fn begin_to_stop(&self) {
-        self.stopping.send_replace(true);
+        self.lifecycle.set_stopping();
         self.resign();
-        self.admitted.store(false, Ordering::Release);
-        for task in self
-            .tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .drain(..)
-        {
-            task.abort();
-        }
-        self.paused.store(true, Ordering::Relaxed);
+        self.lifecycle.set_admitted(false);
+        self.lifecycle.abort_tasks();
+        self.followers.paused.store(true, Ordering::Relaxed);
     }
 
     async fn close(&self) {
-        self.snapshots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.storage.release_snapshots();
         self.identity.close();
         self.publish_status();
-        // This returns an error once the sender, which the database owns, is dropped.
-        let mut closed = self.closed.clone();
-        if tokio::time::timeout(CLOSE_TIMEOUT, closed.changed())
-            .await
-            .is_err()
-        {
+        let closed = tokio::time::timeout(CLOSE_TIMEOUT, self.storage.closed());
+        if closed.await.is_err() {
             tracing::warn!(
                 waited_s = CLOSE_TIMEOUT.as_secs(),
                 "the database is still in use, for example by a sync that hangs; it will be \
@@ -320,7 +271,12 @@ impl Node {
         let lease = Duration::from_millis(self.options.lease_ms());
         let unstored = self.unstored_leader.lock();
         let mut unstored = unstored.unwrap_or_else(PoisonError::into_inner);
-        if self.syncs.in_flight().is_some_and(|took| took >= lease) {
+        if self
+            .storage
+            .syncs
+            .in_flight()
+            .is_some_and(|took| took >= lease)
+        {
             let newest = self.contact.departures.last(Duration::ZERO);
             *unstored = newest.map(|it| (it.term, it.leader));
         }
@@ -334,7 +290,7 @@ impl Node {
     }
 
     pub(crate) fn known_leader(&self) -> Option<Leader> {
-        status::leader(&self.metrics_with_newest_leader(), &self.addresses)
+        status::leader(&self.metrics_with_newest_leader(), &self.links.addresses)
     }
 
     /// Returns the leader, unless it is this member.
@@ -361,7 +317,7 @@ impl Node {
             && !self.is_transferring()
             && lease_left(
                 &self.raft.metrics().borrow_watched(),
-                &self.acks,
+                &self.followers.acks,
                 self.timeouts.longest_lease(),
                 Instant::now() - missed,
             )
@@ -372,7 +328,11 @@ impl Node {
     /// probably be renewed. That is enough to accept a proposal, which is safe without a lease.
     pub(crate) fn is_followed(&self) -> bool {
         let now = Instant::now();
-        let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);
+        let at = followed_at(
+            &self.raft.metrics().borrow_watched(),
+            &self.followers.acks,
+            now,
+        );
         let stated = Duration::from_millis(self.timeouts.stated_ms());
         let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease().max(stated));
         (is_recent && !self.is_transferring()) || self.has_quorum_lease()
@@ -383,7 +343,7 @@ impl Node {
     /// openraft accepts no proposals until the next election.
     pub(crate) fn is_transferring(&self) -> bool {
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.acks.is_released(term)
+        self.followers.acks.is_released(term)
     }
 
     /// Recomputes the status.
@@ -391,17 +351,17 @@ impl Node {
         let metrics = self.metrics_with_newest_leader();
         let mut status = status::describe(
             &metrics,
-            &self.addresses,
+            &self.links.addresses,
             &self.cluster.borrow().clone(),
             self.has_quorum_lease(),
         );
-        status.disk_full = self.disk_full.load(Ordering::Acquire);
-        if *self.stopping.borrow() {
+        status.disk_full = self.storage.is_disk_full();
+        if self.lifecycle.is_stopping() {
             // openraft's final metrics may still show this member as the leader.
             status.role = Role::Stopped;
             status.leader = None;
             status.is_ready_to_lead = false;
-            if let Some(refusal) = self.refusal.get() {
+            if let Some(refusal) = self.lifecycle.refusal() {
                 status.failure = Some(refusal.reason.clone());
                 status.is_failure_permanent = refusal.is_permanent;
             }
@@ -411,21 +371,7 @@ impl Node {
 
     pub(crate) fn publish_status(&self) -> Status {
         let status = self.current_status();
-        self.member_addresses.send_if_modified(|published| {
-            let addresses = status.members.iter().map(|member| &member.address);
-            let changed = !published.iter().eq(addresses.clone());
-            if changed {
-                *published = addresses.cloned().collect();
-            }
-            changed
-        });
-        self.status.send_if_modified(|published| {
-            let changed = *published != status;
-            if changed {
-                published.clone_from(&status);
-            }
-            changed
-        });
+        self.published.set_status(&status);
         status
     }
 
@@ -436,23 +382,12 @@ impl Node {
         let cluster = self.cluster.borrow();
         let others = cluster.members.iter().filter(|id| **id != self.id());
         others
-            .filter_map(|id| self.revisions.of(*id))
+            .filter_map(|id| self.links.revisions.of(*id))
             .fold(self.options.revision, u32::min)
-    }
-
-    /// Publishes a change, unless the state is already `Stopped`.
-    pub(crate) fn publish_leadership(&self, now: Leadership) {
-        self.leadership.send_if_modified(|published| {
-            let changed = *published != now && *published != Leadership::Stopped;
-            if changed {
-                *published = now;
-            }
-            changed
-        });
     }
 
     /// Publishes that this member neither leads nor follows from now on.
     pub(crate) fn resign(&self) {
-        self.publish_leadership(Leadership::Stopped);
+        self.published.set_leadership(Leadership::Stopped);
     }
 }

@@ -49,19 +49,19 @@ pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Pe
 
 /// Queries the identity of the process at the address where member `id` is expected.
 async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::IdentifyResponse> {
-    let mut client = node.channels.client(address, Lane::Control).ok()?;
-    let loss = node.rollback.loss();
+    let mut client = node.links.control_client(address).ok()?;
+    let loss = node.integrity.rollback.loss();
     let question = client.identify(pb::IdentifyRequest {
         member_id: node.id(),
         disk_id: node.identity.disk_id(),
         header: Some(pb::Header {
-            differing: node.differing.members(),
+            differing: node.integrity.differing.members(),
             ..header(&node.identity, id)
         }),
         address: node.options.address.clone(),
         revision: node.options.revision,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
-        checksum_of: node.landmark.question(),
+        checksum_of: node.integrity.landmark.question(),
         contradicted_index: match loss {
             Some(Loss::Contradicted(index)) => index,
             _ => 0,
@@ -73,7 +73,7 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
         .ok()?
         .into_inner();
     if answer.stopped {
-        node.channels.forget(address, Lane::Control);
+        node.links.channels.forget(address, Lane::Control);
         return None;
     }
     Some(answer)
@@ -86,7 +86,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut leader_seen = Instant::now();
     loop {
         // Do not ask openraft, which keeps reporting the last leader, even after a restart.
-        let has_leader = *node.leadership.borrow() != Leadership::Unknown;
+        let has_leader = *node.published.leadership() != Leadership::Unknown;
         let pause = if has_leader { PAUSE } else { PAUSE_LEADERLESS };
         tokio::time::sleep(pause).await;
         let peers = query_all(&node).await;
@@ -112,7 +112,7 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
     for (id, member) in membership.nodes() {
         let known = places.entry(*id).or_default();
         known.insert(member.addr.clone());
-        known.extend(node.addresses.candidates(*id));
+        known.extend(node.links.addresses.candidates(*id));
     }
     for (id, address) in node.options.first_quorum() {
         places.entry(id).or_default().insert(address);
@@ -129,28 +129,30 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
     let cluster_id = node.identity.cluster_id();
     let mut answered: BTreeMap<MemberId, BTreeSet<String>> = BTreeMap::new();
     for (id, address, answer) in &answers {
-        node.rollback.merge(
+        node.integrity.rollback.merge(
             &answer.cluster_id,
             answer.epoch,
             &answer.acknowledged,
             &answer.voted,
         );
-        (node.differing).merge(&answer.cluster_id, answer.epoch, &answer.differing);
+        node.integrity
+            .differing
+            .merge(&answer.cluster_id, answer.epoch, &answer.differing);
         if !cluster_id.is_empty() && answer.cluster_id == cluster_id {
             if let Some(checksum) = answer.entry_checksum
                 && answer.epoch == node.identity.epoch()
-                && let Some(index) = node.landmark.compare(checksum)
+                && let Some(index) = node.integrity.landmark.compare(checksum)
             {
-                node.rollback.note_loss(Loss::Contradicted(index));
+                node.integrity.rollback.note_loss(Loss::Contradicted(index));
             }
-            node.addresses.claim(*id, &answer.address);
-            node.revisions.note(*id, answer.revision);
+            node.links.addresses.claim(*id, &answer.address);
+            node.links.revisions.note(*id, answer.revision);
             answered.entry(*id).or_default().insert(address.clone());
         }
     }
     for (id, at) in &answered {
         let logged = membership.get_node(id).map(|member| &*member.addr);
-        node.addresses.answered(*id, at, logged);
+        node.links.addresses.answered(*id, at, logged);
     }
     answers
         .into_iter()
@@ -171,7 +173,7 @@ async fn log_why_leaderless(node: &Node, peers: &Peers) {
     let silent: BTreeMap<MemberId, String> = membership
         .nodes()
         .filter(|(id, _)| voters.contains(id) && !answers(id))
-        .map(|(id, member)| (*id, node.addresses.of(*id, &member.addr)))
+        .map(|(id, member)| (*id, node.links.addresses.of(*id, &member.addr)))
         .collect();
     if voters.len() - silent.len() <= voters.len() / 2 {
         tracing::warn!(
@@ -239,7 +241,7 @@ async fn moved(node: &Node, membership: &StoredMembership) -> BTreeMap<MemberId,
     for (id, member) in membership.nodes() {
         let now = match *id == node.id() {
             true => own_address(node, &member.addr, is_alone).await,
-            false => node.addresses.of(*id, &member.addr),
+            false => node.links.addresses.of(*id, &member.addr),
         };
         if now != member.addr {
             moved.insert(*id, now);

@@ -8,6 +8,15 @@ use crate::{LogIndex, ProposeError};
 
 pub(crate) type Confirmation = Result<LogIndex, ProposeError>;
 
+/// The rounds of one member.
+#[derive(Debug, Default)]
+pub(crate) struct ReadRounds {
+    /// Rounds of heartbeats to a quorum.
+    pub(crate) as_leader: Rounds,
+    /// Requests to the leader for such a round.
+    pub(crate) as_follower: Rounds,
+}
+
 /// Lets concurrent reads share a round.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {

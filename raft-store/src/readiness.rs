@@ -1,7 +1,5 @@
 //! Decides whether this member is ready: it is usable (see `usable`), and its state is current.
 
-use std::sync::atomic::Ordering;
-
 use tokio::time::Instant;
 
 use crate::Leadership;
@@ -32,11 +30,11 @@ pub enum NotReady {
 
 impl Node {
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
-        let leadership = self.leadership.borrow().clone();
+        let leadership = self.published.leadership().clone();
         let recently = self.options.recently();
         match leadership {
             Leadership::Stopped => Err(NotReady::Stopping),
-            _ if self.syncs.in_flight() > Some(recently) => Err(NotReady::DiskStalled),
+            _ if self.storage.syncs.in_flight() > Some(recently) => Err(NotReady::DiskStalled),
             Leadership::Unknown => Err(NotReady::NoLeader),
             Leadership::Preparing | Leadership::Ready { .. } => Err(NotReady::Behind),
             Leadership::Leading { .. } if !self.has_quorum_lease() => Err(NotReady::NoQuorum),
@@ -45,9 +43,7 @@ impl Node {
                 commits.then_some(()).ok_or(NotReady::NotCommitting)
             }
             // After a restart the engine names the previous leader before it has heard from it.
-            Leadership::Following(_) if !self.admitted.load(Ordering::Acquire) => {
-                Err(NotReady::NoLeader)
-            }
+            Leadership::Following(_) if !self.lifecycle.is_admitted() => Err(NotReady::NoLeader),
             Leadership::Following(_) if self.contact.is_behind() => Err(NotReady::Behind),
             Leadership::Following(_) => {
                 let catch_up = &self.contact.catch_up;
@@ -58,7 +54,7 @@ impl Node {
     }
 
     pub(crate) fn current_as_of(&self) -> Option<Instant> {
-        let leads = self.leadership.borrow().leading_term().is_some();
+        let leads = self.published.leadership().leading_term().is_some();
         match leads && self.has_quorum_lease() {
             true => Some(Instant::now()),
             false => self.contact.catch_up.current_as_of(),

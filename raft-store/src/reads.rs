@@ -11,7 +11,7 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 
-use crate::network::{ConfirmRead, Lane, header};
+use crate::network::{ConfirmRead, header};
 use crate::node::Node;
 use crate::read_rounds::Confirmation;
 use crate::{LogIndex, ProposeError};
@@ -34,7 +34,8 @@ impl Node {
         };
         let round = async { self.ask_leader().await.ok_or_else(refusal) };
         let limit = Duration::from_millis(self.options.lease_ms());
-        let confirmed = tokio::time::timeout(limit, self.follower_rounds.share(round)).await;
+        let shared = self.read_rounds.as_follower.share(round);
+        let confirmed = tokio::time::timeout(limit, shared).await;
         let index = confirmed.map_err(|_| refusal())??;
         let applied = self.raft.metrics().borrow_watched().last_applied;
         if applied.is_none_or(|id| id.index() < index.0) {
@@ -47,7 +48,7 @@ impl Node {
 
     async fn ask_leader(&self) -> Option<LogIndex> {
         let leader = self.other_leader()?;
-        let mut client = self.channels.client(&leader.address, Lane::Control).ok()?;
+        let mut client = self.links.control_client(&leader.address).ok()?;
         let response = client
             .read_index(header(&self.identity, leader.member_id))
             .await;
@@ -70,7 +71,8 @@ impl Node {
             return Ok(self.current_status().applied_index);
         }
         let limit = Duration::from_millis(self.options.propose_timeout_ms);
-        let confirmed = tokio::time::timeout(limit, self.read_rounds.share(self.round())).await;
+        let shared = self.read_rounds.as_leader.share(self.round());
+        let confirmed = tokio::time::timeout(limit, shared).await;
         confirmed.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
     }
 

@@ -53,9 +53,9 @@ impl Node {
         &self,
         wanted: LogIndex,
     ) -> Result<Arc<Generation>, ProposeError> {
-        let mut status = self.status.subscribe();
+        let mut status = self.published.watch_status();
         loop {
-            let snapshots = self.snapshots().ok_or(ProposeError::Stopped)?;
+            let snapshots = self.storage.snapshots().ok_or(ProposeError::Stopped)?;
             if let Some(current) = snapshots.current() {
                 let index = current.meta().last_log_id.map_or(0, |id| id.index);
                 if index >= wanted.0 {

@@ -4,7 +4,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::node::Node;
@@ -82,7 +81,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         {
             tracing::warn!(%error, "cannot transfer leadership");
         }
-        node.disk_full.store(true, Ordering::Release);
+        node.storage.note_disk_full();
         return node.refuse(error.into()).await;
     }
 }

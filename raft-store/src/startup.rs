@@ -1,35 +1,27 @@
 //! Starts a member: opens its data directory, puts the parts together, and runs their tasks.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use caprock_proto::caprock::raft::raft_server::RaftServer;
 use openraft::{Config, SnapshotPolicy};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
 use tonic::service::Routes;
 
-use crate::acks::Acks;
-use crate::addresses::Addresses;
 use crate::contact::Contact;
 use crate::contradiction::Landmark;
 use crate::db::Db;
-use crate::deferral::Deferral;
-use crate::differing::Differing;
 use crate::identity::MemberIdentity;
+use crate::lifecycle::Lifecycle;
 use crate::log::LogStore;
-use crate::log_sizes::LogSizes;
 use crate::machine::ErasedMachine;
-use crate::network::{Channels, MESSAGE_BYTES_MAX, Network, Service};
-use crate::node::Node;
-use crate::read_rounds::Rounds;
-use crate::replication::Replicas;
-use crate::revisions::Revisions;
-use crate::rollback::Rollback;
+use crate::network::{MESSAGE_BYTES_MAX, Network, Service};
+use crate::node::{Node, Writes};
+use crate::parts::{Compaction, Followers, Integrity, Links};
+use crate::published::Published;
+use crate::read_rounds::ReadRounds;
 use crate::snapshot::SnapshotStore;
 use crate::state::{Raft, StateStore};
-use crate::status::Status;
+use crate::storage::Storage;
 use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
@@ -41,11 +33,10 @@ use crate::{
 struct Opened {
     db: Weak<Db>,
     identity: Arc<MemberIdentity>,
-    disk_full: Arc<AtomicBool>,
     log: LogStore,
     landmark: Landmark,
     snapshots: Arc<SnapshotStore>,
-    closed: watch::Receiver<()>,
+    storage: Storage,
 }
 
 impl Node {
@@ -62,131 +53,102 @@ impl Node {
             let opened = tokio::task::spawn_blocking(move || open_disk(&disk)).await;
             opened.map_err(|error| unusable(&options, &error))??
         };
-        // Leases are counted from this moment, because another process may have used the directory
-        // until now.
-        let opened_at = Instant::now();
-        let lease = Duration::from_millis(options.lease_ms());
-        let channels = Arc::new(Channels::new(
-            lease,
-            options.tls.as_ref(),
-            options.world.clone(),
-        ));
-        let Opened {
-            db,
-            identity,
-            disk_full,
-            log,
-            landmark,
-            snapshots,
-            closed,
-        } = opened;
-        let rollback = Arc::new(Rollback::new(
-            identity.clone(),
-            log.highest_index(),
-            log.view(),
-        ));
-        let differing = Arc::new(Differing::new(identity.clone(), rollback.clone()));
-        let snapshot_end = snapshots.current().and_then(|it| it.meta().last_log_id);
-        rollback.note_snapshot(snapshot_end.map_or(0, |id| id.index));
-        let sizes = Arc::new(LogSizes::new(options.snapshot_every_bytes));
-        let mut state = StateStore::new(machine, snapshots.clone(), identity.clone());
-        state.record_sizes(sizes.clone());
-        state.simulate_syncs(options.world.clone());
-        let replicas = Arc::new(Replicas::new(options.recently()));
-        let deferral = Arc::new(Deferral::new(replicas.clone()));
-        state.defer_snapshots(deferral.clone());
-        let cluster = state.watch_cluster();
-        let paused = Arc::new(AtomicBool::new(false));
-        let acks = Arc::new(Acks::default());
-        let inherited = Duration::from_millis(identity.value().guaranteed_ms);
-        let timeouts = Arc::new(Timeouts::new(&options, inherited));
-        let addresses = Arc::new(Addresses::default());
-        let network = Network {
-            identity: identity.clone(),
-            channels: channels.clone(),
-            addresses: addresses.clone(),
-            cluster: cluster.clone(),
-            lease,
-            paused: paused.clone(),
-            acks: acks.clone(),
-            timeouts: timeouts.clone(),
-            replicas: replicas.clone(),
-            rollback: rollback.clone(),
-            differing: differing.clone(),
-        };
-        let (syncs, view) = (log.syncs(), log.view());
-        let started = start(&options, network, log, state).await;
-        let raft = started.map_err(|error| damaged(&options, &snapshots).unwrap_or(error))?;
-        let node = Arc::new(Self {
-            raft,
-            identity,
-            channels,
-            addresses,
-            revisions: Revisions::default(),
-            cluster,
-            opened_at,
-            admitted: Arc::new(AtomicBool::new(false)),
-            status: watch::Sender::new(Status::default()),
-            leadership: watch::Sender::default(),
-            member_addresses: watch::Sender::default(),
-            caught_up_in_us: AtomicU64::new(0),
-            refusal: OnceLock::new(),
-            unstored_leader: Mutex::default(),
-            changing_members: tokio::sync::Mutex::default(),
-            paused,
-            acks,
-            contact: Arc::new(Contact::default()),
-            timeouts,
-            rollback,
-            differing,
-            landmark,
-            replicas,
-            follower_rounds: Rounds::default(),
-            read_rounds: Rounds::default(),
-            deferral,
-            log: view,
-            log_sizes: sizes,
-            syncs,
-            disk_full,
-            stopping: watch::Sender::new(false),
-            snapshots: Arc::new(Mutex::new(Some(snapshots))),
-            proposals: Semaphore::new(options.max_in_flight_proposals),
-            waiting_writes: tokio::sync::Mutex::default(),
-            tasks: Mutex::new(Vec::new()),
-            closed,
-            options,
-        });
+        let db = opened.db.clone();
+        let node = Self::assemble(options, machine, opened).await?;
         node.publish_status();
         if let Err(error) = formation::check_with_peers(&node).await {
             node.shutdown().await;
             return Err(error);
         }
-        node.spawn(monitor::publish_status(node.clone()));
-        node.spawn(leadership::run(node.clone()));
-        node.spawn(formation::run(node.clone()));
-        node.spawn(early_election::run(node.clone()));
-        node.spawn(timeouts::run(
-            node.timeouts.clone(),
-            node.raft.clone(),
-            node.acks.clone(),
-        ));
-        node.spawn(peers::run(node.clone()));
-        node.spawn(joint::run(node.clone()));
-        node.spawn(heartbeat_pause::run(node.clone()));
-        node.spawn(space::run(node.clone()));
-        node.spawn(supervision::stop_on_loss(node.clone()));
-        node.spawn(monitor::track_replication(node.clone()));
-        node.spawn(compaction::run(node.clone(), db));
+        node.spawn_tasks(db);
         Ok(node)
+    }
+
+    /// Creates the parts of the member, and starts the engine with them.
+    async fn assemble(
+        options: Options,
+        machine: Box<dyn ErasedMachine>,
+        opened: Opened,
+    ) -> Result<Arc<Self>, OpenError> {
+        let lifecycle = Lifecycle::begin();
+        let links = Links::new(&options);
+        let Opened {
+            identity,
+            log,
+            landmark,
+            snapshots,
+            storage,
+            ..
+        } = opened;
+        let integrity = Integrity::new(&identity, &log, &snapshots, landmark);
+        let followers = Followers::new(&options);
+        let compaction = Compaction::new(&options, &followers);
+        let mut state = StateStore::new(machine, snapshots.clone(), identity.clone());
+        state.record_sizes(compaction.log_sizes.clone());
+        state.simulate_syncs(options.world.clone());
+        state.defer_snapshots(compaction.deferral.clone());
+        let cluster = state.watch_cluster();
+        let inherited = Duration::from_millis(identity.value().guaranteed_ms);
+        let timeouts = Arc::new(Timeouts::new(&options, inherited));
+        let network = Network {
+            identity: identity.clone(),
+            channels: links.channels.clone(),
+            addresses: links.addresses.clone(),
+            cluster: cluster.clone(),
+            lease: Duration::from_millis(options.lease_ms()),
+            paused: followers.paused.clone(),
+            acks: followers.acks.clone(),
+            timeouts: timeouts.clone(),
+            replicas: followers.replicas.clone(),
+            rollback: integrity.rollback.clone(),
+            differing: integrity.differing.clone(),
+        };
+        let started = start(&options, network, log, state).await;
+        let raft = started.map_err(|error| damaged(&options, &snapshots).unwrap_or(error))?;
+        Ok(Arc::new(Self {
+            raft,
+            identity,
+            links,
+            cluster,
+            published: Published::default(),
+            unstored_leader: Mutex::default(),
+            changing_members: tokio::sync::Mutex::default(),
+            followers,
+            contact: Arc::new(Contact::default()),
+            timeouts,
+            integrity,
+            read_rounds: ReadRounds::default(),
+            compaction,
+            lifecycle,
+            writes: Writes::new(&options),
+            storage,
+            options,
+        }))
+    }
+
+    /// Starts the tasks that run until this member stops.
+    fn spawn_tasks(self: &Arc<Self>, db: Weak<Db>) {
+        self.spawn(monitor::publish_status(self.clone()));
+        self.spawn(leadership::run(self.clone()));
+        self.spawn(formation::run(self.clone()));
+        self.spawn(early_election::run(self.clone()));
+        self.spawn(timeouts::run(
+            self.timeouts.clone(),
+            self.raft.clone(),
+            self.followers.acks.clone(),
+        ));
+        self.spawn(peers::run(self.clone()));
+        self.spawn(joint::run(self.clone()));
+        self.spawn(heartbeat_pause::run(self.clone()));
+        self.spawn(space::run(self.clone()));
+        self.spawn(supervision::stop_on_loss(self.clone()));
+        self.spawn(monitor::track_replication(self.clone()));
+        self.spawn(compaction::run(self.clone(), db));
     }
 
     pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let task = supervision::run(self.clone(), task);
-        let handle = tokio::spawn(task).abort_handle();
-        self.tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(handle);
+        self.lifecycle.add_task(tokio::spawn(task).abort_handle());
     }
 
     /// Returns the member-to-member service.
@@ -194,18 +156,18 @@ impl Node {
         let service = Service {
             raft: self.raft.clone(),
             identity: self.identity.clone(),
-            snapshots: self.snapshots.clone(),
+            snapshots: self.storage.snapshot_slot(),
             formation: self.clone(),
             reads: self.clone(),
-            admitted: self.admitted.clone(),
+            admitted: self.lifecycle.admitted_flag(),
             contact: self.contact.clone(),
             timeouts: self.timeouts.clone(),
-            rollback: self.rollback.clone(),
-            differing: self.differing.clone(),
-            syncs: self.syncs.clone(),
-            log: self.log.clone(),
+            rollback: self.integrity.rollback.clone(),
+            differing: self.integrity.differing.clone(),
+            syncs: self.storage.syncs.clone(),
+            log: self.storage.log.clone(),
             cluster: self.cluster.clone(),
-            stopping: self.stopping.subscribe(),
+            stopping: self.lifecycle.watch_stopping(),
             warned: Default::default(),
         };
         let server = RaftServer::new(service)
@@ -238,19 +200,18 @@ fn open_disk(options: &Options) -> Result<Opened, OpenError> {
     if let Some(world) = &options.world {
         world.disk_opened(simulation::Disk::new(&db));
     }
-    let disk_full = db.disk_full();
     let log = LogStore::open(db.clone(), options.world.clone());
     let log = log.map_err(|error| unusable(options, &error))?;
     let snapshots = SnapshotStore::open(db.clone()).map_err(|error| unusable(options, &error))?;
     let landmark = Landmark::read(&db, log.view()).map_err(|error| unusable(options, &error))?;
+    let snapshots = Arc::new(snapshots);
     Ok(Opened {
         db: Arc::downgrade(&db),
         identity,
-        disk_full,
+        storage: Storage::new(&db, closed, &log, snapshots.clone()),
         log,
         landmark,
-        snapshots: Arc::new(snapshots),
-        closed,
+        snapshots,
     })
 }
 

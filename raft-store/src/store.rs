@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -103,17 +102,17 @@ impl<S> Store<S> {
 
     /// Watches the status.
     pub fn watch(&self) -> watch::Receiver<Status> {
-        self.node.status.subscribe()
+        self.node.published.watch_status()
     }
 
     /// Watches the leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.node.leadership.subscribe()
+        self.node.published.watch_leadership()
     }
 
     /// Watches the addresses of all members.
     pub fn member_addresses(&self) -> watch::Receiver<Vec<String>> {
-        self.node.member_addresses.subscribe()
+        self.node.published.watch_member_addresses()
     }
 
     /// Succeeds if this member leads a usable majority, or is usable and has a current state.
@@ -148,23 +147,26 @@ impl<S> Store<S> {
     ) -> BTreeMap<MemberId, Finding> {
         let membership = self.node.metrics().membership_config;
         let voters = membership.membership().get_joint_config();
-        self.node.differing.compare(index.0, digests, voters)
+        self.node
+            .integrity
+            .differing
+            .compare(index.0, digests, voters)
     }
 
     /// Returns, by member, the index at which its state differed from that of a majority.
     pub fn differing_members(&self) -> BTreeMap<MemberId, u64> {
-        self.node.differing.members()
+        self.node.integrity.differing.members()
     }
 
     /// Returns when and how this member last found its stored snapshot damaged. It then writes a
     /// new one from memory.
     pub fn snapshot_damage(&self) -> Option<(tokio::time::Instant, String)> {
-        self.node.snapshots()?.last_damage()
+        self.node.storage.snapshots()?.last_damage()
     }
 
     /// Returns whether another member has reported that its disk was rolled back.
     pub fn is_rolled_back(&self, member: MemberId) -> bool {
-        self.node.rollback.is_reported(member)
+        self.node.integrity.rollback.is_reported(member)
     }
 
     /// Reports that the application is serving the leadership with this serial number. From then
@@ -188,7 +190,7 @@ impl<S> Store<S> {
 
     /// Returns how long this member took to catch up with the log after its last election.
     pub fn caught_up_in(&self) -> Duration {
-        Duration::from_micros(self.node.caught_up_in_us.load(Ordering::Relaxed))
+        self.node.published.caught_up_in()
     }
 
     /// Returns when this member last received a message from another leader, and how that leader
@@ -233,7 +235,7 @@ impl<S> Store<S> {
     /// Returns the 99th percentile of log sync latency over the last ten seconds, or the elapsed
     /// time of the sync in flight if that is longer.
     pub fn fsync_p99(&self) -> Duration {
-        self.node.syncs.p99()
+        self.node.storage.syncs.p99()
     }
 
     /// Confirms leadership with a quorum and waits until all committed entries are applied, so that
@@ -288,7 +290,7 @@ impl<S> Store<S> {
 
     /// Returns how the log reaches each other member. Empty on followers.
     pub fn replication(&self) -> BTreeMap<MemberId, crate::Replication> {
-        self.node.replicas.reports()
+        self.node.followers.replicas.reports()
     }
 
     /// Streams a snapshot file. It contains everything acknowledged before the call, which only the

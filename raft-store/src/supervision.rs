@@ -25,8 +25,7 @@ pub(crate) async fn run(node: Arc<Node>, task: impl Future<Output = ()>) {
 
 /// Handles the end of the engine. Unless it panicked, it was asked to stop or reported an error.
 pub(crate) async fn engine_ended(node: &Node) {
-    let is_stopping = *node.stopping.borrow();
-    if !is_stopping && node.metrics().running_state.is_ok() {
+    if !node.lifecycle.is_stopping() && node.metrics().running_state.is_ok() {
         node.refuse(anyhow!("the Raft engine panicked; {ADVICE}"))
             .await;
     }
@@ -35,7 +34,7 @@ pub(crate) async fn engine_ended(node: &Node) {
 /// Returns the error with which this member must stop if it has detected a loss. In that case it
 /// also marks the directory and notifies the other members.
 pub(crate) async fn loss_error(node: &Node) -> Option<OpenError> {
-    let loss = node.rollback.loss()?;
+    let loss = node.integrity.rollback.loss()?;
     node.raft.runtime_config().elect(false);
     if let Loss::Contradicted(index) = loss {
         // This concerns the whole cluster, so it is logged even if it only prevents a start.
@@ -56,7 +55,7 @@ pub(crate) async fn loss_error(node: &Node) -> Option<OpenError> {
 
 /// Stops this member as soon as a message shows that data was lost.
 pub(crate) async fn stop_on_loss(node: Arc<Node>) {
-    let mut lost = node.rollback.losses();
+    let mut lost = node.integrity.rollback.losses();
     let detected = lost.wait_for(Option::is_some).await.is_ok();
     if !detected {
         return;

@@ -83,7 +83,7 @@ impl Node {
     async fn transfer_to(&self, target: MemberId) -> Result<MemberId, TransferError> {
         tracing::info!(target, "transferring leadership");
         let term = self.metrics().current_term;
-        self.acks.release(term);
+        self.followers.acks.release(term);
         self.publish_status();
         self.wait_for_other_leader(target, term).await
     }

@@ -16,15 +16,15 @@ impl Node {
     pub(crate) fn survey(&self) -> Option<Survey> {
         let metrics = self.metrics();
         let stored = metrics.replication.as_ref()?;
-        let (contacts, differing) = (self.contacts(), self.differing.members());
+        let (contacts, differing) = (self.contacts(), self.integrity.differing.members());
         let member = |id| Member {
             stored: stored.get(&id).copied().flatten().map(|it| it.index()),
             silence: match id == self.id() {
                 true => Some(duration_ms(Duration::ZERO)),
                 false => contacts.get(&id).copied().map(duration_ms),
             },
-            differs: differing.contains_key(&id) || self.rollback.is_reported(id),
-            is_starved: self.replicas.is_starved(id),
+            differs: differing.contains_key(&id) || self.integrity.rollback.is_reported(id),
+            is_starved: self.followers.replicas.is_starved(id),
         };
         let membership = metrics.membership_config.membership();
         Some(Survey {
@@ -34,7 +34,7 @@ impl Node {
                 .nodes()
                 .map(|(id, _)| (*id, member(*id)))
                 .collect(),
-            due: self.replicas.due(&metrics),
+            due: self.followers.replicas.due(&metrics),
             silence_max: duration_ms(self.options.recently()),
         })
     }
@@ -52,7 +52,7 @@ impl Node {
         limit: Duration,
         is_enough: impl Fn(&Survey) -> bool,
     ) -> Option<Survey> {
-        let end = || self.log.bounds().last.map_or(0, |id| id.index());
+        let end = || self.storage.log.bounds().last.map_or(0, |id| id.index());
         let (due, deadline) = (end() + 1, Instant::now() + limit);
         let heartbeat = Duration::from_millis(self.options.heartbeat_ms);
         loop {

@@ -137,7 +137,7 @@ async fn new_member_does_not_receive_an_old_snapshot_and_a_long_log() {
     let old = store.node().metrics().snapshot.unwrap().index();
     write(3).await;
     store.add_learner(2, free_address().await).await.unwrap();
-    let snapshot = store.node().snapshots().unwrap().current().unwrap();
+    let snapshot = store.node().storage.snapshots().unwrap().current().unwrap();
     assert!(snapshot.meta().last_log_id.unwrap().index > old);
     drop(snapshot);
     store.shutdown().await;

@@ -29,7 +29,7 @@ async fn outdated_copy(cluster: &mut Cluster, id: MemberId) -> TempDir {
     cluster.all_end_with("after the copy").await;
     let applied = cluster.members[&id].store.status().applied_index.0;
     for member in cluster.members.values() {
-        let rollback = &member.store.node().rollback;
+        let rollback = &member.store.node().integrity.rollback;
         until("the record", || rollback.lacks_entries(id, applied - 1)).await;
     }
     copy
@@ -89,7 +89,7 @@ async fn running_member_stops_when_a_message_shows_that_it_lost_entries() {
     let record = [(id, 1_000_000)].into();
     for (_, other) in cluster.members.iter().filter(|(other, _)| **other != id) {
         let status = other.store.status();
-        let rollback = &other.store.node().rollback;
+        let rollback = &other.store.node().integrity.rollback;
         rollback.merge(&status.cluster_id, status.epoch, &record, &[].into());
     }
     let failed = |status: &crate::Status| status.failure.is_some();
@@ -108,12 +108,13 @@ async fn member_that_has_forgotten_only_a_vote_is_refused() {
     cluster.all_end_with("a").await;
     let leader = cluster.leader().await;
     let (id, term) = (leader % 3 + 1, cluster.members[&leader].store.status().term);
-    let rollback = &cluster.members[&leader].store.node().rollback;
+    let rollback = &cluster.members[&leader].store.node().integrity.rollback;
     until("the record", || rollback.voted().get(&id) >= Some(&term)).await;
     cluster.stop(id).await;
     // This is the record after an election that the member's disk does not know of.
     for member in cluster.members.values() {
-        member.store.node().rollback.note_vote(id, term + 100);
+        let rollback = &member.store.node().integrity.rollback;
+        rollback.note_vote(id, term + 100);
     }
     let error = refusal(&cluster.options(id)).await;
     assert!(matches!(error, OpenError::VoteRolledBack { .. }), "{error}");

@@ -83,7 +83,7 @@ async fn damaged_snapshot_is_replaced_before_it_is_saved() {
     let intact = save().await;
     assert_eq!(store.snapshot_damage(), None);
     for (deletes, cause) in [(true, "is missing"), (false, "checksum")] {
-        let snapshots = store.node().snapshots().unwrap();
+        let snapshots = store.node().storage.snapshots().unwrap();
         let deadline = Instant::now() + DEADLINE;
         // A save may leave a request for a snapshot behind, which replaces the damaged one unread.
         while !(store.snapshot_damage()).is_some_and(|(_, error)| error.contains(cause)) {
@@ -97,7 +97,7 @@ async fn damaged_snapshot_is_replaced_before_it_is_saved() {
     cluster.all_have(&["a".to_owned()]).await;
 
     // Damage that is found at startup cannot be repaired, because there is no state in memory.
-    let snapshots = cluster.members[&1].store.node().snapshots();
+    let snapshots = cluster.members[&1].store.node().storage.snapshots();
     snapshots.unwrap().damage(false);
     cluster.stop_all().await;
     let error = Member::start(cluster.options(1)).await.err().unwrap();
