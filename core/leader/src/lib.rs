@@ -18,7 +18,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `admission` | size limits, the quota of the state, and the queue towards the log |
+//! | `limits` | size limits, the quota of the state, and the queue towards the log |
 //! | `agents` | attaching (Mesos: registration), draining, liveness and removal of agents |
 //! | `frameworks` | subscription, disconnection, update, suppression and removal of frameworks |
 //! | `offers` | making, declining, rescinding and accepting (`offers/accept`) offers |
@@ -34,7 +34,6 @@
 //! have a handler, such as `TaskHandler`, that borrows just those fields. All orders to agents are
 //! sent through `orders`.
 
-mod admission;
 mod agents;
 mod allocate;
 mod call;
@@ -48,6 +47,7 @@ mod frameworks;
 mod ids;
 mod input;
 mod invariants;
+mod limits;
 mod log_age;
 mod log_line;
 mod metrics;
@@ -75,7 +75,7 @@ pub use claims::{
 };
 pub use config::Config;
 pub use effect::{Effect, Effects, Reply, SubscribeError};
-pub use frameworks::sessions::driver_key;
+pub use frameworks::event_streams::driver_key;
 pub use input::{
     AgentSessionId, Applied, Caller, Input, MigrationStep, Now, ProposalFailure, ProposalId,
     ProposedEntry, RequestId, SessionId, Term, TimerKey,
@@ -90,8 +90,8 @@ pub use view::{
 };
 
 use context::StepContext;
+use frameworks::event_streams::Session;
 use frameworks::first_subscribe::names_framework;
-use frameworks::sessions::Session;
 use metrics::Counters;
 use operator::caller::OperatorCaller;
 use standby::Standby;

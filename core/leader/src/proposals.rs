@@ -8,7 +8,6 @@ use caprock_registry::{FORMAT, Outcome, Rejection};
 use prost::Message;
 use prost::bytes::Bytes;
 
-use crate::admission::InFlight;
 use crate::agents::adoption::PendingAdoption;
 use crate::agents::attach::{PendingAdmission, PendingAttach};
 use crate::agents::removal::PendingAgentRemoval;
@@ -17,6 +16,7 @@ use crate::effect::{Effect, Reply};
 use crate::frameworks::removal::PendingFrameworkRemoval;
 use crate::frameworks::subscribe::{IdClaim, PendingSubscription};
 use crate::input::{Applied, ProposalFailure, ProposalId, RequestId, Term};
+use crate::limits::InFlight;
 use crate::log_age::LogAge;
 use crate::metrics;
 use crate::offers::accept::launch::PendingLaunch;
@@ -382,7 +382,7 @@ impl Proposals {
 }
 
 impl LeaderState {
-    /// Runs the continuation of a completed proposal.
+    /// Handles the result of a proposal.
     pub(crate) fn applied(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -410,6 +410,17 @@ impl LeaderState {
             "bytes are queued for the log, but no proposal is"
         );
         let verdict = self.verdict_of(cx, proposal, result);
+        self.run_continuation(cx, proposal, pending, verdict);
+        self.advance_drains(cx);
+    }
+
+    fn run_continuation(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        proposal: ProposalId,
+        pending: Pending,
+        verdict: Verdict,
+    ) {
         match pending {
             Pending::Subscribe(pending) => self.subscribe_applied(cx, proposal, *pending, verdict),
             Pending::UpdateFramework { request, framework } => {
@@ -474,7 +485,6 @@ impl LeaderState {
             Pending::Weights(pending) => self.weights_applied(cx, &pending, &verdict),
             Pending::Barrier => {}
         }
-        self.advance_drains(cx);
     }
 
     fn verdict_of(

@@ -14,7 +14,7 @@ use crate::agents::removal_limit::RemovalLimit;
 use crate::allocate::Allocation;
 use crate::config::Config;
 use crate::frameworks::catch_up::Unresolved;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::ids::NewIds;
 use crate::input::{SessionId, Term};
 use crate::metrics::Counters;

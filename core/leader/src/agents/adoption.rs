@@ -12,9 +12,9 @@ use caprock_registry::{Outcome, Registry};
 use prost::Message;
 
 use super::attach::PendingAttach;
-use crate::admission::NotAdmitted;
 use crate::context::StepContext;
 use crate::input::ProposalId;
+use crate::limits::NotAdmitted;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
@@ -46,7 +46,7 @@ impl LeaderState {
             let texts = known.version.len() + known.address.len() + known.registration_id.len();
             texts + known.whole_info().encoded_len()
         });
-        crate::admission::admit_agent(cx, size, stored)
+        crate::limits::admit_agent(cx, size, stored)
     }
 
     pub(super) fn propose_attach(

@@ -19,7 +19,7 @@ use caprock_registry::{Agent, Framework, Quota, Registry};
 use super::Policy;
 use crate::agents::{Agents, Peer};
 use crate::claims::{AgentState, Offered, Stock};
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::offers::{Offers, for_frameworks, free_on};
 
 /// The cluster according to the registry and the leader's in-memory state.

@@ -14,7 +14,7 @@ use super::{Allocation, Cluster};
 use crate::agents::Agents;
 use crate::claims::Demand;
 use crate::context::StepContext;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::input::TimerKey;
 use crate::metrics;
 use crate::offers::Offers;

@@ -6,7 +6,7 @@ use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::call::Subscribe;
 use caprock_registry::{Framework, Registry};
 
-use crate::frameworks::sessions::Session;
+use crate::frameworks::event_streams::Session;
 use crate::state::LeaderState;
 
 /// The result of an earlier SUBSCRIBE with the same principal and key.

@@ -1,10 +1,10 @@
 //! Frameworks: their event streams, subscriptions and removal.
 
 pub(crate) mod catch_up;
+pub(crate) mod event_streams;
 pub(crate) mod first_subscribe;
 mod name;
 pub(crate) mod removal;
-pub(crate) mod sessions;
 pub(crate) mod subscribe;
 mod summary;
 mod suppress;

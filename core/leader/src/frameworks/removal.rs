@@ -11,7 +11,7 @@ use caprock_registry::{Framework, Outcome};
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::Reply;
-use crate::frameworks::sessions::Session;
+use crate::frameworks::event_streams::Session;
 use crate::input::{RequestId, TimerKey};
 use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;

@@ -12,18 +12,18 @@ use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::{self, call::Subscribe};
 use caprock_registry::{Framework, KEY_REUSED, Registry, Rejection};
 
-use crate::admission::NotAdmitted;
 use crate::call::principal_mismatch;
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::{Reply, SubscribeError};
 use crate::event;
+use crate::frameworks::event_streams::Session;
 use crate::frameworks::first_subscribe::{FirstAttempt, names_framework};
 use crate::frameworks::name;
 use crate::frameworks::removal::grace_of;
-use crate::frameworks::sessions::Session;
 use crate::frameworks::summary;
 use crate::input::{Caller, ProposalId, RequestId, TimerKey};
+use crate::limits::NotAdmitted;
 use crate::log_line::LogLine;
 use crate::operator::caller::KEY_IN_FLIGHT;
 use crate::orders;
@@ -68,6 +68,30 @@ struct Before {
     suppressed: BTreeSet<Role>,
 }
 
+/// A SUBSCRIBE that has passed all checks.
+struct Checked {
+    framework: FrameworkId,
+    claim: Option<IdClaim>,
+    /// The idempotency key, if the call does not name its framework.
+    first_key: Option<String>,
+    /// Whether an earlier attempt with that key has created the framework.
+    is_retry: bool,
+}
+
+/// The response to a SUBSCRIBE that has failed a check.
+enum Denial {
+    /// A reply without a stream.
+    Reply(Reply),
+    /// An ERROR event. It stops a scheduler, so it is sent only if a retry cannot succeed.
+    Error(SubscribeError, String),
+}
+
+impl Denial {
+    fn error(error: SubscribeError, text: &str) -> Self {
+        Self::Error(error, text.to_owned())
+    }
+}
+
 impl LeaderState {
     pub(crate) fn subscribe(
         &mut self,
@@ -79,72 +103,97 @@ impl LeaderState {
         mut subscribe: Subscribe,
     ) {
         cx.metrics.count("master/messages_register_framework");
-        if let Err(reply) = self.fence(cx, caller) {
-            return cx.reply(request, reply);
-        }
-        if let Err(Invalid(text)) = check_call(caller, framework_id, &subscribe) {
-            return cx.reply(request, Reply::BadRequest(text));
-        }
-        if let Some(text) = &caller.denied_subscription {
-            return refuse(cx, request, &session, SubscribeError::Invalid, text);
-        }
-        let id = subscribe.framework_info.id.as_ref();
-        if id.is_some_and(|id| is_job_runner(&id.value)) && !caller.is_job_runner {
-            return refuse(cx, request, &session, SubscribeError::Invalid, RESERVED_ID);
-        }
-        if subscribe.framework_info.principal.is_none() {
-            subscribe
-                .framework_info
-                .principal
-                .clone_from(&caller.principal);
-        }
-        let first_key = session.key.clone().filter(|_| !names_framework(&subscribe));
-        let mut is_retry = false;
-        if let Some(key) = &first_key {
-            let info = &mut subscribe.framework_info;
-            match self.first_attempt(cx.registry, key, &session, info) {
-                FirstAttempt::Unknown => {}
-                FirstAttempt::Created(id) => (info.id, is_retry) = (Some(id.to_proto()), true),
-                FirstAttempt::InFlight => {
-                    return cx.reply(request, Reply::Unavailable(KEY_IN_FLIGHT.to_owned()));
-                }
-                FirstAttempt::Different => {
-                    return cx.reply(request, Reply::Conflict(KEY_REUSED.to_owned()));
-                }
-                FirstAttempt::Superseded => {
-                    return refuse(
-                        cx,
-                        request,
-                        &session,
-                        SubscribeError::FailedOver,
-                        FAILED_OVER,
-                    );
-                }
+        match self.check_subscription(cx, caller, &session, framework_id, &mut subscribe) {
+            Ok(checked) => {
+                self.propose_subscription(cx, request, caller, session, subscribe, checked);
             }
+            Err(Denial::Reply(reply)) => cx.reply(request, reply),
+            Err(Denial::Error(error, text)) => refuse(cx, request, &session, error, &text),
         }
-        if let Err(refusal) = self.proposals.admit_subscription(cx, caller, &subscribe) {
+    }
+
+    /// Checks the call, and fills in the framework's principal and ID.
+    fn check_subscription(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        caller: &Caller,
+        session: &Session,
+        framework_id: Option<String>,
+        subscribe: &mut Subscribe,
+    ) -> Result<Checked, Denial> {
+        self.fence(cx, caller).map_err(Denial::Reply)?;
+        check_call(caller, framework_id, subscribe)
+            .map_err(|Invalid(text)| Denial::Reply(Reply::BadRequest(text)))?;
+        if let Some(text) = &caller.denied_subscription {
+            return Err(Denial::error(SubscribeError::Invalid, text));
+        }
+        let first_key = session.key.clone().filter(|_| !names_framework(subscribe));
+        let info = &mut subscribe.framework_info;
+        if info.id.as_ref().is_some_and(|id| is_job_runner(&id.value)) && !caller.is_job_runner {
+            return Err(Denial::error(SubscribeError::Invalid, RESERVED_ID));
+        }
+        if info.principal.is_none() {
+            info.principal.clone_from(&caller.principal);
+        }
+        let is_retry = match &first_key {
+            Some(key) => self.recognize_retry(cx.registry, key, session, info)?,
+            None => false,
+        };
+        if let Err(refusal) = self.proposals.admit_subscription(cx, caller, subscribe) {
             cx.metrics.count(refusal.metric());
             let text = refusal.to_string();
-            // An ERROR event stops a scheduler, so it is sent only if a retry cannot succeed.
-            return match refusal {
-                NotAdmitted::TooLarge(_) => {
-                    refuse(cx, request, &session, SubscribeError::Invalid, &text);
-                }
-                _ => cx.reply(request, Reply::NoSpace(text)),
-            };
+            return Err(match refusal {
+                NotAdmitted::TooLarge(_) => Denial::Error(SubscribeError::Invalid, text),
+                _ => Denial::Reply(Reply::NoSpace(text)),
+            });
         }
-        if let Err((error, text)) = check_content(cx.config, cx.registry, &subscribe) {
-            return refuse(cx, request, &session, error, &text);
+        if let Err((error, text)) = check_content(cx.config, cx.registry, subscribe) {
+            return Err(Denial::error(error, &text));
         }
-        let info = &mut subscribe.framework_info;
-        let given = info
-            .id
-            .as_ref()
-            .filter(|id| !id.value.is_empty())
-            .map(FrameworkId::from);
-        let unknown = given
-            .clone()
-            .filter(|id| cx.registry.framework(id).is_none());
+        let (framework, claim) = self.assign_id(cx.registry, &mut subscribe.framework_info)?;
+        if let Some(text) = self.displacement(&framework, session) {
+            return Err(Denial::error(SubscribeError::FailedOver, text));
+        }
+        Ok(Checked {
+            framework,
+            claim,
+            first_key,
+            is_retry,
+        })
+    }
+
+    /// Returns whether an earlier attempt with this key has created the framework. If so, `info`
+    /// gets the framework's ID.
+    fn recognize_retry(
+        &self,
+        registry: &Registry,
+        key: &str,
+        session: &Session,
+        info: &mut FrameworkInfo,
+    ) -> Result<bool, Denial> {
+        match self.first_attempt(registry, key, session, info) {
+            FirstAttempt::Unknown => Ok(false),
+            FirstAttempt::Created(id) => {
+                info.id = Some(id.to_proto());
+                Ok(true)
+            }
+            FirstAttempt::InFlight => {
+                Err(Denial::Reply(Reply::Unavailable(KEY_IN_FLIGHT.to_owned())))
+            }
+            FirstAttempt::Different => Err(Denial::Reply(Reply::Conflict(KEY_REUSED.to_owned()))),
+            FirstAttempt::Superseded => Err(Denial::error(SubscribeError::FailedOver, FAILED_OVER)),
+        }
+    }
+
+    /// Gives `info` a new ID unless it has one. An ID that the registry does not know is claimed.
+    fn assign_id(
+        &mut self,
+        registry: &Registry,
+        info: &mut FrameworkInfo,
+    ) -> Result<(FrameworkId, Option<IdClaim>), Denial> {
+        let given = info.id.as_ref().filter(|id| !id.value.is_empty());
+        let given = given.map(FrameworkId::from);
+        let unknown = given.clone().filter(|id| registry.framework(id).is_none());
         let claim = unknown.map(|framework| IdClaim {
             framework,
             principal: info.principal.clone(),
@@ -153,20 +202,36 @@ impl LeaderState {
             // Otherwise the scheduler that is assigned this ID would share the framework.
             if self.new_ids.retire_framework(&claim.framework) {
                 let error = SubscribeError::FrameworkRemoved;
-                return refuse(cx, request, &session, error, UNASSIGNED_ID);
+                return Err(Denial::error(error, UNASSIGNED_ID));
             }
             // The registry would apply both, and replace the principal of the first.
             let is_rival =
                 |it: &IdClaim| it.framework == claim.framework && it.principal != claim.principal;
             if self.proposals.id_claims().any(is_rival) {
-                return cx.reply(request, Reply::Unavailable(ID_IN_FLIGHT.to_owned()));
+                return Err(Denial::Reply(Reply::Unavailable(ID_IN_FLIGHT.to_owned())));
             }
         }
-        let framework = given.unwrap_or_else(|| self.new_ids.framework(cx.registry));
+        let framework = given.unwrap_or_else(|| self.new_ids.framework(registry));
         info.id = Some(framework.to_proto());
-        if let Some(text) = self.displacement(&framework, &session) {
-            return refuse(cx, request, &session, SubscribeError::FailedOver, text);
-        }
+        Ok((framework, claim))
+    }
+
+    fn propose_subscription(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        request: RequestId,
+        caller: &Caller,
+        session: Session,
+        mut subscribe: Subscribe,
+        checked: Checked,
+    ) {
+        let Checked {
+            framework,
+            claim,
+            first_key,
+            is_retry,
+        } = checked;
+        let info = &mut subscribe.framework_info;
         let known = cx.registry.framework(&framework);
         name::record_order(cx, known.map(AsRef::as_ref), info);
         let before = known.map(|known| Before {

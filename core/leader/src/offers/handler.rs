@@ -17,7 +17,7 @@ use crate::agents::machines::Windows;
 use crate::allocate::Allocation;
 use crate::context::StepContext;
 use crate::event;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::ids::NewIds;
 use crate::input::TimerKey;
 use crate::metrics;

@@ -5,7 +5,7 @@ pub(crate) mod status;
 
 use crate::agents::Agents;
 use crate::allocate::Allocation;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::proposals::Proposals;
 use crate::state::LeaderState;
 

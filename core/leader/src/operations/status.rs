@@ -26,7 +26,7 @@ use prost::bytes::Bytes;
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::event;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::input::RequestId;
 use crate::log_line::LogLine;
 use crate::metrics::{self, Counters};

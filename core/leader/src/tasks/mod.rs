@@ -13,7 +13,7 @@ pub(crate) mod updates;
 
 use crate::agents::Agents;
 use crate::allocate::Allocation;
-use crate::frameworks::sessions::Sessions;
+use crate::frameworks::event_streams::Sessions;
 use crate::offers::Offers;
 use crate::offers::accept::launch::Launching;
 use crate::proposals::Proposals;

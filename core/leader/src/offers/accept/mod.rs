@@ -38,7 +38,7 @@ use crate::offers::handler::OfferHandler;
 use offers_check::Basis;
 use pending::PendingAccept;
 use plan::{AcceptPlan, InFlight};
-use repeat::Todo;
+use repeat::{CallKey, Todo};
 use space::Space;
 use steps::Steps;
 
@@ -50,13 +50,7 @@ impl OfferHandler<'_> {
         accept: Accept,
     ) {
         let (framework, key) = (Arc::clone(admitted.framework), admitted.key.as_ref());
-        if key.is_some_and(|key| self.is_reused(cx, key, &accept)) {
-            return cx.reply(admitted.request, Reply::Conflict(KEY_REUSED.to_owned()));
-        }
-        if key.is_some_and(|key| self.is_in_flight(cx, admitted.request, key)) {
-            return;
-        }
-        if key.is_some_and(|key| self.repeat_report(cx, admitted, key)) {
+        if key.is_some_and(|key| self.handle_known_key(cx, admitted, key, &accept)) {
             return;
         }
         let mut pending_accept = PendingAccept {
@@ -82,36 +76,20 @@ impl OfferHandler<'_> {
             }
         }
         let ids: Vec<OfferId> = accept.offer_ids.iter().map(OfferId::from).collect();
-        let mut previous = self.known_previous_offers(cx, &framework, admitted.previous_offers);
-        previous.extend(self.rescinded_among(cx.now, &ids));
-        let mut basis = match offers_check::check(self.offers, &previous, &framework.id, &ids) {
-            Ok(basis) => basis,
-            Err(error) => {
+        let (mut basis, agent) = match self.usable_offers(cx, admitted, &ids) {
+            Ok(usable) => usable,
+            Err(Unusable {
+                reason,
+                for_tasks,
+                for_operations,
+            }) => {
                 self.discard_named(cx, &framework, &ids);
-                let message = format!("Task launched with invalid offers: {error}");
-                let reason = Reason::InvalidOffers;
-                let statuses = drop_all(cx, &framework, &todo.operations, reason, &message);
-                let text = format!("Operation attempted with invalid offers: {error}");
-                pending_accept.rejected.extend(statuses);
-                let failed = operations::fail_all(&todo.operations, &text);
+                let rejected = drop_all(cx, &framework, &todo.operations, reason, &for_tasks);
+                pending_accept.rejected.extend(rejected);
+                let failed = operations::fail_all(&todo.operations, &for_operations);
                 pending_accept.failed.extend(failed);
                 return self.finish_accept(cx, admitted.request, pending_accept);
             }
-        };
-        let agent = cx.registry.agent(&basis.agent).cloned();
-        let Some(agent) = agent.filter(|agent| self.may_launch_on(agent, &basis)) else {
-            let (reason, message) = match cx.registry.agent(&basis.agent) {
-                Some(agent) if agent.is_reachable() => {
-                    (Reason::AgentDisconnected, "Agent disconnected")
-                }
-                _ => (Reason::AgentRemoved, "Agent removed"),
-            };
-            self.discard_named(cx, &framework, &ids);
-            let rejected = drop_all(cx, &framework, &todo.operations, reason, message);
-            pending_accept.rejected.extend(rejected);
-            let failed = operations::fail_all(&todo.operations, message);
-            pending_accept.failed.extend(failed);
-            return self.finish_accept(cx, admitted.request, pending_accept);
         };
         pending_accept
             .taken
@@ -134,6 +112,54 @@ impl OfferHandler<'_> {
         if uses_previous {
             self.make_room(cx, Some(&framework.id), &agent);
         }
+    }
+
+    /// Handles a call whose idempotency key is reused, in flight or already reported. Returns
+    /// whether it is such a call.
+    fn handle_known_key(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        admitted: &Admitted<'_>,
+        key: &CallKey,
+        accept: &Accept,
+    ) -> bool {
+        if self.is_reused(cx, key, accept) {
+            cx.reply(admitted.request, Reply::Conflict(KEY_REUSED.to_owned()));
+            return true;
+        }
+        self.is_in_flight(cx, admitted.request, key) || self.repeat_report(cx, admitted, key)
+    }
+
+    /// Checks the offers, and returns what they contain and their agent.
+    fn usable_offers(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        admitted: &Admitted<'_>,
+        ids: &[OfferId],
+    ) -> Result<(Basis, Arc<Agent>), Unusable> {
+        let framework = admitted.framework;
+        let mut previous = self.known_previous_offers(cx, framework, admitted.previous_offers);
+        previous.extend(self.rescinded_among(cx.now, ids));
+        let basis = offers_check::check(self.offers, &previous, &framework.id, ids);
+        let basis = basis.map_err(|error| Unusable {
+            reason: Reason::InvalidOffers,
+            for_tasks: format!("Task launched with invalid offers: {error}"),
+            for_operations: format!("Operation attempted with invalid offers: {error}"),
+        })?;
+        let (reason, message) = match cx.registry.agent(&basis.agent) {
+            Some(agent) if self.may_launch_on(agent, &basis) => {
+                return Ok((basis, Arc::clone(agent)));
+            }
+            Some(agent) if agent.is_reachable() => {
+                (Reason::AgentDisconnected, "Agent disconnected")
+            }
+            _ => (Reason::AgentRemoved, "Agent removed"),
+        };
+        Err(Unusable {
+            reason,
+            for_tasks: message.to_owned(),
+            for_operations: message.to_owned(),
+        })
     }
 
     /// Returns whether tasks may be launched on the agent. New offers require a connected agent,
@@ -262,6 +288,13 @@ impl OfferHandler<'_> {
             }
         }
     }
+}
+
+/// Why the offers of an ACCEPT cannot be used, with the messages for its tasks and operations.
+struct Unusable {
+    reason: Reason,
+    for_tasks: String,
+    for_operations: String,
 }
 
 /// An ACCEPT whose offers are valid.

@@ -11,9 +11,9 @@ use prost::Message;
 
 use super::launch::rejection;
 use super::plan::AcceptPlan;
-use crate::admission::NotAdmitted;
 use crate::call::Admitted;
 use crate::context::StepContext;
+use crate::limits::NotAdmitted;
 use crate::proposals::Proposals;
 
 /// The limits for one ACCEPT.
