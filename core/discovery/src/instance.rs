@@ -58,20 +58,13 @@ impl Entry {
             return None;
         }
         let info = task.info.without_resources();
-        let labels = info.labels.iter().flat_map(|labels| &labels.labels);
-        let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
-        let labels: BTreeMap<String, String> = labels.collect();
+        let labels = labels(&info);
         let is_job = holder.is_job_runner;
         let opts_out = labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false");
         if opts_out || (is_job && !labels.contains_key(SERVICE_LABEL)) {
             return None;
         }
-        let published = info.discovery.as_ref().and_then(|it| it.name.as_deref());
-        let task_name = published.filter(|name| !name.is_empty());
-        let task_name = task_name.unwrap_or(&info.name);
-        if task_name.is_empty() {
-            return None;
-        }
+        let task_name = task_name(&info)?;
         let team = match is_job {
             true => team::of_task(&framework.info, info.labels.as_ref()),
             false => holder.team.as_deref(),
@@ -82,10 +75,7 @@ impl Entry {
         };
 
         let agent_address = name::split_address(&agent.address).0.to_owned();
-        let ranges = task.resources.ports();
-        let numbers = ranges.iter().flat_map(|(begin, end)| begin..=end);
-        let numbers = numbers.take(PORTS_MAX).filter_map(|n| n.try_into().ok());
-        let agent_ports: Vec<u16> = numbers.collect();
+        let agent_ports = agent_ports(task);
         let networks = networks(task);
         let mappings = port_mappings(&info, &networks);
         let mut addresses = match mappings.is_empty() {
@@ -97,14 +87,7 @@ impl Entry {
         }
         // Only the agents of jobs are watched, and frameworks decide for themselves.
         let has_contact = !(is_job && is_agent_silent);
-        let sidecar = is_job.then(|| failing_sidecar(framework, task)).flatten();
-        let facts = Facts {
-            state: state(task),
-            is_killed: task.kill.is_some(),
-            has_contact: true,
-            check: check(task, &info),
-            sidecar,
-        };
+        let facts = facts(framework, task, &info, is_job);
         let unready = Facts {
             has_contact,
             ..facts
@@ -142,6 +125,38 @@ impl Entry {
     /// Returns whether clients should use this instance.
     pub fn is_healthy(&self) -> bool {
         self.instance.state == State::Healthy
+    }
+}
+
+fn labels(info: &TaskInfo) -> BTreeMap<String, String> {
+    let labels = info.labels.iter().flat_map(|labels| &labels.labels);
+    let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
+    labels.collect()
+}
+
+/// Returns the name that a task publishes, or else its own name, unless both are empty.
+fn task_name(info: &TaskInfo) -> Option<&str> {
+    let published = info.discovery.as_ref().and_then(|it| it.name.as_deref());
+    let mut names = published.into_iter().chain([info.name.as_str()]);
+    names.find(|name| !name.is_empty())
+}
+
+/// Returns the ports that a task holds on its agent.
+fn agent_ports(task: &Task) -> Vec<u16> {
+    let ranges = task.resources.ports();
+    let numbers = ranges.iter().flat_map(|(begin, end)| begin..=end);
+    let numbers = numbers.take(PORTS_MAX).filter_map(|n| n.try_into().ok());
+    numbers.collect()
+}
+
+/// Returns what decides whether a task is ready, as long as its agent answers.
+fn facts<'a>(framework: &'a Framework, task: &Task, info: &TaskInfo, is_job: bool) -> Facts<'a> {
+    Facts {
+        state: state(task),
+        is_killed: task.kill.is_some(),
+        has_contact: true,
+        check: check(task, info),
+        sidecar: is_job.then(|| failing_sidecar(framework, task)).flatten(),
     }
 }
 

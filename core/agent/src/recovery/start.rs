@@ -27,6 +27,19 @@ struct Probes {
 }
 
 impl Probes {
+    fn new(rebooted: bool, containers: Vec<ContainerProbe>) -> Self {
+        let mut by_container = BTreeMap::new();
+        for mut probe in containers {
+            // After a reboot, the old process IDs belong to unrelated processes.
+            probe.alive &= !rebooted;
+            by_container.insert(probe.container.clone(), probe);
+        }
+        Self {
+            rebooted,
+            by_container,
+        }
+    }
+
     fn get(&self, container: &ContainerId) -> Option<&ContainerProbe> {
         self.by_container.get(container)
     }
@@ -53,17 +66,9 @@ impl Agent {
             return;
         }
         self.started_at = self.now;
-        let loaded = match Loaded::from_records(&recovered.records) {
-            Ok(loaded) => loaded,
-            Err(error) => return self.fail_recovery(error.to_string()),
+        let Some(loaded) = self.read_checkpoints(&recovered) else {
+            return;
         };
-        if let Some(first) = loaded.damaged.first() {
-            self.counters.recovery_errors = loaded.damaged.len() as u64;
-            if self.config.strict {
-                return self.fail_recovery(format!("the checkpoints are damaged: {first}"));
-            }
-            self.log(LogLine::warn("the checkpoints are damaged").detail(first));
-        }
         self.fence = loaded.fence;
         match Resources::from_protos(&self.config.info.resources) {
             Ok(total) => self.total = total,
@@ -110,16 +115,27 @@ impl Agent {
         if rebooted {
             self.note_reboot();
         }
-        let mut probes = Probes {
-            rebooted,
-            by_container: BTreeMap::new(),
+        self.resume(&Probes::new(rebooted, recovered.containers));
+    }
+
+    /// Decodes the records, or fails the recovery. Damaged ones fail it only in strict mode.
+    fn read_checkpoints(&mut self, recovered: &Recovered) -> Option<Loaded> {
+        let loaded = match Loaded::from_records(&recovered.records) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                self.fail_recovery(error.to_string());
+                return None;
+            }
         };
-        for mut probe in recovered.containers {
-            // After a reboot, the old process IDs belong to unrelated processes.
-            probe.alive &= !rebooted;
-            probes.by_container.insert(probe.container.clone(), probe);
+        if let Some(first) = loaded.damaged.first() {
+            self.counters.recovery_errors = loaded.damaged.len() as u64;
+            if self.config.strict {
+                self.fail_recovery(format!("the checkpoints are damaged: {first}"));
+                return None;
+            }
+            self.log(LogLine::warn("the checkpoints are damaged").detail(first));
         }
-        self.resume(&probes);
+        Some(loaded)
     }
 
     /// Kills everything left by a previous agent when the agent ID is missing. None of it is

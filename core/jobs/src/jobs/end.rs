@@ -8,7 +8,7 @@ use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::{Jobs, LEARNT_MAX, Learnt, gangs};
-use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase, Run};
+use crate::job::{Ended, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::spec::Spec;
 use crate::task::{Place, prologue};
@@ -57,10 +57,37 @@ impl End {
 }
 
 impl Run {
+    /// Makes a terminal task the last attempt.
+    fn record_end(&mut self, now: Millis, task: &Live, end: &End) {
+        self.ended = self.ended.max(task.number);
+        let before = self.last.replace(Ended {
+            task: task.task.clone(),
+            agent: task.agent.clone(),
+            started_at: task.running_since,
+            ended_at: now,
+            state: end.state.as_str_name().to_owned(),
+            message: end.message.clone(),
+            exit: end.exit,
+            has_sidecars: task.has_sidecars,
+        });
+        if let Some(before) = before {
+            push_bounded(&mut self.earlier, before);
+        }
+    }
+
     pub(super) fn count_failure(&mut self, agent: &str) {
         self.failures = self.failures.saturating_add(1);
         self.failed_on.retain(|other| other != agent);
         push_bounded(&mut self.failed_on, agent.to_owned());
+    }
+}
+
+/// Returns the failures of the other tasks of a gang, because they share their retries.
+fn failures_of_peers(job: &Job, index: Index) -> u32 {
+    let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);
+    match job.spec.gang {
+        true => peers.map(|(_, run)| run.failures).sum(),
+        false => 0,
     }
 }
 
@@ -122,29 +149,11 @@ impl Jobs {
         let is_outdated = is_service && task.version != job.goal(index).1;
         let spec = Arc::clone(&job.spec);
         let awaits_rank_0 = job.deciding_task().is_some();
-        // The tasks of a gang share their retries.
-        let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);
-        let of_peers: u32 = match job.spec.gang {
-            true => peers.map(|(_, run)| run.failures).sum(),
-            false => 0,
-        };
+        let of_peers = failures_of_peers(job, index);
         let Some(run) = job.runs.get_mut(index.position()) else {
             return;
         };
-        run.ended = run.ended.max(task.number);
-        let before = run.last.replace(Ended {
-            task: task.task.clone(),
-            agent: task.agent.clone(),
-            started_at: task.running_since,
-            ended_at: now,
-            state: end.state.as_str_name().to_owned(),
-            message: end.message.clone(),
-            exit: end.exit,
-            has_sidecars: task.has_sidecars,
-        });
-        if let Some(before) = before {
-            push_bounded(&mut run.earlier, before);
-        }
+        run.record_end(now, task, end);
         self.changed.insert(Key::Run(id, index));
         // A task that was lost, or killed by a drain, has not failed.
         let failed = match end.state {

@@ -11,7 +11,7 @@ use caprock_model::{Quantities, Ranges, Resources, Role};
 use super::need::{Form, Need, used_by_batch};
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
-use crate::job::{Job, JobId};
+use crate::job::{Index, Job, JobId};
 use crate::queue::Order;
 
 /// Jobs with equal values here wait for the same reason.
@@ -92,27 +92,8 @@ impl<'a> Explainer<'a> {
             return Some(problem);
         }
         let need = Need::new(self.jobs, job, *index);
-        if let Some(claim) = self.jobs.binding_claim(spec, *index) {
-            let cause = match self.jobs.hosts.get(&claim.agent) {
-                Some(host) if host.accepts_tasks() => self.describe(job, self.examine(&need)),
-                Some(host) if host.silent_since.is_none() => why_unavailable(host),
-                None => format!(
-                    "that agent was removed; if it has joined again and 'caprock volume list' \
-                     shows the volumes as unclaimed, 'caprock volume adopt' restores them; if the \
-                     data is lost, 'caprock job detach {} {index}' starts the instance elsewhere \
-                     with empty volumes",
-                    spec.name
-                ),
-                Some(_) => format!(
-                    "the instance starts when that agent returns; if its data is lost, 'caprock \
-                     job detach {} {index}' starts it elsewhere with empty volumes",
-                    spec.name
-                ),
-            };
-            let hostname = &claim.hostname;
-            return Some(format!(
-                "instance {index} has its volumes on {hostname}: {cause}"
-            ));
+        if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
+            return Some(reason);
         }
         if spec.gang || spec.one_per_agent || spec.every_agent || spec.resource_pool.is_some() {
             return Some(self.describe(job, self.examine(&need)));
@@ -127,6 +108,32 @@ impl<'a> Explainer<'a> {
         let mut known = self.known.borrow_mut();
         let reason = known.entry(shape).or_insert_with(|| self.examine(&need));
         Some(self.describe(job, reason.clone()))
+    }
+
+    /// Explains why an instance does not start on the agent that has its volumes, if any has.
+    fn why_waiting_at_volumes(&self, job: &Job, index: Index, need: &Need<'_>) -> Option<String> {
+        let spec = job.target(index).0;
+        let claim = self.jobs.binding_claim(spec, index)?;
+        let cause = match self.jobs.hosts.get(&claim.agent) {
+            Some(host) if host.accepts_tasks() => self.describe(job, self.examine(need)),
+            Some(host) if host.silent_since.is_none() => why_unavailable(host),
+            None => format!(
+                "that agent was removed; if it has joined again and 'caprock volume list' \
+                 shows the volumes as unclaimed, 'caprock volume adopt' restores them; if the \
+                 data is lost, 'caprock job detach {} {index}' starts the instance elsewhere \
+                 with empty volumes",
+                spec.name
+            ),
+            Some(_) => format!(
+                "the instance starts when that agent returns; if its data is lost, 'caprock \
+                 job detach {} {index}' starts it elsewhere with empty volumes",
+                spec.name
+            ),
+        };
+        let hostname = &claim.hostname;
+        Some(format!(
+            "instance {index} has its volumes on {hostname}: {cause}"
+        ))
     }
 
     /// Adds the job's place in the queue to a finding, if that matters.

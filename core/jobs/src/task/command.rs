@@ -18,42 +18,7 @@ pub(super) fn command(
     (job, index): (JobId, Index),
     ports: &AssignedPorts,
 ) -> CommandInfo {
-    let mut variables: BTreeMap<String, String> = BTreeMap::new();
-    let own = [
-        ("CAPROCK_JOB_ID", job.to_string()),
-        ("CAPROCK_JOB_NAME", spec.name.clone()),
-        ("CAPROCK_JOB_INDEX", index.to_string()),
-        ("CAPROCK_JOB_COUNT", spec.count.to_string()),
-    ];
-    variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
-    variables.extend(
-        spec.team()
-            .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),
-    );
-    if !spec.image_user {
-        // The agent adds HOME, because only it knows the user's home directory.
-        variables.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), spec.user.clone())));
-    }
-    for (number, port) in ports.iter().enumerate() {
-        let named = port.0.as_deref().map(port_variable);
-        for variable in named.into_iter().chain([format!("PORT{number}")]) {
-            if spec.own_network().is_some() {
-                variables.insert(format!("HOST_{variable}"), port.1.to_string());
-            }
-            variables.insert(variable, container::inner_port(spec, port).to_string());
-        }
-    }
-    for (variable, port) in &spec.port_variables {
-        if let Some(port) = port_position(spec, port).and_then(|at| ports.get(at)) {
-            variables.insert(
-                variable.clone(),
-                container::inner_port(spec, port).to_string(),
-            );
-        }
-    }
-    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
-        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
-    }
+    let mut variables = default_variables(spec, (job, index), ports);
     let secrets = spec.secrets.iter();
     let secrets = secrets.map(|(name, secret)| (name.clone(), container::reference(spec, secret)));
     let mut secrets: BTreeMap<String, _> = secrets.collect();
@@ -94,6 +59,51 @@ pub(super) fn command(
         }),
         uris: spec.fetch.iter().map(uri).collect(),
     }
+}
+
+/// Returns the variables that describe the job, its user, its ports and its stop signal.
+fn default_variables(
+    spec: &Spec,
+    (job, index): (JobId, Index),
+    ports: &AssignedPorts,
+) -> BTreeMap<String, String> {
+    let mut variables: BTreeMap<String, String> = BTreeMap::new();
+    let own = [
+        ("CAPROCK_JOB_ID", job.to_string()),
+        ("CAPROCK_JOB_NAME", spec.name.clone()),
+        ("CAPROCK_JOB_INDEX", index.to_string()),
+        ("CAPROCK_JOB_COUNT", spec.count.to_string()),
+    ];
+    variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    variables.extend(
+        spec.team()
+            .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),
+    );
+    if !spec.image_user {
+        // The agent adds HOME, because only it knows the user's home directory.
+        variables.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), spec.user.clone())));
+    }
+    for (number, port) in ports.iter().enumerate() {
+        let named = port.0.as_deref().map(port_variable);
+        for variable in named.into_iter().chain([format!("PORT{number}")]) {
+            if spec.own_network().is_some() {
+                variables.insert(format!("HOST_{variable}"), port.1.to_string());
+            }
+            variables.insert(variable, container::inner_port(spec, port).to_string());
+        }
+    }
+    for (variable, port) in &spec.port_variables {
+        if let Some(port) = port_position(spec, port).and_then(|at| ports.get(at)) {
+            variables.insert(
+                variable.clone(),
+                container::inner_port(spec, port).to_string(),
+            );
+        }
+    }
+    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
+        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
+    }
+    variables
 }
 
 /// Describes a download. Checksums and destinations add prefixes to the URI, so that an agent that

@@ -70,37 +70,14 @@ pub(crate) fn launch(
     shared += &take(&quantities(EXECUTOR))?;
     let mut tasks = Vec::new();
     for sidecar in &spec.sidecars {
-        let alone = spec.of_sidecar(sidecar);
-        let instance = (place.job, place.index);
-        let labels = [
-            (INIT_LABEL, sidecar.init),
-            (DRAIN_LAST_LABEL, spec.every_agent),
-        ];
-        let labels = labels.iter().filter(|(_, is_set)| *is_set);
-        let labels = labels
-            .map(|(key, _)| label(key, "true".to_owned()))
-            .chain(
-                spec.preemptible
-                    .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
-            )
-            .chain(super::team_label(spec))
-            .collect();
-        tasks.push(TaskInfo {
-            name: format!("{}.{}", spec.name, sidecar.name),
-            task_id: format!("{}.{}", main.task_id.value, sidecar.name).into(),
-            agent_id: main.agent_id.clone(),
-            resources: take(&demand_of(sidecar))?.to_protos(),
-            command: Some(super::command(&alone, instance, &ports)),
-            container: Some(nested(alone.clone(), &spec.volumes, place.index, &ports)),
-            health_check: sidecar
-                .health
-                .as_ref()
-                .map(|it| super::health_check(&alone, it, &ports)),
-            labels: Some(Labels { labels }),
-            max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
-            kill_policy: main.kill_policy,
-            ..TaskInfo::default()
-        });
+        let resources = take(&demand_of(sidecar))?;
+        tasks.push(sidecar_task(
+            (spec, place),
+            sidecar,
+            &main,
+            &resources,
+            &ports,
+        ));
     }
     let ids = tasks
         .iter()
@@ -118,15 +95,8 @@ pub(crate) fn launch(
         }),
         ..ExecutorInfo::default()
     };
-    let total = resources.counts();
-    let total: Vec<String> = total
-        .iter()
-        .map(|(name, it)| format!("{name}:{it}"))
-        .collect();
-    main.labels
-        .get_or_insert_default()
-        .labels
-        .push(label(RESOURCES, total.join(";")));
+    let labels = main.labels.get_or_insert_default();
+    labels.labels.push(resources_label(resources));
     main.resources = rest.to_protos();
     main.container = Some(nested(
         Spec::clone(spec),
@@ -142,6 +112,53 @@ pub(crate) fn launch(
         executor,
         task_group,
     })
+}
+
+/// Builds the task of a sidecar, which takes its ID, its agent and its limits from the main task.
+fn sidecar_task(
+    (spec, place): (&Spec, &Place),
+    sidecar: &Sidecar,
+    main: &TaskInfo,
+    resources: &Resources,
+    ports: &AssignedPorts,
+) -> TaskInfo {
+    let alone = spec.of_sidecar(sidecar);
+    let instance = (place.job, place.index);
+    let labels = [
+        (INIT_LABEL, sidecar.init),
+        (DRAIN_LAST_LABEL, spec.every_agent),
+    ];
+    let labels = labels.iter().filter(|(_, is_set)| *is_set);
+    let labels = labels
+        .map(|(key, _)| label(key, "true".to_owned()))
+        .chain(
+            spec.preemptible
+                .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
+        )
+        .chain(super::team_label(spec))
+        .collect();
+    TaskInfo {
+        name: format!("{}.{}", spec.name, sidecar.name),
+        task_id: format!("{}.{}", main.task_id.value, sidecar.name).into(),
+        agent_id: main.agent_id.clone(),
+        resources: resources.to_protos(),
+        command: Some(super::command(&alone, instance, ports)),
+        container: Some(nested(alone.clone(), &spec.volumes, place.index, ports)),
+        health_check: sidecar
+            .health
+            .as_ref()
+            .map(|it| super::health_check(&alone, it, ports)),
+        labels: Some(Labels { labels }),
+        max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
+        kill_policy: main.kill_policy,
+        ..TaskInfo::default()
+    }
+}
+
+fn resources_label(resources: &Resources) -> Label {
+    let total = resources.counts();
+    let total = total.iter().map(|(name, it)| format!("{name}:{it}"));
+    label(RESOURCES, total.collect::<Vec<_>>().join(";"))
 }
 
 fn label(key: &str, value: String) -> Label {

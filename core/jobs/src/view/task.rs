@@ -77,69 +77,14 @@ pub struct Task {
 }
 
 pub(super) fn task(index: Index, run: &Run) -> Task {
-    let empty = Task {
-        index,
-        state: "waiting".to_owned(),
-        id: None,
-        agent: None,
-        ports: Vec::new(),
-        started_at: None,
-        ended_at: None,
-        healthy: None,
-        ready: None,
-        unready_reason: None,
-        unready_message: None,
-        failures: run.failures,
-        next_try: run.not_before.filter(|_| run.live.is_none()),
-        message: String::new(),
-        exit_code: None,
-        signal: None,
-        cpu_ms: None,
-        peak_mem_bytes: None,
-        named_ports: BTreeMap::new(),
-        version: None,
-        has_sidecars: None,
-        replaces: None,
-        attempts: Vec::new(),
-    };
-    let attempt = |ended: &Ended| Attempt {
-        id: ended.task.clone(),
-        agent: ended.agent.clone(),
-        ended_at: ended.ended_at,
-        state: ended.state.clone(),
-        message: ended.message.clone(),
-        exit_code: ended.exit.code,
-        signal: ended.exit.signal,
-        cpu_ms: ended.exit.used.cpu_ms,
-        peak_mem_bytes: ended.exit.used.peak_mem_bytes,
-        has_sidecars: ended.has_sidecars,
-    };
-    let show = |live: &Live| {
-        let is_instance = live.version > 0;
-        let unready = live.unready().filter(|_| is_instance);
-        Task {
-            state: state_name(live).to_owned(),
-            id: Some(live.task.clone()),
-            agent: Some(live.agent.clone()),
-            ports: live.ports.clone(),
-            named_ports: live.named_ports.clone(),
-            version: Some(live.version).filter(|version| *version > 0),
-            has_sidecars: Some(live.has_sidecars),
-            started_at: live.running_since,
-            healthy: live.healthy.filter(|_| live.lost_since().is_none()),
-            ready: is_instance.then_some(unready.is_none()),
-            unready_reason: unready.map(|it| it.reason.as_str().to_owned()),
-            unready_message: unready.map(|it| it.to_string()),
-            ..empty.clone()
-        }
-    };
+    let empty = waiting(index, run);
     if let Some(live) = run.tasks().next() {
         let replaced = run.previous.first().filter(|_| run.live.is_some());
         return Task {
             message: last_message(run, live),
-            replaces: replaced.map(|previous| Box::new(show(previous))),
+            replaces: replaced.map(|previous| Box::new(live_task(previous, &empty))),
             attempts: run.earlier.iter().chain(&run.last).map(attempt).collect(),
-            ..show(live)
+            ..live_task(live, &empty)
         };
     }
     let outcome = run.outcome.map(|outcome| match outcome {
@@ -165,6 +110,71 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
             attempts: run.earlier.iter().map(attempt).collect(),
             ..empty
         },
+    }
+}
+
+/// Shows a run that has never had a task.
+fn waiting(index: Index, run: &Run) -> Task {
+    Task {
+        index,
+        state: "waiting".to_owned(),
+        id: None,
+        agent: None,
+        ports: Vec::new(),
+        started_at: None,
+        ended_at: None,
+        healthy: None,
+        ready: None,
+        unready_reason: None,
+        unready_message: None,
+        failures: run.failures,
+        next_try: run.not_before.filter(|_| run.live.is_none()),
+        message: String::new(),
+        exit_code: None,
+        signal: None,
+        cpu_ms: None,
+        peak_mem_bytes: None,
+        named_ports: BTreeMap::new(),
+        version: None,
+        has_sidecars: None,
+        replaces: None,
+        attempts: Vec::new(),
+    }
+}
+
+/// Adds a live task to the view of its run.
+fn live_task(live: &Live, empty: &Task) -> Task {
+    let is_instance = live.version > 0;
+    let unready = live.unready().filter(|_| is_instance);
+    Task {
+        state: state_name(live).to_owned(),
+        id: Some(live.task.clone()),
+        agent: Some(live.agent.clone()),
+        ports: live.ports.clone(),
+        named_ports: live.named_ports.clone(),
+        version: Some(live.version).filter(|version| *version > 0),
+        has_sidecars: Some(live.has_sidecars),
+        started_at: live.running_since,
+        healthy: live.healthy.filter(|_| live.lost_since().is_none()),
+        ready: is_instance.then_some(unready.is_none()),
+        unready_reason: unready.map(|it| it.reason.as_str().to_owned()),
+        unready_message: unready.map(|it| it.to_string()),
+        ..empty.clone()
+    }
+}
+
+fn attempt(ended: &Ended) -> Attempt {
+    Attempt {
+        id: ended.task.clone(),
+        agent: ended.agent.clone(),
+        ended_at: ended.ended_at,
+        state: ended.state.clone(),
+        message: ended.message.clone(),
+        exit_code: ended.exit.code,
+        signal: ended.exit.signal,
+        cpu_ms: ended.exit.used.cpu_ms,
+        peak_mem_bytes: ended.exit.used.peak_mem_bytes,
+        has_sidecars: ended.has_sidecars,
     }
 }
 
