@@ -56,6 +56,11 @@ impl Published {
 
     /// Publishes a change, unless the state is already `Stopped`.
     pub(crate) fn set_leadership(&self, now: Leadership) {
+        // The application would receive requests before it has prepared for this leadership.
+        assert!(
+            now.leading_term().is_none(),
+            "only `serve` makes this member the leader"
+        );
         self.leadership.send_if_modified(|published| {
             let changed = *published != now && *published != Leadership::Stopped;
             if changed {

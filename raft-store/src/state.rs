@@ -134,6 +134,12 @@ impl StateStore {
                 batch.commands.len()
             )));
         }
+        // Outcomes are matched by position, so a proposer would receive another one's outcome.
+        assert_eq!(
+            batch.commands.len(),
+            batch.responders.len(),
+            "commands and responders differ in number"
+        );
         for (responder, outcome) in batch.responders.drain(..).zip(outcomes) {
             if let Some(responder) = responder {
                 responder.send(Reply::of(outcome));

@@ -143,6 +143,10 @@ impl<T> FairQueue<T> {
     }
 
     fn start(&mut self, client: Client, cost: usize) -> Turn {
+        assert!(
+            self.running < self.capacity.slots,
+            "a request starts without a free slot"
+        );
         let cost = cost.clamp(1, self.capacity.slots_per_client.max(1));
         // The clients of one principal divide one share, so that more frameworks gain nothing.
         let siblings = client.principal.as_ref();
@@ -176,7 +180,9 @@ impl<T> FairQueue<T> {
         });
         if !flow.waiting.is_empty() {
             self.ready.remove(&(flow.virtual_time, client.clone()));
-            self.backlogs.remove(&(flow.waiting.len(), client.clone()));
+            // A stale entry would make `push` reject the request of the wrong client.
+            let was_indexed = self.backlogs.remove(&(flow.waiting.len(), client.clone()));
+            assert!(was_indexed, "a backlog is missing from its index");
             self.waiting -= flow.waiting.len();
         }
         let result = change(flow);

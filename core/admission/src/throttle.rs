@@ -186,6 +186,12 @@ impl<T> Queue<T> {
             self.backlogs.remove(party);
             self.turns.retain(|other| other != party);
         }
+        // A party without a turn would never be served, and one without calls would block the rest.
+        assert_eq!(
+            self.turns.len(),
+            self.backlogs.len(),
+            "the turns differ from the backlogs"
+        );
         Some(call)
     }
 

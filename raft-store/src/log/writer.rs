@@ -133,6 +133,11 @@ impl Writer {
         match operation {
             Operation::Append { entries, done } => {
                 for (number, entry) in entries {
+                    // `Tail` takes the last number to mean that all earlier entries are written.
+                    assert!(
+                        group.written < Some(number),
+                        "write {number} is out of order"
+                    );
                     let bytes = entry_to_proto(&entry).encode_to_vec();
                     group.batch.put_cf(log, key::entry(entry.index()), bytes);
                     group.written = Some(number);

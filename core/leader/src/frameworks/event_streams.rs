@@ -116,6 +116,12 @@ impl Sessions {
         if let Some(previous) = &previous {
             self.framework_of.remove(&previous.id);
         }
+        // A replaced stream that stayed in the index would still receive heartbeats.
+        assert_eq!(
+            self.framework_of.len(),
+            self.current.len(),
+            "a framework has several streams"
+        );
         previous
     }
 

@@ -38,7 +38,9 @@ impl<K> Default for Sums<K> {
 impl<K: Ord + Clone> Sums<K> {
     fn add(&mut self, proposal: ProposalId, key: K, size: usize) {
         *self.sums.entry(key.clone()).or_default() += size;
-        self.parts.insert(proposal, (key, size));
+        // The bytes of a replaced part would stay charged to their owner for the whole term.
+        let previous = self.parts.insert(proposal, (key, size));
+        assert!(previous.is_none(), "{proposal:?} is counted twice");
     }
 
     fn remove(&mut self, proposal: ProposalId) {

@@ -219,6 +219,12 @@ impl Offers {
     pub fn remove(&mut self, id: &OfferId) -> Option<Outstanding> {
         let offer = self.by_id.remove(id)?;
         self.view.remove_mut(id);
+        // `take` looks in the view, so an offer that is missing there would survive its ACCEPT.
+        assert_eq!(
+            self.view.size(),
+            self.by_id.len(),
+            "the view differs from the offers"
+        );
         self.shrunk.remove(id);
         self.take_from_shares(&offer);
         self.touch(&offer.role, &offer.framework);

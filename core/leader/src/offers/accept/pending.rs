@@ -34,6 +34,11 @@ impl PendingAccepts {
     }
 
     pub fn insert(&mut self, request: RequestId, pending_accept: PendingAccept) {
+        // Only the result of a part answers the call.
+        assert!(
+            pending_accept.parts_left > 0,
+            "{request:?} waits for nothing"
+        );
         if let Some(key) = &pending_accept.key {
             self.by_key.insert(Arc::clone(key.name()), request);
         }

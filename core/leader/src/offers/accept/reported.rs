@@ -70,6 +70,12 @@ impl Reports {
         let oldest = self.order.pop_front();
         let report = oldest.and_then(|(_, key)| self.by_call.remove(&key));
         self.bytes -= report.map_or(0, |report| report.bytes());
+        // No report is empty. With a count that is too high, `insert` might never return.
+        assert_eq!(
+            self.bytes == 0,
+            self.by_call.is_empty(),
+            "the size of the reports is wrong"
+        );
     }
 }
 
