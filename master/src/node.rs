@@ -21,14 +21,17 @@ use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
 use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSessionServer;
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
+use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
 use crate::acl::Acls;
 use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 use crate::discovery;
+use crate::events;
 use crate::grpc::CertificateService;
 use crate::http::ForwardingService;
 use crate::jobs;
@@ -36,9 +39,8 @@ use crate::listen::Port;
 use crate::machine::RegistryStore;
 use crate::mesos_agents::MesosAgents;
 use crate::pki::Keystore;
+use crate::raft_threads::RaftThreads;
 use crate::secrets;
-use crate::{events, watchdog};
-use chores::restarting;
 use parts::{Master, Parts, assemble};
 use settings::leader_config;
 
@@ -165,41 +167,14 @@ async fn run_until_disk_full(
     let jobs = jobs::run(Arc::clone(&master.job_context), job_requests);
     let jobs = tokio::spawn(supervise::essential("job runner", jobs));
     let mut discovery = chores::start_discovery(&master, dns);
-    let watchdog = tokio::spawn(restarting("watchdog", &master, |master| {
-        let program = master.config.watchdog_program.clone();
-        watchdog::keep(program, master.store.clone(), master.tls.clone())
-    }));
-    let port = Port {
-        drivers,
-        mesos_agents: Arc::clone(&mesos_agents),
-        limits: master.config.limits.clone(),
-        member: master.member.id,
-        access: Arc::clone(&master.access),
-        http: Arc::clone(&master.server),
-        grpc: routes(&master).prepare(),
-        raft_threads: raft_threads.handle(),
-    };
-    let cors = master.config.cors_allow_origin.clone().unwrap_or_default();
-    let (stopping, stop) = oneshot::channel::<()>();
-    let stopped = async { drop(stop.await) };
-    let tls = master.tls.clone();
-    let tls = tls.with_plaintext_networks(&master.config.plaintext_mesos_agents);
-    let serving = server::serve(listener, port, tls, cors, stopped, DRAIN);
-    let serving = tokio::spawn(supervise::essential("server", serving));
+    let watchdog = chores::start_watchdog(&master);
+    let (stopping, serving) =
+        start_server(&master, listener, drivers, &mesos_agents, &raft_threads);
     tracing::info!(
         member = master.member.id, address = %master.member.address, "master started"
     );
 
-    let failure = tokio::select! {
-        () = shutdown => None,
-        failure = log_failure(&master.store) => Some(failure),
-        () = master.member.resolved_late() => {
-            tracing::info!(address = master.member.address, "address resolved; reinitializing");
-            Some(AddressResolved.into())
-        }
-        never = reload::on(hangups, &master) => match never {},
-        never = master.answers.evict_expired() => match never {},
-    };
+    let failure = wait_for_stop(&master, hangups, shutdown).await;
     master.gateway.prepare_to_stop();
     drop(announcement);
     chores.abort_all();
@@ -222,9 +197,53 @@ async fn run_until_disk_full(
     serving.await.context("the server failed")?;
     master.store.clone().shutdown().await;
     drop(raft_threads);
-    match failure {
-        Some(failure) => Err(failure),
-        None => Ok(()),
+    failure.map_or(Ok(()), Err)
+}
+
+/// Serves the master's port until the returned sender is dropped.
+fn start_server(
+    master: &Master,
+    listener: TcpListener,
+    drivers: Arc<Drivers>,
+    mesos_agents: &Arc<MesosAgents>,
+    raft_threads: &RaftThreads,
+) -> (oneshot::Sender<()>, JoinHandle<()>) {
+    let port = Port {
+        drivers,
+        mesos_agents: Arc::clone(mesos_agents),
+        limits: master.config.limits.clone(),
+        member: master.member.id,
+        access: Arc::clone(&master.access),
+        http: Arc::clone(&master.server),
+        grpc: routes(master).prepare(),
+        raft_threads: raft_threads.handle(),
+    };
+    let cors = master.config.cors_allow_origin.clone().unwrap_or_default();
+    let (stopping, stop) = oneshot::channel::<()>();
+    let stopped = async { drop(stop.await) };
+    let tls = master.tls.clone();
+    let tls = tls.with_plaintext_networks(&master.config.plaintext_mesos_agents);
+    let serving = server::serve(listener, port, tls, cors, stopped, DRAIN);
+    let serving = tokio::spawn(supervise::essential("server", serving));
+    (stopping, serving)
+}
+
+/// Handles reloads and evicts cached responses until the master must stop. Returns the cause,
+/// unless it is a shutdown.
+async fn wait_for_stop(
+    master: &Arc<Master>,
+    hangups: &mut Signal,
+    shutdown: impl Future<Output = ()>,
+) -> Option<anyhow::Error> {
+    tokio::select! {
+        () = shutdown => None,
+        failure = log_failure(&master.store) => Some(failure),
+        () = master.member.resolved_late() => {
+            tracing::info!(address = master.member.address, "address resolved; reinitializing");
+            Some(AddressResolved.into())
+        }
+        never = reload::on(hangups, master) => match never {},
+        never = master.answers.evict_expired() => match never {},
     }
 }
 

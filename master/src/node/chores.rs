@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use caprock_process::supervise;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::parts::Master;
 use super::settings::limits;
 use crate::{alarm_checks, backups, consistency, discovery, events, freshness};
-use crate::{leader_health, pki, secrets};
+use crate::{leader_health, pki, secrets, watchdog};
 
 /// Starts the tasks that stop before this member transfers leadership.
 pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
@@ -70,8 +70,16 @@ pub(super) fn start_discovery(master: &Master, dns: discovery::dns::Sockets) -> 
     tasks
 }
 
+/// Starts the task that keeps the watchdog process running.
+pub(super) fn start_watchdog(master: &Arc<Master>) -> JoinHandle<()> {
+    tokio::spawn(restarting("watchdog", master, |master| {
+        let program = master.config.watchdog_program.clone();
+        watchdog::keep(program, master.store.clone(), master.tls.clone())
+    }))
+}
+
 /// Returns a task that starts again, with the same part, if it panics.
-pub(super) fn restarting<T, F: Future<Output = ()>>(
+fn restarting<T, F: Future<Output = ()>>(
     task: &'static str,
     part: &Arc<T>,
     start: fn(Arc<T>) -> F,

@@ -106,14 +106,7 @@ pub(super) async fn assemble(
     let published = Arc::new(Published::new(shown(&config)));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
-    let machine = RegistryMachine::new(Arc::clone(&published));
-    let raft_threads = RaftThreads::start(config.raft_threads)?;
-    let options = Options {
-        new_cluster_id: keystore.new_cluster_id(),
-        ..store_options(&config, &tls)
-    };
-    let opening = Store::open(options, machine);
-    let store: RegistryStore = raft_threads.run(opening).await??;
+    let (raft_threads, store) = open_store(&config, &tls, &keystore, &published).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
     // This starts the proposer, whose batches stay intact only on the Raft threads.
@@ -220,4 +213,22 @@ pub(super) async fn assemble(
         driver: event_loop,
         job_requests,
     })
+}
+
+/// Starts the Raft threads, and opens the replicated log on them.
+async fn open_store(
+    config: &MasterConfig,
+    tls: &Tls,
+    keystore: &Keystore,
+    published: &Arc<Published>,
+) -> anyhow::Result<(RaftThreads, RegistryStore)> {
+    let machine = RegistryMachine::new(Arc::clone(published));
+    let raft_threads = RaftThreads::start(config.raft_threads)?;
+    let options = Options {
+        new_cluster_id: keystore.new_cluster_id(),
+        ..store_options(config, tls)
+    };
+    let opening = Store::open(options, machine);
+    let store: RegistryStore = raft_threads.run(opening).await??;
+    Ok((raft_threads, store))
 }
