@@ -9,7 +9,8 @@ use caprock_model::Resources;
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
-    AgentDescription, ChangeTeam, IdentityRole, Launch, TeamSettings,
+    AgentDescription, ChangeTeam, CreateJoinToken, IdentityRole, Import, IssueCertificate, Launch,
+    TeamSettings,
 };
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
@@ -93,27 +94,9 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             Kind::Certificate,
             format!("changed the authorities: {} trusted", it.authorities.len()),
         ),
-        Command::CreateJoinToken(create) => {
-            let token = create.token.clone().unwrap_or_default();
-            let mut text = format!("created {} for role {}", token.id, role(token.role()));
-            if !token.name.is_empty() {
-                text = format!("{text} and name {}", token.name);
-            }
-            (Kind::Token, text)
-        }
+        Command::CreateJoinToken(it) => join_token(it),
         Command::RevokeJoinToken(revoke) => (Kind::Token, format!("revoked {}", revoke.id)),
-        Command::IssueCertificate(issue) => {
-            let it = issue.certificate.clone().unwrap_or_default();
-            let how = if it.token.is_empty() {
-                ""
-            } else {
-                " with token "
-            };
-            (
-                Kind::Certificate,
-                format!("issued {}/{}{how}{}", role(it.role()), it.id, it.token),
-            )
-        }
+        Command::IssueCertificate(it) => certificate(it),
         Command::RevokeCertificates(it) if it.id.is_empty() => {
             (Kind::Certificate, format!("revoked {:x}", it.serial))
         }
@@ -127,19 +110,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         }
         Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
         Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
-        Command::Import(it) if !it.incomplete && it.agents.len() + it.frameworks.len() == 0 => (
-            Kind::Migration,
-            format!("completed the import from {}", it.source),
-        ),
-        Command::Import(it) => (
-            Kind::Migration,
-            format!(
-                "imported {} agents and {} frameworks from {}",
-                it.agents.len(),
-                it.frameworks.len(),
-                it.source
-            ),
-        ),
+        Command::Import(it) => import(it),
         Command::FinishMigration(_) => (Kind::Migration, "finished".to_owned()),
         Command::CreateCluster(_)
         | Command::AttachAgent(_)
@@ -155,6 +126,39 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         | Command::ResealSecrets(_)
         | Command::WriteJobs(_) => return Vec::new(),
     }]
+}
+
+fn join_token(create: &CreateJoinToken) -> Change {
+    let token = create.token.clone().unwrap_or_default();
+    let mut text = format!("created {} for role {}", token.id, role(token.role()));
+    if !token.name.is_empty() {
+        text = format!("{text} and name {}", token.name);
+    }
+    (Kind::Token, text)
+}
+
+fn certificate(issue: &IssueCertificate) -> Change {
+    let it = issue.certificate.clone().unwrap_or_default();
+    let how = if it.token.is_empty() {
+        ""
+    } else {
+        " with token "
+    };
+    (
+        Kind::Certificate,
+        format!("issued {}/{}{how}{}", role(it.role()), it.id, it.token),
+    )
+}
+
+fn import(import: &Import) -> Change {
+    let (agents, frameworks) = (import.agents.len(), import.frameworks.len());
+    let source = &import.source;
+    let text = if !import.incomplete && agents + frameworks == 0 {
+        format!("completed the import from {source}")
+    } else {
+        format!("imported {agents} agents and {frameworks} frameworks from {source}")
+    };
+    (Kind::Migration, text)
 }
 
 fn team_change(call: &ChangeTeam) -> String {

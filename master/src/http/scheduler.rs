@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_gateway::direct::CallRoute;
+use caprock_gateway::direct::{CallRoute, DirectCall};
 use caprock_gateway::{Gateway, tracked};
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
@@ -24,6 +24,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{self, TaskInfo};
 use caprock_proto::{MediaType, footprint};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
@@ -179,13 +180,7 @@ async fn pass_to_leader(
     (place, arrival): (OpenCall, Arrival),
 ) -> Result<Reply, Box<Reply>> {
     let kind = call.r#type();
-    // All other calls get only a status and an optional text.
-    let media = match kind {
-        call::Type::Subscribe | call::Type::ReconcileOperations => {
-            request_call::answer_media(&parts.headers)?
-        }
-        _ => MediaType::Json,
-    };
+    let media = answer_media(kind, &parts.headers)?;
     let pipeline = parts.extensions.get::<Pipeline>();
     if let Some(pipeline) = pipeline
         && relies_on_earlier_calls(api, &call)
@@ -238,7 +233,30 @@ async fn pass_to_leader(
         notice.send();
     }
     let direct = direct.map(|direct| (direct, parts, body));
-    // The slot is held for as long as the leader works on the call, whatever the client does.
+    let answer = spawn_reply(queued, slot, direct);
+    Ok(match pipeline {
+        Some(pipeline) => pipeline.answer_later(answer).await,
+        None => answer.await,
+    })
+}
+
+/// Returns the media type of the response. Most calls get only a status and an optional text.
+fn answer_media(kind: call::Type, headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
+    Ok(match kind {
+        call::Type::Subscribe | call::Type::ReconcileOperations => {
+            request_call::answer_media(headers)?
+        }
+        _ => MediaType::Json,
+    })
+}
+
+/// Waits for the leader's answer in a separate task, so that `slot` is held for as long as the
+/// leader works on the call, whatever the client does. `direct` forwards an undecided call.
+fn spawn_reply(
+    queued: BoxFuture<'static, Answer>,
+    slot: impl Send + 'static,
+    direct: Option<(DirectCall, Parts, Bytes)>,
+) -> impl Future<Output = Reply> {
     let task = tokio::spawn(async move {
         let answer = queued.await;
         drop(slot);
@@ -253,11 +271,7 @@ async fn pass_to_leader(
         direct.finish(parts, body, reply).await
     });
     let failed = |_| reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
-    let answer = async move { task.await.unwrap_or_else(failed) };
-    Ok(match pipeline {
-        Some(pipeline) => pipeline.answer_later(answer).await,
-        None => answer.await,
-    })
+    async move { task.await.unwrap_or_else(failed) }
 }
 
 /// Returns whether this master keeps the caller's stream and calls when its leadership ends.

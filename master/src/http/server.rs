@@ -220,16 +220,11 @@ impl Server {
                     .await
                     .map(mark_current);
             }
-            // The leader may have failed so recently that this member has not noticed.
             Decision::Forward if can_report => {
-                let answer = self.through_gateway(route, parts.clone(), body).boxed();
-                let answer = answer.await?;
-                if answer.status() != http::StatusCode::SERVICE_UNAVAILABLE {
-                    return Ok(answer);
-                }
-                let body = Either::Right(Full::default());
-                let own = self.dispatch(of_method?, principal, &parts, body, None);
-                return own.boxed().await;
+                return self
+                    .forward_or_report(route, of_method, principal, &parts, body)
+                    .boxed()
+                    .await;
             }
             Decision::Forward => {
                 drop(call);
@@ -253,6 +248,26 @@ impl Server {
             Decision::Forward => self.gateway.forward(parts, bytes).boxed().await,
             Decision::Reply(answer) => *answer,
         })
+    }
+
+    /// Forwards a request for the status, and reports this member's own verdict if the leader does
+    /// not answer. The leader may have failed so recently that this member has not noticed.
+    async fn forward_or_report(
+        &self,
+        route: &Route,
+        of_method: Result<&Route, Box<Reply>>,
+        principal: Option<String>,
+        parts: &Parts,
+        body: RequestBody,
+    ) -> Result<Reply, Box<Reply>> {
+        let answer = self.through_gateway(route, parts.clone(), body).boxed();
+        let answer = answer.await?;
+        if answer.status() != http::StatusCode::SERVICE_UNAVAILABLE {
+            return Ok(answer);
+        }
+        let body = Either::Right(Full::default());
+        let own = self.dispatch(of_method?, principal, parts, body, None);
+        own.boxed().await
     }
 
     async fn decide(&self, route: &Route, parts: &Parts, proof: Proof) -> Decision {

@@ -91,8 +91,7 @@ impl Driver {
                 answer,
                 ..
             } => {
-                let request = self.request();
-                self.sessions.wait(request, answer);
+                let request = self.waiting_request(answer);
                 self.step(Input::Call {
                     request,
                     caller,
@@ -105,8 +104,7 @@ impl Driver {
                 call,
                 answer,
             } => {
-                let request = self.request();
-                self.sessions.wait(request, answer);
+                let request = self.waiting_request(answer);
                 self.step(Input::Jobs {
                     request,
                     caller,
@@ -127,8 +125,7 @@ impl Driver {
                 answer,
                 ..
             } => {
-                let request = self.request();
-                self.sessions.wait(request, answer);
+                let request = self.waiting_request(answer);
                 self.step(Input::Migrate {
                     request,
                     principal,
@@ -142,8 +139,7 @@ impl Driver {
                 answer,
                 ..
             } => {
-                let request = self.request();
-                self.sessions.wait(request, answer);
+                let request = self.waiting_request(answer);
                 self.step(Input::Operator {
                     request,
                     principal,
@@ -188,8 +184,7 @@ impl Driver {
         event: &AuditRecord,
         answer: oneshot::Sender<Answer>,
     ) {
-        let request = self.request();
-        self.sessions.wait(request, answer);
+        let request = self.waiting_request(answer);
         let earlier = self.effects.len();
         self.step(Input::KillTask {
             request,
@@ -208,6 +203,13 @@ impl Driver {
     fn request(&mut self) -> RequestId {
         let request = RequestId(self.next_request);
         self.next_request += 1;
+        request
+    }
+
+    /// Returns the ID of a new request whose reply is sent to `answer`.
+    fn waiting_request(&mut self, answer: oneshot::Sender<Answer>) -> RequestId {
+        let request = self.request();
+        self.sessions.wait(request, answer);
         request
     }
 
