@@ -83,8 +83,33 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let selection = Selection::fetch(&operator).await?;
     let agents = lookup::agents(&operator).await?;
     let problems = Problems::fetch(&operator).await?;
+    let mut rows = resource_rows(&agents, &problems, &selection);
+    rows.extend(leftover_rows(&problems, &selection));
+    rows.retain(|row| selection.lists(row.team));
+    if query.output == output::Format::Table && rows.iter().any(|row| row.state == "unclaimed") {
+        eprintln!("`caprock volume adopt` makes an unclaimed volume usable again");
+    }
+    output::print(query.output, &rows, "volumes")?;
+    for row in rows
+        .iter()
+        .filter(|_| query.output == output::Format::Table)
+    {
+        if let Some(problem) = row.problem {
+            let text = format!("{} on {}: {problem}", row.id, row.hostname);
+            eprintln!("{}", output::visible(&text));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the volumes that are among the resources of these agents.
+fn resource_rows<'a>(
+    agents: &'a [AgentState],
+    problems: &'a Problems,
+    selection: &'a Selection,
+) -> Vec<VolumeRow<'a>> {
     let mut rows = Vec::new();
-    for agent in &agents {
+    for agent in agents {
         for resource in &agent.total_resources {
             let (Some(id), Some(role)) = (id_of(resource), role_of(resource)) else {
                 continue;
@@ -107,10 +132,15 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
             });
         }
     }
+    rows
+}
+
+/// Returns the volumes that are being deleted, are unclaimed or are on an unreachable agent.
+fn leftover_rows<'a>(problems: &'a Problems, selection: &'a Selection) -> Vec<VolumeRow<'a>> {
     let destroyed = problems
         .unusable_volumes()
         .filter(|(_, it)| it.is_destroyed);
-    rows.extend(destroyed.map(|(agent, volume)| VolumeRow {
+    let destroyed = destroyed.map(|(agent, volume)| VolumeRow {
         id: &volume.id,
         team: selection.team_of_role(&volume.role),
         agent_id: &agent.agent_id,
@@ -120,7 +150,8 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         in_use: false,
         state: "deleting",
         problem: Some(&volume.message),
-    }));
+    });
+    let mut rows: Vec<_> = destroyed.collect();
     for agent in problems.0.values() {
         for (state, volumes) in [
             ("unclaimed", &agent.unclaimed_volumes),
@@ -139,21 +170,7 @@ async fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
             }));
         }
     }
-    rows.retain(|row| selection.lists(row.team));
-    if query.output == output::Format::Table && rows.iter().any(|row| row.state == "unclaimed") {
-        eprintln!("`caprock volume adopt` makes an unclaimed volume usable again");
-    }
-    output::print(query.output, &rows, "volumes")?;
-    for row in rows
-        .iter()
-        .filter(|_| query.output == output::Format::Table)
-    {
-        if let Some(problem) = row.problem {
-            let text = format!("{} on {}: {problem}", row.id, row.hostname);
-            eprintln!("{}", output::visible(&text));
-        }
-    }
-    Ok(ExitCode::SUCCESS)
+    rows
 }
 
 /// Finds reserved disk from which the volume can be created.

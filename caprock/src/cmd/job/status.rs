@@ -169,6 +169,52 @@ fn canary_facts(detail: &Detail, promoted: u32) -> [Fact; 2] {
     ]
 }
 
+/// Describes the schedule that this job is, or that started it.
+fn schedule_facts(detail: &Detail) -> Vec<Fact> {
+    let mut facts = Vec::new();
+    let Some(schedule) = &detail.schedule else {
+        return facts;
+    };
+    if schedule.id != detail.summary.id {
+        facts.push(Fact::new("schedule", &format!("job {}", schedule.id)));
+        if let Some(next) = schedule.next_starts.first() {
+            facts.push(Fact::new("next start", &output::utc(next.0)));
+        }
+        if !schedule.reason.is_empty() {
+            let reason = first_paragraph(&schedule.reason);
+            facts.push(Fact::new("schedule status", reason));
+        }
+    }
+    if schedule.skipped > 0 {
+        facts.push(Fact::new("skipped runs", &schedule.skipped));
+    }
+    facts
+}
+
+/// Counts the tasks by state, and the instances of a service by version.
+fn progress_facts(detail: &Detail) -> Vec<Fact> {
+    if let Some(promoted) = promoted_version(detail) {
+        return canary_facts(detail, promoted).into();
+    }
+    let mut facts = Vec::new();
+    if let Some(rollout) = &detail.rollout {
+        let (ready, desired) = (rollout.ready, rollout.desired);
+        facts.push(Fact::new("version", &detail.version));
+        let mut ready = format!("{ready} of {desired}");
+        let is_other = |it: &&Task| it.version.is_some_and(|it| it != detail.version);
+        let tasks = instances(detail);
+        let others = tasks.iter().filter(is_other);
+        match others.filter(|it| it.ready == Some(true)).count() {
+            0 => {}
+            others => ready = format!("{ready}, and {others} of another version"),
+        }
+        facts.push(Fact::new("ready", &ready));
+    }
+    let tasks = list::tasks(&detail.summary.tasks);
+    facts.extend((!tasks.is_empty()).then(|| Fact::new("tasks", &tasks)));
+    facts
+}
+
 fn facts(detail: &Detail) -> Vec<Fact> {
     let (job, spec) = (&detail.summary, &detail.spec);
     let mut facts = vec![
@@ -196,42 +242,8 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if let Some(next) = job.next_start {
         facts.push(Fact::new("next start", &output::utc(next.0)));
     }
-    if let Some(schedule) = &detail.schedule {
-        if schedule.id != job.id {
-            facts.push(Fact::new("schedule", &format!("job {}", schedule.id)));
-            if let Some(next) = schedule.next_starts.first() {
-                facts.push(Fact::new("next start", &output::utc(next.0)));
-            }
-            if !schedule.reason.is_empty() {
-                facts.push(Fact::new(
-                    "schedule status",
-                    first_paragraph(&schedule.reason),
-                ));
-            }
-        }
-        if schedule.skipped > 0 {
-            facts.push(Fact::new("skipped runs", &schedule.skipped));
-        }
-    }
-    if let Some(promoted) = promoted_version(detail) {
-        facts.extend(canary_facts(detail, promoted));
-    } else {
-        if let Some(rollout) = &detail.rollout {
-            let (ready, desired) = (rollout.ready, rollout.desired);
-            facts.push(Fact::new("version", &detail.version));
-            let mut ready = format!("{ready} of {desired}");
-            let is_other = |it: &&Task| it.version.is_some_and(|it| it != detail.version);
-            let tasks = instances(detail);
-            let others = tasks.iter().filter(is_other);
-            match others.filter(|it| it.ready == Some(true)).count() {
-                0 => {}
-                others => ready = format!("{ready}, and {others} of another version"),
-            }
-            facts.push(Fact::new("ready", &ready));
-        }
-        let tasks = list::tasks(&job.tasks);
-        facts.extend((!tasks.is_empty()).then(|| Fact::new("tasks", &tasks)));
-    }
+    facts.extend(schedule_facts(detail));
+    facts.extend(progress_facts(detail));
     let (cpus, mem) = (output::number(spec.cpus), output::number(spec.mem.0));
     facts.extend(spec.image.as_ref().map(|image| Fact::new("image", image)));
     facts.extend(spec.role.as_ref().map(|role| Fact::new("role", role)));
