@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
-use caprock_master_api::headers::{self, IDEMPOTENCY_KEY, STREAM_ID, TERM, VOUCHED_ACCEPT};
+use caprock_master_api::headers::{STREAM_ID, TERM, VOUCHED_ACCEPT};
 use caprock_model::scheduler_view;
 use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
 use caprock_proto::mesos::v1::Offer;
@@ -28,7 +28,7 @@ use super::in_flight::Ticket;
 use super::response::pass_on;
 use super::session_table::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
-use super::{Gateway, unavailable};
+use super::{Gateway, ensure_key, unavailable};
 
 /// How long a busy leader may take to close a stream that it no longer knows.
 const STALE_WAIT: Duration = Duration::from_secs(1);
@@ -113,8 +113,7 @@ pub fn prepare<'a>(
     call: &'a Call,
     begun: Begun,
 ) -> Held<'a> {
-    let key = parts.headers.entry(IDEMPOTENCY_KEY);
-    key.or_insert_with(headers::next_key);
+    ensure_key(&mut parts.headers);
     let kind = call.r#type();
     // A MESSAGE is not retried, so it is sent alone and is not lost if a batch fails.
     if kind != call::Type::Message {

@@ -122,8 +122,7 @@ impl Gateway {
     pub async fn forward(&self, mut parts: Parts, body: Bytes) -> Reply {
         earlier_requests(&parts).await;
         remove_internal_headers(&mut parts.headers);
-        let key = parts.headers.entry(IDEMPOTENCY_KEY);
-        key.or_insert_with(headers::next_key);
+        ensure_key(&mut parts.headers);
         // Other calls may have large or endless responses.
         if SmallCall::of(&mut parts, &body, &self.settings.limits).is_some_and(SmallCall::is_change)
         {
@@ -239,6 +238,12 @@ async fn earlier_requests(parts: &Parts) {
     if let Some(pipeline) = parts.extensions.get::<Pipeline>() {
         pipeline.settled().await;
     }
+}
+
+/// Gives a request an idempotency key unless it has one, so that it can be sent more than once.
+fn ensure_key(headers: &mut HeaderMap) {
+    let key = headers.entry(IDEMPOTENCY_KEY);
+    key.or_insert_with(headers::next_key);
 }
 
 fn remove_internal_headers(headers: &mut HeaderMap) {

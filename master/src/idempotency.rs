@@ -2,8 +2,10 @@
 //!
 //! An idempotency key belongs to one principal, method, path and team. The entry that carries out
 //! the request also carries a receipt with a digest of its body and with its response. A retry gets
-//! that response, at any later leader, and another body under the same key is rejected. The leader
-//! applies the same rules to operator calls.
+//! that response, at any later leader, and another body under the same key is rejected.
+//!
+//! Operator and scheduler calls do not pass through here. `caprock-leader` handles their keys,
+//! because it builds their entries and knows which of them are in flight.
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ use crate::published::Published;
 #[derive(Debug)]
 pub struct Claim {
     /// The key under which the registry stores the receipt.
-    pub key: String,
+    key: String,
     digest: Bytes,
     endpoint: Endpoint,
     /// The value of a secret, whose plain digest would let a reader of the log test guesses.
@@ -122,6 +124,13 @@ impl Claim {
     pub fn attach(&self, entry: &mut Entry, receipt: Receipt) {
         entry.receipts.push(receipt);
         entry.forget_keys_to.get_or_insert(self.keys_expired_to);
+    }
+
+    /// Logs an entry under this key, with a receipt for this response. The registry then applies
+    /// only the first of several attempts that reach the log.
+    pub fn bind(&self, entry: &mut Entry, response: &str) {
+        entry.idempotency_key.clone_from(&self.key);
+        self.attach(entry, self.receipt(response.to_owned()));
     }
 
     /// Returns the outcome that is stored under this key, unless it has expired.

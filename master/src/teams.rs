@@ -259,8 +259,7 @@ async fn change(
     let requester = Requester::current();
     requester.stamp(&mut entry);
     if let Some(claim) = requester.claim() {
-        entry.idempotency_key.clone_from(&claim.key);
-        claim.attach(&mut entry, claim.receipt(answer.clone()));
+        claim.bind(&mut entry, &answer);
     }
     let proposed = master.store.propose(audit::encode(&master.store, entry));
     let applied = proposed.await.map_err(|error| {

@@ -285,8 +285,7 @@ impl Request<'_> {
         requester.stamp(&mut entry);
         let has_receipts = self.secrets.store.common_revision() >= RECEIPTS_REVISION;
         if let Some(claim) = requester.claim().filter(|_| has_receipts) {
-            entry.idempotency_key.clone_from(&claim.key);
-            claim.attach(&mut entry, claim.receipt(answer.to_owned()));
+            claim.bind(&mut entry, answer);
         } else if let Some(key) = idempotency_key(&self.parts.headers)? {
             entry.idempotency_key = format!("secret:{}:{name}:{key}", self.parts.method);
             // Expire no idempotency keys, because only the leader's state machine knows which are
