@@ -5,7 +5,7 @@
 //! The modules form layers, and each uses only those below it:
 //!
 //! ```text
-//!  entry points   recover, statistics, lifecycle, nested, session, canary, image_collector
+//!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
 //!  launching      launch ─► fetch, prepare ─► rootfs, engine ─► container_config ─► pod
 //!  per container  cleanup, disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
@@ -29,6 +29,7 @@ mod engine;
 pub mod environment;
 mod error;
 pub mod exec;
+pub mod exec_session;
 mod exits;
 mod fetch;
 mod gpus;
@@ -48,7 +49,6 @@ mod prepare;
 mod recover;
 mod registry_login;
 mod rootfs;
-pub mod session;
 mod settings;
 mod state;
 mod statistics;

@@ -6,6 +6,7 @@ mod access;
 mod audit;
 mod byte_range;
 mod clusterd;
+mod container_io;
 mod container_metrics;
 mod containers;
 mod executor;
@@ -19,7 +20,6 @@ mod output;
 mod permission;
 mod route;
 mod sandbox_file;
-mod session;
 mod state;
 pub mod table;
 

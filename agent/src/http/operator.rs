@@ -20,8 +20,8 @@ use hyper::body::Incoming;
 
 use super::table::CALLS;
 use super::{
-    Context, Refusal, access, audit, clusterd, containers, files, metrics, nested, output,
-    recovering, session,
+    Context, Refusal, access, audit, clusterd, container_io, containers, files, metrics, nested,
+    output, recovering,
 };
 use crate::acl::Viewer;
 use crate::auth::Caller;
@@ -44,7 +44,7 @@ async fn respond(
     if accept::content_type(request.headers()) == Some(accept::RECORDIO) {
         let rule = policy::rule_of_call(CALLS, Type::AttachContainerInput.as_str_name())?;
         rule.check_origin(request.extensions())?;
-        let input = session::attach_input(context, &caller, request);
+        let input = container_io::attach_input(context, &caller, request);
         if matches!(caller, Caller::Executor(_)) {
             return input.await;
         }
@@ -74,7 +74,7 @@ async fn respond(
 
 async fn carry_out(context: &Context, headers: &HeaderMap, call: Call) -> Result<Reply, Refusal> {
     match call.r#type() {
-        Type::LaunchNestedContainerSession => session::launch(context, headers, &call).await,
+        Type::LaunchNestedContainerSession => container_io::launch(context, headers, &call).await,
         Type::AttachContainerOutput => output::attach(context, headers, &call).await,
         Type::AttachContainerInput => {
             let text = "Expecting 'Content-Type' of application/recordio for this call";
@@ -112,7 +112,7 @@ async fn carry_out(context: &Context, headers: &HeaderMap, call: Call) -> Result
 
 /// Rejects `Message-Content-Type`, which applies only to streamed request bodies.
 fn refuse_message_type(headers: &HeaderMap) -> Result<(), Refusal> {
-    if headers.contains_key(session::MESSAGE_CONTENT_TYPE) {
+    if headers.contains_key(container_io::MESSAGE_CONTENT_TYPE) {
         let text = "Expecting 'Message-Content-Type' to be not set for non-streaming requests";
         return Err(reply::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into());
     }
@@ -125,7 +125,7 @@ fn refuse_message_accept(headers: &HeaderMap, kind: Type) -> Result<(), Refusal>
         kind,
         Type::LaunchNestedContainerSession | Type::AttachContainerOutput
     );
-    if !is_streamed && headers.contains_key(session::MESSAGE_ACCEPT) {
+    if !is_streamed && headers.contains_key(container_io::MESSAGE_ACCEPT) {
         let text = "Expecting 'Message-Accept' to be not set for non-streaming responses";
         return Err(reply::text(StatusCode::NOT_ACCEPTABLE, text).into());
     }

@@ -15,8 +15,8 @@ use caprock_proto::mesos::v1::agent::process_io::data::Type as DataType;
 use http::{HeaderMap, StatusCode};
 use rustix::fs::{Mode, OFlags};
 
+use super::container_io::{self, HEARTBEAT_INTERVAL, Records};
 use super::nested::{not_found, path_of};
-use super::session::{self, HEARTBEAT_INTERVAL, Records};
 use super::{Context, Refusal};
 use crate::containerizer::{ContainerPath, Containerizer};
 use crate::logs;
@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 16 * 1024;
 
 /// Responds with a stream of the container's output.
 pub async fn attach(context: &Context, headers: &HeaderMap, call: &Call) -> Result<Reply, Refusal> {
-    let media = session::output_media(headers)?;
+    let media = container_io::output_media(headers)?;
     let wanted = call.attach_container_output.clone().unwrap_or_default();
     let id = path_of(&wanted.container_id)?;
     if context.containerizer.session(&id).is_some() {
@@ -40,7 +40,7 @@ pub async fn attach(context: &Context, headers: &HeaderMap, call: &Call) -> Resu
         Followed::open(DataType::Stdout, &sandbox, "stdout").await?,
         Followed::open(DataType::Stderr, &sandbox, "stderr").await?,
     ];
-    let (records, reply) = session::open_records(media);
+    let (records, reply) = container_io::open_records(media);
     tokio::spawn(forward(context.containerizer.clone(), id, files, records));
     Ok(reply)
 }

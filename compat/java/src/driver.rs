@@ -1,5 +1,5 @@
-//! A scheduler's driver. It runs two threads: one talks to the masters ([`crate::session`]), and
-//! the other calls the framework, whose callbacks may be slow.
+//! A scheduler's driver. It runs two threads: one talks to the masters ([`crate::subscription`]),
+//! and the other calls the framework, whose callbacks may be slow.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -15,8 +15,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::callback::Callback;
 use crate::life::{Life, Listener, Status};
-use crate::session::Session;
-use crate::{address, calls, session};
+use crate::subscription::Subscription;
+use crate::{address, calls, subscription};
 
 /// The framework's settings for its driver.
 #[derive(Debug, Clone)]
@@ -124,11 +124,11 @@ impl Driver {
             .spawn(move || call_framework(&shared, &callbacks, &framework, acknowledges))
             .map_err(failed)?;
         let address = address::parse(&self.config.master)?;
-        let session = Session::new(&self.config, address, &self.shared);
-        let session = thread::Builder::new()
+        let subscription = Subscription::new(&self.config, address, &self.shared);
+        let subscription = thread::Builder::new()
             .name("caprock-driver".to_owned())
-            .spawn(move || session.run(requests));
-        session.map(|_| ()).map_err(failed)
+            .spawn(move || subscription.run(requests));
+        subscription.map(|_| ()).map_err(failed)
     }
 
     /// Stops the driver. This removes the framework and its tasks, unless `failover` lets it return
@@ -207,7 +207,7 @@ impl Driver {
             return self.shared.life.status();
         }
         let mut offers = self.shared.offers();
-        let all = session::roles(offers.updated.as_ref().unwrap_or(&self.config.framework));
+        let all = subscription::roles(offers.updated.as_ref().unwrap_or(&self.config.framework));
         let suppressed = roles.clone().unwrap_or_else(|| Vec::from_iter(all));
         offers.suppressed.extend(suppressed);
         let roles = roles.unwrap_or_default();

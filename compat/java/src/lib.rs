@@ -7,10 +7,10 @@
 //!   framework (Java) ── MesosSchedulerDriver ── native methods ── jvm/scheduler.rs
 //!        ▲                                                            │ Driver
 //!        │ callbacks, one at a time                                   ▼
-//!   jvm/callbacks.rs ◄── thread "callbacks" ◄── driver.rs ◄── session.rs ──► masters
+//!   jvm/callbacks.rs ◄── thread "callbacks" ◄── driver.rs ◄── subscription.rs ──► masters
 //! ```
 //!
-//! Reading order: [`address`], [`life`], [`driver`], [`callback`], [`session`], [`calls`];
+//! Reading order: [`address`], [`life`], [`driver`], [`callback`], [`subscription`], [`calls`];
 //! [`executor`] (the executor driver), [`v1`] (`V1Mesos`), [`state`] (`ZooKeeperState`);
 //! and at the border to Java [`jvm`], the only place in
 //! the project with `unsafe` code.
@@ -22,6 +22,6 @@ mod driver;
 mod executor;
 mod jvm;
 mod life;
-mod session;
 mod state;
+mod subscription;
 mod v1;

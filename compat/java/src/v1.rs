@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::address::Address;
 use crate::life::Listener;
-use crate::session::{PAUSE_MAX, PAUSE_MIN, find, is_refusal};
+use crate::subscription::{PAUSE_MAX, PAUSE_MIN, find, is_refusal};
 
 /// The delay before `connected`, so that a framework that is refused does not spin.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);

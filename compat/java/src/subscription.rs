@@ -31,7 +31,7 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The state of a running driver's connection.
 #[derive(Debug)]
-pub struct Session {
+pub struct Subscription {
     scheduler: Scheduler,
     address: Address,
     roles: BTreeSet<String>,
@@ -49,13 +49,13 @@ enum State {
     Disconnected,
 }
 
-impl Session {
+impl Subscription {
     pub fn new(config: &Config, address: Address, shared: &Arc<Shared>) -> Self {
         let mut scheduler = Scheduler::new(address.first_masters(), config.framework.clone());
         if let Some(credential) = &config.credential {
             scheduler.set_credential(credential);
         }
-        Session {
+        Subscription {
             scheduler,
             address,
             roles: roles(&config.framework),

@@ -23,7 +23,7 @@ use super::audit::{self, Opener};
 use super::nested::{not_found, path_of};
 use super::{Context, Refusal, access};
 use crate::auth::Caller;
-use crate::containerizer::session::OpenSession;
+use crate::containerizer::exec_session::OpenSession;
 use crate::containerizer::streams::{Output, SessionInput};
 
 /// Media type of the records of a streamed request.
