@@ -1,22 +1,24 @@
 //! Assembles an agent from its parts and runs it.
 
+mod settings;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use caprock_agent_core::config::Config as CoreConfig;
 use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
 use caprock_http::server;
-use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
-use caprock_pki::{Applicant, CertificateDir, Keeper, MasterList};
-use caprock_process::{hangup, open_files, supervise, version};
-use caprock_proto::mesos::v1::AgentInfo;
+use caprock_pki::{IdentityError, Keeper, MasterList};
+use caprock_process::{hangup, open_files, supervise};
+use caprock_proto::mesos::v1::Resource;
 use caprock_tls::Role;
 use futures::future::BoxFuture;
+use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -26,8 +28,8 @@ use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::{AgentConfig, Launcher};
 use crate::container::run_dir::RunDir;
+use crate::containerizer::Containerizer;
 use crate::containerizer::tools::Tools;
-use crate::containerizer::{CollectionPolicy, Containerizer, Settings, environment};
 use crate::driver::{Driver, Ended};
 use crate::helpers::Helpers;
 use crate::http::{Audit, Context as HttpContext, Guard, Permission};
@@ -55,39 +57,15 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
     config.work_dir = prepare_work_dir(&config)?;
-    let store = match config.replace_mesos_agent {
-        true => mesos_work_dir::take_over(&config.work_dir)?,
-        false => CheckpointStore::open(&config.work_dir)?,
-    };
-    if disk_reserve::was_needed(&config.work_dir) {
-        let work_dir = config.work_dir.display();
-        tracing::warn!(%work_dir, "tasks filled the disk earlier; the agent may have been down");
-    }
-    // This precedes the first task, which could otherwise fill the disk before there is a reserve.
-    if let Err(error) = disk_reserve::take(&config.work_dir) {
-        tracing::warn!(%error, "cannot reserve disk space for checkpoints");
-    }
+    let store = open_store(&config)?;
     let advertised = tokio::select! {
         biased;
         advertised = address::advertised(&config, &store) => advertised?,
         () = signals.stop_requested() => return Ok(()),
     };
-    resolve_isolation(&mut config)?;
-    refuse_copy(&config.work_dir)?;
-    let work_dir = config.work_dir.clone();
-    let helpers = tokio::task::spawn_blocking(move || Helpers::start(&work_dir)).await??;
-    // The message includes its causes, which anyhow would print a second time.
-    let tools = Tools::find(&config, helpers).map_err(|error| anyhow!("{error}"))?;
-    monitor::check_thresholds(&config.health, &config.work_dir, &tools)?;
-    mesos_work_dir::adopt_sandboxes(&config.work_dir);
-    tools.log_missing();
-    config.containers.launcher = Some(match tools.groups {
-        Ok(_) => Launcher::Linux,
-        Err(_) => Launcher::Posix,
-    });
-    let mut core = core_config(&config, &advertised, tools.gpus.count(), &store)?;
+    let tools = find_tools(&mut config).await?;
+    let core = settings::core(&config, &advertised, &tools, &store)?;
     let resources = core.info.resources.clone();
-    core.limits_are_enforced = tools.groups.is_ok();
 
     let authenticator = Authenticator::new(&config)?;
     authenticator.warn_if_open(config.listen);
@@ -97,16 +75,12 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let tls = config.tls.start()?;
     let known_masters = MasterList::new(config.masters.clone());
     let secrets = Resolver::new(known_masters.clone(), tls.link(Role::Master));
-    let mut settings = settings(&config, &advertised, tools, secrets);
-    settings.environment.executor_key = authenticator.executor_key().cloned();
+    let settings = settings::containerizer(&config, &advertised, tools, secrets, &authenticator);
     let containerizer = Containerizer::new(settings, inbox.clone())
         .with_context(|| format!("cannot use {}", config.work_dir.display()))?;
-    let recovered = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
-    let link = Arc::new(AccessLink::new(
-        known_masters.clone(),
-        tls.link(Role::Master),
-    ));
+    let connector = tls.link(Role::Master);
+    let link = Arc::new(AccessLink::new(known_masters.clone(), connector));
     let (audit, delivery) = Audit::new(Arc::clone(&link), inbox.clone());
     tasks.spawn(supervise::essential("audit records", delivery));
     let guard = Arc::new(Guard {
@@ -115,10 +89,10 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         link,
     });
     let http = HttpContext {
-        tls: tls.clone(),
+        tls,
         inbox: inbox.clone(),
         containerizer: containerizer.clone(),
-        recovered: Arc::clone(&recovered),
+        recovered: Arc::default(),
         config: Arc::new(config.clone()),
         address: advertised.clone(),
         permission: Permission::new(&guard, None, &http::HeaderMap::new()),
@@ -126,53 +100,79 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         audit: Arc::new(audit),
         logging_level: Arc::default(),
     };
-    let cors = config.cors_allow_origin.clone().unwrap_or_default();
-    // Executors without TLS support connect from this machine.
-    let local = tls.clone().with_plain_text_from_here();
-    // The server runs until the process exits.
-    let never = std::future::pending();
-    let serving = server::serve(listener, http.clone(), local, cors, never, Duration::ZERO);
-    tasks.spawn(supervise::essential("server", serving));
-    tracing::info!(address = %config.listen, %advertised, "listening on the HTTP port");
+    start_server(listener, &http, &mut tasks);
 
     let (restored, survivors) = restore(&store, &containerizer).await?;
-    let certificate = certificate_settings(&config, &restored, &advertised, known_masters)?;
+    let certificate = settings::certificate(&config, &restored, &advertised, known_masters)?;
     let (masters, followed) = mpsc::unbounded_channel();
     let followed = certificate.masters.watch(followed);
     let driver = Driver {
         agent: Agent::new(core),
         store,
-        containerizer,
+        containerizer: containerizer.clone(),
         inbox: inbox.clone(),
         messages,
         masters,
     };
-    let containerizer = driver.containerizer.clone();
     let thread = driver.spawn(restored).context("cannot start the driver")?;
     containerizer.attach(survivors);
+    start_monitor(&http, &resources, &mut tasks).await?;
+    http.recovered.store(true, Ordering::Release);
+    libmesos::reconnect_all(&http)
+        .context("cannot read the drivers directory in the work directory")?;
+    let refusal = start_links(&http, certificate, followed, &mut tasks);
+    let signals = handle_signals(signals, http);
+    tasks.spawn(supervise::essential("signals", signals));
+    wait_for_exit(thread, refusal, &inbox).await
+}
+
+fn start_server(listener: TcpListener, http: &HttpContext, tasks: &mut JoinSet<()>) {
+    let cors = http.config.cors_allow_origin.clone().unwrap_or_default();
+    // Executors without TLS support connect from this machine.
+    let local = http.tls.clone().with_plain_text_from_here();
+    // The server runs until the process exits.
+    let never = std::future::pending();
+    let serving = server::serve(listener, http.clone(), local, cors, never, Duration::ZERO);
+    tasks.spawn(supervise::essential("server", serving));
+    let (address, advertised) = (http.config.listen, &http.address);
+    tracing::info!(%address, %advertised, "listening on the HTTP port");
+}
+
+/// Starts the monitor, and waits for its first measurement, because the first registration must
+/// already report any pressure.
+async fn start_monitor(
+    http: &HttpContext,
+    resources: &[Resource],
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<()> {
     let monitor = Monitor {
-        thresholds: config.health.clone(),
-        containerizer: containerizer.clone(),
-        inbox: inbox.clone(),
+        thresholds: http.config.health.clone(),
+        containerizer: http.containerizer.clone(),
+        inbox: http.inbox.clone(),
     };
-    // The first registration must already report any pressure.
-    let measuring = monitor.clone().start(&resources).await;
+    let measuring = monitor.clone().start(resources).await;
     let measuring = measuring.context("cannot start measuring the machine")?;
-    if !config.revocable.lend_slack.is_empty() {
-        let interval = config.revocable.oversubscribed_resources_interval;
-        let usage = monitor
-            .clone()
-            .watch_usage(Duration::from_secs_f64(interval.seconds_f64()));
+    if !http.config.revocable.lend_slack.is_empty() {
+        let interval = http.config.revocable.oversubscribed_resources_interval;
+        let usage = monitor.watch_usage(Duration::from_secs_f64(interval.seconds_f64()));
         tasks.spawn(supervise::essential("usage", usage));
     }
     tasks.spawn(supervise::essential("monitor", measuring));
-    recovered.store(true, Ordering::Release);
-    libmesos::reconnect_all(&http)
-        .context("cannot read the drivers directory in the work directory")?;
-    let masters = config.masters.clone();
-    let (connector, masters) = tls.link(Role::Master).with_addresses(&masters);
+    Ok(())
+}
+
+/// Obtains the certificate in the background, and then connects to the masters. The returned
+/// channel receives the error if the agent cannot get a certificate that it needs.
+fn start_links(
+    http: &HttpContext,
+    certificate: Start,
+    followed: mpsc::UnboundedReceiver<Vec<String>>,
+    tasks: &mut JoinSet<()>,
+) -> oneshot::Receiver<IdentityError> {
+    let (config, tls, inbox) = (&http.config, http.tls.clone(), http.inbox.clone());
+    let (connector, masters) = tls.link(Role::Master).with_addresses(&config.masters);
     let user_agent = master_link::user_agent(config.containers.isolation.memory);
-    let links = master_link::run_all(user_agent, masters, connector, followed, inbox.clone());
+    let links = master_link::run_all(user_agent, masters, connector, followed, inbox);
     let (refused, refusal) = oneshot::channel();
     tasks.spawn(supervise::essential("links and certificate", async move {
         // Running tasks are supervised in the meantime.
@@ -182,22 +182,31 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
             Err(error) => drop(refused.send(error)),
         }
     }));
-    let forward = inbox.clone();
-    tasks.spawn(supervise::essential("signals", async move {
-        loop {
-            match signals.next().await {
-                Signal::Stop => forward.stop().await,
-                Signal::Retire => forward.input(Input::Retire).await,
-                Signal::Reload => {
-                    let http = http.clone();
-                    let reloading = tokio::task::spawn_blocking(move || reload(&http));
-                    if let Err(error) = reloading.await {
-                        tracing::error!(%error, "cannot reload the files");
-                    }
+    refusal
+}
+
+async fn handle_signals(mut signals: Signals, http: HttpContext) {
+    loop {
+        match signals.next().await {
+            Signal::Stop => http.inbox.stop().await,
+            Signal::Retire => http.inbox.input(Input::Retire).await,
+            Signal::Reload => {
+                let http = http.clone();
+                let reloading = tokio::task::spawn_blocking(move || reload(&http));
+                if let Err(error) = reloading.await {
+                    tracing::error!(%error, "cannot reload the files");
                 }
             }
         }
-    }));
+    }
+}
+
+/// Waits for the driver's thread, and stops it if the agent cannot get its certificate.
+async fn wait_for_exit(
+    thread: JoinHandle<Ended>,
+    refusal: oneshot::Receiver<IdentityError>,
+    inbox: &Inbox,
+) -> anyhow::Result<()> {
     let mut ended = tokio::task::spawn_blocking(move || thread.join());
     let ended = tokio::select! {
         ended = &mut ended => ended?,
@@ -223,28 +232,40 @@ fn reload(HttpContext { config, guard, .. }: &HttpContext) {
     hangup::reload("--http-credentials", credentials, reload_passwords);
 }
 
-/// Sets up the certificate with which the agent authenticates.
-fn certificate_settings(
-    config: &AgentConfig,
-    restored: &Recovered,
-    advertised: &str,
-    masters: MasterList,
-) -> anyhow::Result<Start> {
-    let hostname = config.hostname.clone().unwrap_or_else(machine::hostname);
-    let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
-    // An agent whose identity record is damaged starts as a new agent.
-    let id = recovery::agent_id_in(&restored.records).ok().flatten();
-    Ok(Start {
-        directory: CertificateDir::new(config.work_dir.join("tls")),
-        token: config.join.token()?,
-        applicant: Applicant {
-            role: Role::Agent,
-            id,
-            names: vec![hostname, host.trim_matches(['[', ']']).to_owned()],
-        },
-        masters,
-        is_certified: config.tls.tls_cert.is_some(),
-    })
+/// Locks the work directory, and reserves disk space for its checkpoints.
+fn open_store(config: &AgentConfig) -> anyhow::Result<CheckpointStore> {
+    let store = match config.replace_mesos_agent {
+        true => mesos_work_dir::take_over(&config.work_dir)?,
+        false => CheckpointStore::open(&config.work_dir)?,
+    };
+    if disk_reserve::was_needed(&config.work_dir) {
+        let work_dir = config.work_dir.display();
+        tracing::warn!(%work_dir, "tasks filled the disk earlier; the agent may have been down");
+    }
+    // This precedes the first task, which could otherwise fill the disk before there is a reserve.
+    if let Err(error) = disk_reserve::take(&config.work_dir) {
+        tracing::warn!(%error, "cannot reserve disk space for checkpoints");
+    }
+    Ok(store)
+}
+
+/// Detects what this host provides for containers, and records the isolation and the launcher
+/// that result in `config`.
+async fn find_tools(config: &mut AgentConfig) -> anyhow::Result<Tools> {
+    resolve_isolation(config)?;
+    refuse_copy(&config.work_dir)?;
+    let work_dir = config.work_dir.clone();
+    let helpers = tokio::task::spawn_blocking(move || Helpers::start(&work_dir)).await??;
+    // The message includes its causes, which anyhow would print a second time.
+    let tools = Tools::find(config, helpers).map_err(|error| anyhow!("{error}"))?;
+    monitor::check_thresholds(&config.health, &config.work_dir, &tools)?;
+    mesos_work_dir::adopt_sandboxes(&config.work_dir);
+    tools.log_missing();
+    config.containers.launcher = Some(match tools.groups {
+        Ok(_) => Launcher::Linux,
+        Err(_) => Launcher::Posix,
+    });
+    Ok(tools)
 }
 
 fn resolve_isolation(config: &mut AgentConfig) -> anyhow::Result<()> {
@@ -268,93 +289,6 @@ fn prepare_work_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
         .work_dir
         .canonicalize()
         .with_context(|| format!("cannot read the work directory {shown}"))
-}
-
-fn core_config(
-    config: &AgentConfig,
-    advertised: &str,
-    gpus: usize,
-    store: &CheckpointStore,
-) -> anyhow::Result<CoreConfig> {
-    let given = config.resources.as_deref();
-    let gpus = if config.containers.isolation.gpu {
-        gpus
-    } else {
-        0
-    };
-    let before = match store.has_rebooted(&machine::boot_id())? {
-        true => None,
-        false => recovery::info_in(&store.records()?),
-    };
-    let before = before.and_then(|info| Resources::from_protos(&info.resources).ok());
-    let before = before.map(|resources| resources.mem().to_f64());
-    let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus, before)
-        .context("bad --resources")?;
-    let attributes = attribute::parse(config.attributes.as_deref().unwrap_or_default())
-        .context("bad --attributes")?;
-    let info = AgentInfo {
-        hostname: config.hostname.clone().unwrap_or_else(machine::hostname),
-        port: Some(i32::from(config.listen.port())),
-        resources: resources.to_protos(),
-        attributes,
-        domain: config.domain.clone(),
-        ..AgentInfo::default()
-    };
-    let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
-    Ok(CoreConfig {
-        ip: host.to_string(),
-        executor_registration_timeout: config.executor_registration_timeout,
-        executor_reregistration_timeout: config.executor_reregistration_timeout,
-        executor_shutdown_grace_period: config.executor_shutdown_grace_period,
-        recover: config.recover,
-        strict: config.strict,
-        condition_recovery_period: config.health.condition_recovery_period,
-        lending: config.revocable.lending(&resources)?,
-        lent_slack: config
-            .revocable
-            .lend_slack
-            .iter()
-            .map(|it| it.as_str().into())
-            .collect(),
-        max_eviction_grace_period: config.revocable.max_eviction_grace_period,
-        sizes: config.sizes.limits(),
-        reconfiguration_policy: config.reconfiguration_policy,
-        registration_backoff_factor: config.registration_backoff_factor,
-        max_completed_executors_per_framework: config.max_completed_executors_per_framework,
-        ..CoreConfig::new(info, advertised, version::MESOS_VERSION)
-    })
-}
-
-fn settings(config: &AgentConfig, advertised: &str, tools: Tools, secrets: Resolver) -> Settings {
-    Settings {
-        work_dir: config.work_dir.clone(),
-        environment: environment::Settings {
-            extra: config.executor_environment_variables.clone(),
-            libprocess_ip: std::env::var("LIBPROCESS_IP").ok(),
-            endpoint: advertised.to_string(),
-            http_command_executor: config.http_command_executor,
-            executor_shutdown_grace_period: config.executor_shutdown_grace_period,
-            recovery_timeout: config.recovery_timeout,
-            executor_reregistration_timeout: config.executor_reregistration_timeout,
-            executor_key: None,
-        },
-        switch_user: config.switch_user,
-        frameworks_home: config.frameworks_home.clone(),
-        fetcher_stall_timeout: config.fetcher_stall_timeout,
-        launcher_program: config.launcher_program.clone(),
-        launcher_arguments: config.launcher_arguments.clone(),
-        collection: CollectionPolicy {
-            delay: config.gc_delay,
-            disk_watch_interval: config.disk_watch_interval,
-            disk_headroom: config.gc_disk_headroom,
-            min_free_disk: config.health.disk(),
-            min_free_inodes: config.health.inodes(),
-        },
-        image_gc_delay: config.containers.image_gc_delay,
-        image_gc: config.containers.image_gc_config.clone(),
-        tools,
-        secrets,
-    }
 }
 
 /// Fails if the work directory was copied from one whose containers still run. Recovery would take
