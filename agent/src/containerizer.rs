@@ -6,7 +6,8 @@
 //!
 //! ```text
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
-//!  launching      launch ─► fetch, prepare ─► rootfs, engine ─► container_config ─► pod
+//!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
+//!                 prepare ─► engine ─► container_config
 //!  per container  cleanup, disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus
@@ -44,6 +45,7 @@ mod lifecycle;
 mod limits;
 mod namespaces;
 pub mod nested;
+mod oci_bundle;
 mod pod;
 mod prepare;
 mod recover;

@@ -170,17 +170,7 @@ fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
             return Err(error);
         }
     };
-    let mut recorded = run.record_processes(std::process::id(), child);
-    if group.is_none() || info.inside.is_some() {
-        recorded = recorded.and_then(|()| run.record_command(&Identity::of(child)?));
-    }
-    notify_agent(&match &recorded {
-        Ok(()) => format!("started {child}\n"),
-        Err(error) => format!("error cannot record the process: {error}\n"),
-    });
-    if recorded.is_err() {
-        signal_descendants(Signal::KILL);
-    }
+    report_start(&run, child, group.is_none() || info.inside.is_some());
     let watch = group.as_ref().map(Group::end_when_out_of_memory);
     if let Some(Err(error)) = &watch {
         eprintln!("caprock launch: cannot watch for OOM kills: {error}");
@@ -246,6 +236,22 @@ fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u
     match group {
         Some(group) => group.start_plain(start),
         None => start(),
+    }
+}
+
+/// Records the command's process, and reports it to the agent. A command that cannot be recorded is
+/// killed.
+fn report_start(run: &RunDir, child: u32, needs_identity: bool) {
+    let mut recorded = run.record_processes(std::process::id(), child);
+    if needs_identity {
+        recorded = recorded.and_then(|()| run.record_command(&Identity::of(child)?));
+    }
+    notify_agent(&match &recorded {
+        Ok(()) => format!("started {child}\n"),
+        Err(error) => format!("error cannot record the process: {error}\n"),
+    });
+    if recorded.is_err() {
+        signal_descendants(Signal::KILL);
     }
 }
 

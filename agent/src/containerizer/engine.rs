@@ -54,16 +54,7 @@ impl Containerizer {
         engine: &Engine,
         mut config: ContainerConfig,
     ) -> Result<ContainerConfig, Error> {
-        let host_address = self.settings().environment.address();
-        let network = config.info.docker.as_ref().map(DockerInfo::network);
-        let location = Location {
-            // The engine assigns any other address when it starts the container.
-            address: (network == Some(docker_info::Network::Host)).then_some(host_address),
-            host_address,
-            sandbox: &self.settings().tools.allowed.defaults.sandbox_directory,
-        };
-        let templates = std::mem::take(&mut config.templates);
-        templates.fill(location, &mut config.environment, &mut config.info)?;
+        self.fill_engine_templates(&mut config)?;
         let docker = config.info.docker.as_ref();
         let docker = docker.ok_or(caprock_runtime::DescribeError::MissingDockerInfo)?;
         if config.pod.is_some() || config.parent_sandbox.is_some() {
@@ -86,49 +77,11 @@ impl Containerizer {
         config.run.record_engine(&delegated).map_err(failed)?;
 
         let (volumes, files) = volumes(&config, docker)?;
-        let place = Place {
-            work_dir: &self.settings().work_dir,
-            sandbox: &config.sandbox.path,
-            parent: None,
-            private: &private,
-            account: config.account.as_ref(),
-            host_paths: &self.settings().tools.allowed.host_paths,
-            is_docker: true,
-            images: &BTreeMap::new(),
-        };
+        let mounts = self.engine_mounts(&config, &files, &private)?;
         let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;
-        let mut mounts = place.mounts(&files, &config.persistent_volumes)?;
-        mounts.push(caprock_runtime::Mount {
-            source: config.sandbox.path.clone(),
-            target: sandbox.clone(),
-            ..caprock_runtime::Mount::default()
-        });
-        mounts.extend(super::identity::mount(&config.run));
         let environment = private.join("environment");
-        let mut variables = config.environment.clone();
-        variables.insert(0, super::environment::container_name(&config.id));
-        variables.retain(|(name, _)| name != "MESOS_SANDBOX");
-        variables.push((
-            "MESOS_SANDBOX".into(),
-            sandbox.to_string_lossy().into_owned(),
-        ));
-        let (long, short): (Vec<_>, Vec<_>) = variables
-            .into_iter()
-            .partition(|(_, value)| value.contains('\n'));
-        let lines = short
-            .iter()
-            .map(|(name, value)| format!("{name}={value}\n"));
-        write(&environment, &lines.collect::<String>()).map_err(failed)?;
-        // The client must not be affected by the task's environment.
-        let mut own = vec![("HOME".to_owned(), private.to_string_lossy().into_owned())];
-        if let Some(logins) = &self.settings().tools.allowed.docker_config {
-            let logins = source::read(logins).map_err(failed)?;
-            write(&private.join("config.json"), &logins).map_err(failed)?;
-            own.push((
-                "DOCKER_CONFIG".into(),
-                private.to_string_lossy().into_owned(),
-            ));
-        }
+        let long = write_environment(&environment, &config, sandbox).map_err(failed)?;
+        let own = self.client_environment(&private).map_err(failed)?;
         let run = arguments::run(&Described {
             name: &delegated.name,
             info: &config.info,
@@ -160,6 +113,62 @@ impl Containerizer {
             read_only: Vec::new(),
             ..config
         })
+    }
+
+    fn fill_engine_templates(&self, config: &mut ContainerConfig) -> Result<(), Error> {
+        let host_address = self.settings().environment.address();
+        let network = config.info.docker.as_ref().map(DockerInfo::network);
+        let location = Location {
+            // The engine assigns any other address when it starts the container.
+            address: (network == Some(docker_info::Network::Host)).then_some(host_address),
+            host_address,
+            sandbox: &self.settings().tools.allowed.defaults.sandbox_directory,
+        };
+        let templates = std::mem::take(&mut config.templates);
+        Ok(templates.fill(location, &mut config.environment, &mut config.info)?)
+    }
+
+    /// Returns the bind mounts of the container's volumes, its sandbox and its identity.
+    fn engine_mounts(
+        &self,
+        config: &ContainerConfig,
+        files: &[Volume],
+        private: &Path,
+    ) -> Result<Vec<caprock_runtime::Mount>, Error> {
+        let place = Place {
+            work_dir: &self.settings().work_dir,
+            sandbox: &config.sandbox.path,
+            parent: None,
+            private,
+            account: config.account.as_ref(),
+            host_paths: &self.settings().tools.allowed.host_paths,
+            is_docker: true,
+            images: &BTreeMap::new(),
+        };
+        let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;
+        let mut mounts = place.mounts(files, &config.persistent_volumes)?;
+        mounts.push(caprock_runtime::Mount {
+            source: config.sandbox.path.clone(),
+            target: sandbox.clone(),
+            ..caprock_runtime::Mount::default()
+        });
+        mounts.extend(super::identity::mount(&config.run));
+        Ok(mounts)
+    }
+
+    /// Writes the registry logins for the Docker client, and returns the client's environment. The
+    /// client must not be affected by the task's environment.
+    fn client_environment(&self, private: &Path) -> io::Result<Vec<(String, String)>> {
+        let mut own = vec![("HOME".to_owned(), private.to_string_lossy().into_owned())];
+        if let Some(logins) = &self.settings().tools.allowed.docker_config {
+            let logins = source::read(logins)?;
+            write(&private.join("config.json"), &logins)?;
+            own.push((
+                "DOCKER_CONFIG".into(),
+                private.to_string_lossy().into_owned(),
+            ));
+        }
+        Ok(own)
     }
 
     /// Waits until the engine has started a container, which may include a pull, and returns its
@@ -252,6 +261,30 @@ fn volumes(
         }
     }
     Ok((kept, files))
+}
+
+/// Writes the container's environment file. Returns the multi-line variables, which the file cannot
+/// hold.
+fn write_environment(
+    path: &Path,
+    config: &ContainerConfig,
+    sandbox: &Path,
+) -> io::Result<Vec<(String, String)>> {
+    let mut variables = config.environment.clone();
+    variables.insert(0, super::environment::container_name(&config.id));
+    variables.retain(|(name, _)| name != "MESOS_SANDBOX");
+    variables.push((
+        "MESOS_SANDBOX".into(),
+        sandbox.to_string_lossy().into_owned(),
+    ));
+    let (long, short): (Vec<_>, Vec<_>) = variables
+        .into_iter()
+        .partition(|(_, value)| value.contains('\n'));
+    let lines = short
+        .iter()
+        .map(|(name, value)| format!("{name}={value}\n"));
+    write(path, &lines.collect::<String>())?;
+    Ok(long)
 }
 
 /// Writes a file that only its owner can read.

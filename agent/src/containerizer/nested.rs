@@ -128,14 +128,7 @@ impl Containerizer {
             Some(run.processes()?.command)
         });
         let parent = parent.map(|(_, info)| info);
-        let dir = match &parent {
-            Some(parent) => parent.directory.join("containers"),
-            None => self.settings().work_dir.join("standalone"),
-        };
-        // The parent's task could have replaced the directory with a link.
-        if fs::symlink_metadata(&dir).is_ok_and(|found| found.is_symlink()) {
-            return Err(Error::Symlink(dir));
-        }
+        let dir = self.nested_sandboxes_dir(parent.as_ref())?;
         let account = match &spec.command.user {
             Some(user) if self.settings().switch_user => {
                 self.account_in(Some(&info), Some(user))?
@@ -181,6 +174,19 @@ impl Containerizer {
             templates: Templates::default(),
             parent_pid,
         })
+    }
+
+    /// Returns the directory for the sandboxes of a parent's children, or of standalone containers.
+    fn nested_sandboxes_dir(&self, parent: Option<&LaunchInfo>) -> Result<PathBuf, Error> {
+        let dir = match parent {
+            Some(parent) => parent.directory.join("containers"),
+            None => self.settings().work_dir.join("standalone"),
+        };
+        // The parent's task could have replaced the directory with a link.
+        if fs::symlink_metadata(&dir).is_ok_and(|found| found.is_symlink()) {
+            return Err(Error::Symlink(dir));
+        }
+        Ok(dir)
     }
 
     /// Returns the cgroup to create for a nested container. It is created inside the parent's

@@ -70,14 +70,13 @@ impl Containerizer {
         if let Some(field) = config.needs_root {
             self.check_root(field, config.info.r#type())?;
         }
-        let account = config.account.as_ref();
-        let sandbox = &config.sandbox;
-        sandbox.create(account).map_err(Error::Sandbox)?;
+        let created = config.sandbox.create(config.account.as_ref());
+        created.map_err(Error::Sandbox)?;
         let mut launch_info = LaunchInfo {
             program: String::new(),
             arguments: Vec::new(),
             environment: Vec::new(),
-            directory: sandbox.path.clone(),
+            directory: config.sandbox.path.clone(),
             account: config.account.clone(),
             read_only: Vec::new(),
             rlimits: Vec::new(),
@@ -86,42 +85,12 @@ impl Containerizer {
             log_rotation: tools.log_rotation,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
-        let mut own_files = BTreeSet::new();
-        if config.needs_root.is_none() {
-            let host_address = self.settings().environment.address();
-            let location = Location {
-                address: Some(host_address),
-                host_address,
-                sandbox: &sandbox.path,
-            };
-            let templates = std::mem::take(&mut config.templates);
-            templates.fill(location, &mut config.environment, &mut config.info)?;
-            (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
-            launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
-            let work_dir = &self.settings().work_dir;
-            let mut info = config.info.clone();
-            let of_pod;
-            (info.volumes, of_pod) = split_volumes(config.pod.as_ref(), info.volumes);
-            let persistent = [config.persistent_volumes.as_slice(), &of_pod].concat();
-            volumes::link(work_dir, &sandbox.path, &persistent, account)?;
-            let parent = config.parent_sandbox.as_deref();
-            let secrets = SecretFiles {
-                directory: &self.settings().secrets_dir(&config.id),
-                run: &config.run,
-            };
-            let described =
-                volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
-            own_files = volumes::described::secret_links(&info, &sandbox.path);
-            let inherited = [config.read_only.as_slice(), &described].concat();
-            let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
-            launch_info.read_only = read_only.map_err(Error::Volumes)?;
-            launch_info.environment = environment::complete(config.environment.clone());
-            launch_info
-                .environment
-                .extend(super::gpus::environment(&gpus));
-            super::home::add(&mut launch_info.environment, account, &sandbox.path);
-        }
-        let (stdout, stderr) = sandbox.open_outputs(account).map_err(Error::Sandbox)?;
+        let own_files = match config.needs_root {
+            None => self.prepare_plain(&mut config, &gpus, &mut launch_info)?,
+            Some(_) => BTreeSet::new(),
+        };
+        let outputs = config.sandbox.open_outputs(config.account.as_ref());
+        let (stdout, stderr) = outputs.map_err(Error::Sandbox)?;
         Ok(Prepared {
             run: config.run.clone(),
             launch_info,
@@ -135,6 +104,49 @@ impl Containerizer {
             stdout,
             stderr,
         })
+    }
+
+    /// Links the volumes of a plain container into its sandbox, and completes its `launch_info`.
+    /// Returns the links to its own files and secrets.
+    fn prepare_plain(
+        &self,
+        config: &mut ContainerConfig,
+        gpus: &[String],
+        launch_info: &mut LaunchInfo,
+    ) -> Result<BTreeSet<PathBuf>, Error> {
+        let (account, sandbox) = (config.account.as_ref(), &config.sandbox);
+        let host_address = self.settings().environment.address();
+        let location = Location {
+            address: Some(host_address),
+            host_address,
+            sandbox: &sandbox.path,
+        };
+        let templates = std::mem::take(&mut config.templates);
+        templates.fill(location, &mut config.environment, &mut config.info)?;
+        (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
+        launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
+        let work_dir = &self.settings().work_dir;
+        let mut info = config.info.clone();
+        let of_pod;
+        (info.volumes, of_pod) = split_volumes(config.pod.as_ref(), info.volumes);
+        let persistent = [config.persistent_volumes.as_slice(), &of_pod].concat();
+        volumes::link(work_dir, &sandbox.path, &persistent, account)?;
+        let parent = config.parent_sandbox.as_deref();
+        let secrets = SecretFiles {
+            directory: &self.settings().secrets_dir(&config.id),
+            run: &config.run,
+        };
+        let described = volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
+        let own_files = volumes::described::secret_links(&info, &sandbox.path);
+        let inherited = [config.read_only.as_slice(), &described].concat();
+        let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
+        launch_info.read_only = read_only.map_err(Error::Volumes)?;
+        launch_info.environment = environment::complete(config.environment.clone());
+        launch_info
+            .environment
+            .extend(super::gpus::environment(gpus));
+        super::home::add(&mut launch_info.environment, account, &sandbox.path);
+        Ok(own_files)
     }
 
     /// Checks that this agent can run an OCI container, which `field` requires.

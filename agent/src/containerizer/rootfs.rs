@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use caprock_agent_core::{ContainerResources, VolumeMount};
@@ -13,22 +13,17 @@ use caprock_images::{Image, Request as ImageRequest};
 use caprock_networks::{Attached, Request as NetworkRequest};
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, NetworkInfo, Volume};
-use caprock_runtime::{Bundle, Mount, Request, Resolved, Root, Runtime, docker};
+use caprock_runtime::docker;
 use tokio::sync::watch;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
-use super::namespaces::Sharing;
-use super::pod::{Pod, split_volumes};
+use super::pod::Pod;
+use super::registry_login;
 use super::state::Containerizer;
-use super::templates::{Location, Templates};
-use super::{limits, registry_login};
+use super::templates::Templates;
 use crate::container::account::Account;
-use crate::container::run_dir::{BundleRecord, RunDir};
-use crate::volumes::mounted::{self, Place};
-
-/// The child cgroup for a container's processes, below the cgroup that has its limits.
-const PROCESSES: &str = "run";
+use crate::volumes::mounted;
 
 const NO_NAME_SERVER: &str = "the container has no name server, because the host has none that is \
                               reachable from a container network; set --default-container-dns";
@@ -65,9 +60,9 @@ pub(super) struct OciContainer {
 /// A container's pulled images and attached networks.
 #[derive(Debug)]
 pub(super) struct Provided {
-    image: Option<Image>,
-    volume_images: BTreeMap<String, Image>,
-    network: Option<Attached>,
+    pub image: Option<Image>,
+    pub volume_images: BTreeMap<String, Image>,
+    pub network: Option<Attached>,
 }
 
 impl Provided {
@@ -121,7 +116,7 @@ impl OciContainer {
     }
 
     /// Returns the volumes from `ContainerInfo.volumes` and from Docker options.
-    fn volumes(&self) -> Result<Vec<Volume>, Error> {
+    pub fn volumes(&self) -> Result<Vec<Volume>, Error> {
         let docker = self.info.docker.as_ref();
         let docker = docker.filter(|_| self.info.r#type() == Type::Docker);
         let of_docker = docker.map(docker::volumes).transpose()?.unwrap_or_default();
@@ -248,171 +243,11 @@ impl Containerizer {
         networks.wait_for_ports(id, &request).await?;
         Ok(Some(networks.attach(id, &request).await?))
     }
-
-    fn fill_templates(&self, root: &mut OciContainer, provided: &Provided) -> Result<(), Error> {
-        let host_address = self.settings().environment.address();
-        let network = provided
-            .network
-            .as_ref()
-            .filter(|it| it.namespace.is_some());
-        let location = Location {
-            address: network.map_or(Some(host_address), first_address),
-            host_address,
-            sandbox: match provided.image {
-                Some(_) => &self.settings().tools.allowed.defaults.sandbox_directory,
-                None => &root.sandbox,
-            },
-        };
-        let templates = std::mem::take(&mut root.templates);
-        Ok(templates.fill(location, &mut root.environment, &mut root.info)?)
-    }
-
-    /// Builds and records the container's bundle, and creates the directories of its volumes.
-    pub(super) fn make_bundle(
-        &self,
-        mut root: OciContainer,
-        provided: &Provided,
-        run: &RunDir,
-    ) -> Result<Bundle, Error> {
-        self.fill_templates(&mut root, provided)?;
-        let tools = &self.settings().tools;
-        let failed = |error| Error::io("write the bundle", error);
-        let path = run.make_bundle_dir().map_err(failed)?;
-        let images = provided.volume_images.iter();
-        let images: BTreeMap<String, Vec<PathBuf>> = images
-            .map(|(name, image)| (name.clone(), image.layers.clone()))
-            .collect();
-        let place = Place {
-            work_dir: &self.settings().work_dir,
-            sandbox: &root.sandbox,
-            parent: root.parent_sandbox.as_deref(),
-            private: &path,
-            account: root.account.as_ref(),
-            host_paths: &tools.allowed.host_paths,
-            is_docker: root.info.r#type() == Type::Docker,
-            images: &images,
-        };
-        let (volumes, of_pod) = split_volumes(root.pod.as_ref(), root.volumes()?);
-        let persistent = [root.persistent_volumes.clone(), of_pod].concat();
-        let mut mounts = place.mounts(&volumes, &persistent)?;
-        mounts.extend(super::identity::mount(run));
-        let network = provided.network.as_ref();
-        for (source, target) in network.into_iter().flat_map(|attached| &attached.files) {
-            // As in Docker, a volume replaces the generated file.
-            if !mounts.iter().any(|mount| mount.target == Path::new(target)) {
-                mounts.push(Mount {
-                    source: source.clone(),
-                    target: target.into(),
-                    ..Mount::default()
-                });
-            }
-        }
-        let mut environment = in_network(root.environment, network);
-        if root.info.r#type() == Type::Docker {
-            environment.insert(0, super::environment::container_name(&root.id));
-        }
-        let image = provided.image.as_ref();
-        let request = Request {
-            info: &root.info,
-            command: &root.command,
-            image: image.map(|image| &image.config),
-        };
-        let account = root.account.as_ref();
-        let memory_bytes = root.resources.limit("mem").map(limits::bytes);
-        let group = root.group.map(|group| Path::new("/").join(group));
-        let mut resolved = Resolved {
-            sandbox: root.sandbox.clone(),
-            environment,
-            account: account.map(|account| caprock_runtime::Account {
-                uid: account.uid,
-                gid: account.gid,
-                groups: account.groups.clone(),
-            }),
-            network_namespace: network.and_then(|attached| attached.namespace.clone()),
-            hostname: network.map(|attached| attached.hostname.clone()),
-            mounts,
-            cgroup: group.as_ref().map(|group| group.join(PROCESSES)),
-            memory_bytes,
-            ..Resolved::default()
-        };
-        if let Some(pod) = &root.pod {
-            self.share_with_pod(&root.info, &pod.id, &pod.info, &mut resolved)
-                .map_err(|error| Error::io("create the pod's namespaces", error))?;
-        } else if let Some(parent) = root.parent_pid {
-            Sharing::of(&root.info).join(parent, &mut resolved);
-        }
-        let mut container = caprock_runtime::describe(request, resolved, &tools.allowed.defaults)?;
-        let injected = tools
-            .gpus
-            .inject(&root.gpus, image.is_some(), &mut container);
-        injected.map_err(Error::InjectGpus)?;
-        let has_more_limits = container.has_more_limits();
-        container.show_memory_limit(memory_bytes.map(caprock_cgroups::shown_memory));
-        let mut runtime = tools.runtime.clone()?;
-        if let Some(named) = &container.runtime {
-            runtime = Runtime::find(Some(named), runtime.state_dir)?;
-        }
-        let groups = tools.groups.as_ref();
-        if let (Some(path), Ok(groups)) = (&group, groups)
-            && let Some((quota, period)) = groups.group(path).cpu_quota().map_err(Error::Cgroup)?
-        {
-            container.show_cpu_quota(quota, period);
-        }
-        let is_in_group = group.is_some()
-            && !has_more_limits
-            && runtime.can_skip_cgroups()
-            && groups.is_ok_and(|groups| groups.can_begin_in_group(&root.resources));
-        if is_in_group {
-            container.cgroup = group;
-        }
-        let layers = image.map(|image| image.layers.clone());
-        let bundle = Bundle {
-            path,
-            id: root.id,
-            root: layers.clone().map_or(Root::Host, Root::Layers),
-            runtime,
-            container,
-            is_in_group,
-        };
-        let record = BundleRecord {
-            layers: layers
-                .into_iter()
-                .chain(images.into_values())
-                .flatten()
-                .collect(),
-            bundle: bundle.clone(),
-        };
-        run.record_bundle(&record).map_err(failed)?;
-        Ok(bundle)
-    }
 }
 
 fn is_loopback(endpoint: &str) -> bool {
     let address = endpoint.parse::<SocketAddr>();
     address.is_ok_and(|address| address.ip().is_loopback())
-}
-
-fn first_address(network: &Attached) -> Option<&str> {
-    let mut addresses = network.networks.iter().flat_map(|one| &one.ip_addresses);
-    addresses.find_map(|one| one.ip_address.as_deref())
-}
-
-/// Replaces the agent's address with the container's if the container is in a private network.
-fn in_network(
-    mut environment: Vec<(String, String)>,
-    network: Option<&Attached>,
-) -> Vec<(String, String)> {
-    let Some(network) = network.filter(|network| network.namespace.is_some()) else {
-        return environment;
-    };
-    for (name, value) in &mut environment {
-        match name.as_str() {
-            "LIBPROCESS_IP" => *value = "0.0.0.0".into(),
-            "MESOS_CONTAINER_IP" => *value = first_address(network).unwrap_or_default().into(),
-            _ => {}
-        }
-    }
-    environment
 }
 
 #[cfg(test)]
@@ -421,6 +256,7 @@ mod tests {
     use caprock_proto::MesosMessage;
 
     use super::*;
+    use crate::containerizer::pod::split_volumes;
 
     #[test]
     fn persistent_volume_of_a_pod_is_mounted_directly() {

@@ -65,22 +65,8 @@ impl Tools {
     /// Fails if a flag requires a feature that is unavailable.
     pub fn find(config: &AgentConfig, helpers: Helpers) -> Result<Self, SetupError> {
         let settings = &config.containers;
-        let unusable = |source| SetupError::Directory {
-            path: config.work_dir.clone(),
-            source,
-        };
-        let log_rotation = Rotation::of_agent(
-            settings.container_log_max_size,
-            settings.container_log_max_files,
-            &config.work_dir,
-            !config.work_dir.join("containers").exists(),
-        );
-        let log_rotation = log_rotation.map_err(unusable)?;
-        let default_dir = config.work_dir.join("fetcher-cache");
-        let path = settings.fetcher_cache_dir.clone().unwrap_or(default_dir);
-        let fetcher_cache = Cache::open(path.clone(), settings.fetcher_cache_size);
-        let fetcher_cache =
-            fetcher_cache.map_err(|source| SetupError::Directory { path, source })?;
+        let log_rotation = log_rotation(config)?;
+        let fetcher_cache = fetcher_cache(config)?;
         let required_by = |flag: String, reason: &Arc<SetupError>| SetupError::Required {
             flag,
             source: Arc::clone(reason),
@@ -152,6 +138,27 @@ impl Tools {
             }
         }
     }
+}
+
+fn log_rotation(config: &AgentConfig) -> Result<Option<Rotation>, SetupError> {
+    let rotation = Rotation::of_agent(
+        config.containers.container_log_max_size,
+        config.containers.container_log_max_files,
+        &config.work_dir,
+        !config.work_dir.join("containers").exists(),
+    );
+    rotation.map_err(|source| SetupError::Directory {
+        path: config.work_dir.clone(),
+        source,
+    })
+}
+
+fn fetcher_cache(config: &AgentConfig) -> Result<Option<Cache>, SetupError> {
+    let settings = &config.containers;
+    let default_dir = config.work_dir.join("fetcher-cache");
+    let path = settings.fetcher_cache_dir.clone().unwrap_or(default_dir);
+    let cache = Cache::open(path.clone(), settings.fetcher_cache_size);
+    cache.map_err(|source| SetupError::Directory { path, source })
 }
 
 fn gpus(config: &AgentConfig) -> Result<Gpus, SetupError> {
