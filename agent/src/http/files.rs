@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -127,38 +128,14 @@ pub async fn download(
         .next()
         .unwrap_or_default()
         .replace(['"', '\\'], "_");
-    let (mut file, first, size, wanted) = match byte_range::wanted(headers, u64::MAX) {
+    let source = match byte_range::wanted(headers, u64::MAX) {
         Wanted::Part(range) if query.get("rotated").is_some_and(|value| value == "true") => {
-            let (found, name) = (find(context, &path).await?, name.clone());
-            let locate = move || logs::locate(|name| found.open_sibling(name), &name, range.start);
-            let segment = blocking(locate).await?;
-            // The response starts later than requested if older files have been deleted.
-            let start = range.start.max(segment.start);
-            let part = start
-                ..segment
-                    .end
-                    .min(start.saturating_add(range.end - range.start));
-            let wanted = if part.is_empty() {
-                Wanted::Nothing
-            } else {
-                Wanted::Part(part)
-            };
-            (segment.file, segment.start, segment.end, wanted)
+            Source::of_log(find(context, &path).await?, name.clone(), range).await?
         }
-        _ => {
-            let file = open(context, path).await?;
-            let (file, size) = blocking(move || {
-                let metadata = file.metadata()?;
-                if !metadata.is_file() {
-                    return Err(io::Error::from(io::ErrorKind::IsADirectory));
-                }
-                Ok((file, metadata.len()))
-            })
-            .await?;
-            (file, 0, size, byte_range::wanted(headers, size))
-        }
+        _ => Source::of_file(open(context, path).await?, headers).await?,
     };
-    let (status, content_range, wanted) = match wanted {
+    let (mut file, first, size) = (source.file, source.first, source.size);
+    let (status, content_range, wanted) = match source.wanted {
         Wanted::All => (StatusCode::OK, None, 0..size),
         Wanted::Part(part) => {
             let text = format!("bytes {}-{}/{size}", part.start, part.end - 1);
@@ -193,6 +170,54 @@ pub async fn download(
     let file = tokio::fs::File::from_std(file);
     tokio::spawn(send_chunks(file.take(length), sender));
     Ok(reply)
+}
+
+/// The file that a download reads. Positions in a rotated log count from the start of the log.
+struct Source {
+    file: File,
+    /// The position of the file's first byte.
+    first: u64,
+    /// The position after the file's last byte.
+    size: u64,
+    wanted: Wanted,
+}
+
+impl Source {
+    async fn of_file(file: File, headers: &HeaderMap) -> Result<Self, Refusal> {
+        let (file, size) = blocking(move || {
+            let metadata = file.metadata()?;
+            if !metadata.is_file() {
+                return Err(io::Error::from(io::ErrorKind::IsADirectory));
+            }
+            Ok((file, metadata.len()))
+        })
+        .await?;
+        Ok(Self {
+            file,
+            first: 0,
+            size,
+            wanted: byte_range::wanted(headers, size),
+        })
+    }
+
+    /// Opens the file of a rotated log in which the range starts.
+    async fn of_log(log: SandboxFile, name: String, range: Range<u64>) -> Result<Self, Refusal> {
+        let locate = move || logs::locate(|name| log.open_sibling(name), &name, range.start);
+        let segment = blocking(locate).await?;
+        // The response starts later than requested if older files have been deleted.
+        let start = range.start.max(segment.start);
+        let end = start.saturating_add(range.end - range.start);
+        let part = start..segment.end.min(end);
+        Ok(Self {
+            file: segment.file,
+            first: segment.start,
+            size: segment.end,
+            wanted: match part.is_empty() {
+                true => Wanted::Nothing,
+                false => Wanted::Part(part),
+            },
+        })
+    }
 }
 
 /// Streams a file asynchronously, so that a slow reader does not occupy a thread.
