@@ -164,6 +164,7 @@ fn base(
 ) -> Result<Container, DescribeError> {
     let info = request.info;
     let linux = info.linux_info.as_ref();
+    let namespaces = namespaces_of(linux, &resolved);
     // Without an image, the sandbox keeps its host path.
     let (inside, sandbox) = match request.image {
         Some(_) => (defaults.sandbox_directory.clone(), true),
@@ -195,24 +196,7 @@ fn base(
         hostname: hostname.map(str::to_string).or(resolved.hostname),
         terminal: info.tty_info.as_ref().map(WindowSize::from),
         mounts: mounts.collect(),
-        namespaces: Namespaces {
-            pid: match linux.and_then(|linux| linux.share_pid_namespace) {
-                Some(true) => Namespace::Host,
-                _ => Namespace::Private,
-            },
-            ipc: match linux.map(LinuxInfo::ipc_mode) {
-                Some(IpcMode::Private) => Namespace::Private,
-                Some(IpcMode::ShareParent) => Namespace::Host,
-                // The tasks of a pod share its IPC namespace by default.
-                _ if resolved.ipc_namespace.is_some() => Namespace::Host,
-                _ => Namespace::Private,
-            },
-            uts: Namespace::Private,
-            network: resolved
-                .network_namespace
-                .map_or(Namespace::Host, Namespace::At),
-            cgroup: Namespace::Private,
-        },
+        namespaces,
         capabilities: LinuxCapabilities::default(),
         required_capabilities: Capabilities::default(),
         no_new_privileges: false,
@@ -241,6 +225,28 @@ fn base(
         log: LogOptions::default(),
         runtime: None,
     })
+}
+
+fn namespaces_of(linux: Option<&LinuxInfo>, resolved: &Resolved) -> Namespaces {
+    Namespaces {
+        pid: match linux.and_then(|linux| linux.share_pid_namespace) {
+            Some(true) => Namespace::Host,
+            _ => Namespace::Private,
+        },
+        ipc: match linux.map(LinuxInfo::ipc_mode) {
+            Some(IpcMode::Private) => Namespace::Private,
+            Some(IpcMode::ShareParent) => Namespace::Host,
+            // The tasks of a pod share its IPC namespace by default.
+            _ if resolved.ipc_namespace.is_some() => Namespace::Host,
+            _ => Namespace::Private,
+        },
+        uts: Namespace::Private,
+        network: resolved
+            .network_namespace
+            .clone()
+            .map_or(Namespace::Host, Namespace::At),
+        cgroup: Namespace::Private,
+    }
 }
 
 fn of_docker(

@@ -8,7 +8,7 @@ use oci_spec::runtime::{Capabilities, PosixRlimit, PosixRlimitType};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::bundle::Root;
-use crate::container::{Container, Mount, Seccomp, User};
+use crate::container::{Account, Container, Mount, Seccomp, User};
 use crate::error::Error;
 use crate::spec::Found;
 use crate::users::Users;
@@ -25,14 +25,7 @@ pub fn look_up(
         check_targets(container)?;
     }
     let users = Users::read(&root).map_err(|error| Error::io("read the image's users", error))?;
-    let mut account = match &container.user {
-        User::Account(account) if container.user.depends_on_image() => users.of_uid(account.uid),
-        User::Account(account) => account.clone(),
-        User::Named(name) => users.account(name)?,
-    };
-    for group in &container.extra_groups {
-        account.groups.push(users.group(group)?);
-    }
+    let account = account_of(container, &users)?;
     let available = available_capabilities()?;
     let missing = container.required_capabilities.difference(&available);
     if let Some(missing) = missing.into_iter().next() {
@@ -53,15 +46,10 @@ pub fn look_up(
         kernel: &release,
         arch: std::env::consts::ARCH,
     };
-    let devices = if container.privileged {
-        devices::all()?
-    } else {
-        Vec::new()
-    };
     Ok(Found {
         lacks_home: *kind != Root::Host && !users.has_account(account.uid),
         account,
-        devices: [devices, devices::find(&container.devices)?].concat(),
+        devices: devices_of(container)?,
         seccomp: match &container.seccomp {
             Seccomp::Unconfined => None,
             Seccomp::Default => Some(seccomp::default_profile(&target)),
@@ -92,6 +80,26 @@ pub fn look_up(
         is_host: *kind == Root::Host,
         root,
     })
+}
+
+fn account_of(container: &Container, users: &Users) -> Result<Account, Error> {
+    let mut account = match &container.user {
+        User::Account(account) if container.user.depends_on_image() => users.of_uid(account.uid),
+        User::Account(account) => account.clone(),
+        User::Named(name) => users.account(name)?,
+    };
+    for group in &container.extra_groups {
+        account.groups.push(users.group(group)?);
+    }
+    Ok(account)
+}
+
+fn devices_of(container: &Container) -> Result<Vec<devices::Found>, Error> {
+    let of_host = match container.privileged {
+        true => devices::all()?,
+        false => Vec::new(),
+    };
+    Ok([of_host, devices::find(&container.devices)?].concat())
 }
 
 /// Finds the host binary that a Docker parameter needs, if the parameter is used.

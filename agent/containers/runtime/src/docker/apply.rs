@@ -136,14 +136,7 @@ fn isolation(
             let name = "kernel.domainname".to_string();
             container.sysctls.insert(name, value.into());
         }
-        "log-driver" => {
-            if !["json-file", "local"].contains(&value) {
-                return Err(ValueError::invalid(
-                    value,
-                    "'json-file' or 'local', because output is kept in the sandbox",
-                ));
-            }
-        }
+        "log-driver" => check_log_driver(value)?,
         "log-opt" => log_option(value, &mut container.log)?,
         "memory-swap" => container.swap_bytes = swap(value, memory_bytes)?,
         "mount" => {
@@ -151,21 +144,9 @@ fn isolation(
                 container.mounts.push(tmpfs);
             }
         }
-        "oom-score-adj" => {
-            let score: i32 = number(value)?;
-            if !(-1000..=1000).contains(&score) {
-                return Err(ValueError::invalid(
-                    value,
-                    "a number between -1000 and 1000",
-                ));
-            }
-            container.oom_score_adj = Some(score);
-        }
+        "oom-score-adj" => container.oom_score_adj = Some(oom_score(value)?),
         "pids-limit" => {
-            let limit: i64 = number(value)?;
-            let mut pids = LinuxPids::default();
-            pids.set_limit(limit);
-            container.resources.set_pids((limit > 0).then_some(pids));
+            container.resources.set_pids(pids_limit(value)?);
         }
         "privileged" => container.privileged = values::is_on(value)?,
         "read-only" => container.read_only_root = values::is_on(value)?,
@@ -233,6 +214,33 @@ fn private_or_host(value: &str) -> Result<Namespace, ValueError> {
         other => Err(ValueError::invalid(
             other,
             "'private' or 'host'; use a pod to share a namespace between containers",
+        )),
+    }
+}
+
+fn oom_score(value: &str) -> Result<i32, ValueError> {
+    match number(value)? {
+        score @ -1000..=1000 => Ok(score),
+        _ => Err(ValueError::invalid(
+            value,
+            "a number between -1000 and 1000",
+        )),
+    }
+}
+
+fn pids_limit(value: &str) -> Result<Option<LinuxPids>, ValueError> {
+    let limit: i64 = number(value)?;
+    let mut pids = LinuxPids::default();
+    pids.set_limit(limit);
+    Ok((limit > 0).then_some(pids))
+}
+
+fn check_log_driver(value: &str) -> Result<(), ValueError> {
+    match value {
+        "json-file" | "local" => Ok(()),
+        _ => Err(ValueError::invalid(
+            value,
+            "'json-file' or 'local', because output is kept in the sandbox",
         )),
     }
 }
