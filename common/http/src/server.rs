@@ -249,6 +249,19 @@ struct Connections<S> {
     stopping: CancellationToken,
 }
 
+/// The state that all requests of a connection share.
+struct ConnectionState {
+    last_read: LastRead,
+    may_stall: MayStall,
+    account: Account,
+    pipeline: Pipeline,
+    requests: Arc<Requests>,
+    peer: Peer,
+    dialled: Dialled,
+    probation: Arc<Probation>,
+    placement: Placement,
+}
+
 impl<S: Service> Connections<S> {
     /// Serves a connection whose peer must have at least the rank `needed`. `place` is `None` if
     /// its address has too many connections.
@@ -287,44 +300,26 @@ impl<S: Service> Connections<S> {
             pipeline: pipeline.clone(),
         };
         let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
-        let answer = hyper::service::service_fn(|mut request: Request<Incoming>| {
-            requests.begin();
-            // HTTP/2 sends frames between requests, and detects dead peers with pings.
-            let is_http2 = request.version() >= Version::HTTP_2;
-            let requests = (!is_http2).then(|| (Arc::clone(&requests), pipeline.clone()));
-            if requests.is_some() && pipeline.begin() {
-                request.extensions_mut().insert(pipeline.clone());
-            }
-            let (this, probation) = (Arc::clone(&self), Arc::clone(&probation));
-            request.extensions_mut().insert(peer.clone());
-            request.extensions_mut().insert(dialled);
-            if is_http2 {
-                request.extensions_mut().insert(last_read.clone());
-            }
-            let client = self.service.forwarded_for(&request);
-            let account = client.map_or_else(|| account.clone(), |it| account.on_behalf_of(it));
-            request.extensions_mut().insert(account.clone());
-            let (is_grpc, may_stall) = (accept::is_grpc(request.headers()), may_stall.clone());
-            placement.decide(|| self.service.runtime_for(&request));
-            // The future is boxed because hyper keeps its memory while the response streams, which
-            // for an agent is indefinitely.
-            Box::pin(async move {
-                let answer = this.answer(request, &probation).await;
-                let answer = meter(answer, is_grpc, account, &may_stall);
-                if let Some((requests, pipeline)) = requests {
-                    pipeline.answer();
-                    requests.answer();
-                }
-                Ok::<_, Infallible>(answer)
-            })
-        });
-        let protocol = protocol(limits, placement.clone(), PingTimer(last_read.clone()));
+        let state = ConnectionState {
+            last_read,
+            may_stall,
+            account,
+            pipeline,
+            requests,
+            peer,
+            dialled,
+            probation,
+            placement,
+        };
+        let answer = hyper::service::service_fn(|request| self.begin_request(request, &state));
+        let timer = PingTimer(state.last_read.clone());
+        let protocol = protocol(limits, state.placement.clone(), timer);
         let connection = protocol.serve_connection(TokioIo::new(stream), answer);
         tokio::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
-            () = account.evicted() => Ok(()),
-            () = self.must_close(&peer, &probation) => {
+            () = state.account.evicted() => Ok(()),
+            () = self.must_close(&state.peer, &state.probation) => {
                 connection.as_mut().graceful_shutdown();
                 let closing = tokio::time::timeout(CLOSE_TIMEOUT, connection);
                 closing.await.unwrap_or(Ok(()))
@@ -333,6 +328,47 @@ impl<S: Service> Connections<S> {
         if let Err(error) = ended {
             tracing::debug!(%error, "connection failed");
         }
+    }
+
+    /// Registers a request with its connection and adds its extensions. Returns the future that
+    /// answers it.
+    fn begin_request(
+        self: &Arc<Self>,
+        mut request: Request<Incoming>,
+        state: &ConnectionState,
+    ) -> impl Future<Output = Result<Response<AnyBody>, Infallible>> + use<S> {
+        state.requests.begin();
+        // HTTP/2 sends frames between requests, and detects dead peers with pings.
+        let is_http2 = request.version() >= Version::HTTP_2;
+        let requests = (!is_http2).then(|| (Arc::clone(&state.requests), state.pipeline.clone()));
+        if requests.is_some() && state.pipeline.begin() {
+            request.extensions_mut().insert(state.pipeline.clone());
+        }
+        let (this, probation) = (Arc::clone(self), Arc::clone(&state.probation));
+        request.extensions_mut().insert(state.peer.clone());
+        request.extensions_mut().insert(state.dialled);
+        if is_http2 {
+            request.extensions_mut().insert(state.last_read.clone());
+        }
+        let account = match self.service.forwarded_for(&request) {
+            Some(client) => state.account.on_behalf_of(client),
+            None => state.account.clone(),
+        };
+        request.extensions_mut().insert(account.clone());
+        let (is_grpc, may_stall) = (accept::is_grpc(request.headers()), state.may_stall.clone());
+        let runtime = || self.service.runtime_for(&request);
+        state.placement.decide(runtime);
+        // The future is boxed because hyper keeps its memory while the response streams, which for
+        // an agent is indefinitely.
+        Box::pin(async move {
+            let answer = this.answer(request, &probation).await;
+            let answer = meter(answer, is_grpc, account, &may_stall);
+            if let Some((requests, pipeline)) = requests {
+                pipeline.answer();
+                requests.answer();
+            }
+            Ok(answer)
+        })
     }
 
     /// Completes when the connection must be closed.
