@@ -3,6 +3,7 @@
 
 use std::mem::take;
 
+use caprock_proto::mesos::v1::Offer;
 use jni::errors::Result;
 use jni::objects::{JList, JObject, JValue};
 use jni::refs::Global;
@@ -109,14 +110,7 @@ impl JavaScheduler {
                     .invoke(env, jni_str!("disconnected"), &reported!(), &[])
             }
             Callback::ResourceOffers(offers) => {
-                let list = env.new_object(jni_str!("java/util/ArrayList"), jni_sig!("()V"), &[])?;
-                let list = env.cast_local::<JList<'_>>(list)?;
-                for offer in offers {
-                    env.with_local_frame(8, |env| {
-                        let offer = write(env, &classes.offer, &offer)?;
-                        list.add(env, &offer).map(|_| ())
-                    })?;
-                }
+                let list = offer_list(env, classes, offers)?;
                 let signature = reported!(offers: java.util.List);
                 let arguments = [JValue::Object(&list)];
                 self.0
@@ -189,6 +183,22 @@ impl JavaScheduler {
             }
         }
     }
+}
+
+fn offer_list<'local>(
+    env: &mut Env<'local>,
+    classes: &Classes,
+    offers: Vec<Offer>,
+) -> Result<JList<'local>> {
+    let list = env.new_object(jni_str!("java/util/ArrayList"), jni_sig!("()V"), &[])?;
+    let list = env.cast_local::<JList<'_>>(list)?;
+    for offer in offers {
+        env.with_local_frame(8, |env| {
+            let offer = write(env, &classes.offer, &offer)?;
+            list.add(env, &offer).map(|_| ())
+        })?;
+    }
+    Ok(list)
 }
 
 impl Called {
