@@ -110,6 +110,10 @@ mod tests {
         let root = cli::command();
         let processes = ["master", "agent"].map(|name| root.find_subcommand(name).unwrap());
         for flag in processes.into_iter().flat_map(Command::get_arguments) {
+            // The issuer of tokens is a public URL.
+            if flag.get_id() == "token_issuer" {
+                continue;
+            }
             let mut words = flag.get_long().unwrap().split('-');
             if words.any(|it| ["token", "secret", "key", "credentials", "password"].contains(&it)) {
                 let kind = flag.get_value_names().unwrap()[0].as_str();

@@ -250,7 +250,7 @@ pub struct SubmitFlags {
     #[command(flatten)]
     pub definition: DefinitionFlags,
     /// Print the parsed jobs as JSON instead of submitting them
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long, conflicts_with_all = ["wait", "if_revision"])]
     pub dry_run: bool,
     #[command(flatten)]
     pub condition: Condition,

@@ -1,3 +1,5 @@
+//! Tokens are accepted only with a known key and the expected claims.
+
 use hmac::{Hmac, Mac};
 use serde_json::json;
 

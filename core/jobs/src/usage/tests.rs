@@ -1,3 +1,5 @@
+//! The ledger divides attempts among days, and stays within its limit.
+
 use super::*;
 
 const HOUR: i64 = 3_600_000;
