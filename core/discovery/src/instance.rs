@@ -130,6 +130,8 @@ impl Entry {
 
 fn labels(info: &TaskInfo) -> BTreeMap<String, String> {
     let labels = info.labels.iter().flat_map(|labels| &labels.labels);
+    // Those who may discover a service need not know who has submitted it.
+    let labels = labels.filter(|label| label.key != caprock_model::task::PAYER_LABEL);
     let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
     labels.collect()
 }

@@ -10,7 +10,7 @@ mod templates;
 pub(crate) mod volumes;
 
 use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
+use caprock_model::task::{DRAIN_LAST_LABEL, PAYER_LABEL, PRIORITY_LABEL, label_of};
 use caprock_model::{AgentId, Millis, Ranges, Resource, Resources, team};
 use caprock_proto::mesos::v1::{
     DiscoveryInfo, KillPolicy, Label, Labels, Port, Ports, TaskInfo, TaskState, discovery_info,
@@ -31,11 +31,12 @@ pub(crate) const VERSION: &str = "caprock_job_version";
 /// The label of a task that an earlier release started in the run of another index.
 const INDEX: &str = "caprock_job_index";
 /// The labels that a job cannot set, because the runner relies on them.
-const RESERVED_LABELS: [&str; 5] = [
+const RESERVED_LABELS: [&str; 6] = [
     VERSION,
     INDEX,
     group::RESOURCES,
     DRAIN_LAST_LABEL,
+    PAYER_LABEL,
     team::LABEL,
 ];
 
@@ -162,6 +163,7 @@ pub(crate) fn live(
         index: number_in(info, INDEX).map_or(place.index, Index),
         killed: None,
         version: number_in(info, VERSION).unwrap_or(0),
+        payer: label_of(info, PAYER_LABEL).map(Into::into),
         seen_whole: true,
     }
 }
@@ -182,6 +184,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     labels.extend(team_label(spec));
     if job.is_service() {
         labels.push(label((&VERSION.to_owned(), &version.to_string())));
+        labels.push(label((&PAYER_LABEL.to_owned(), &job.paying_user())));
     }
     let index = place.index;
     if spec.every_agent {

@@ -111,6 +111,9 @@ pub const PRIORITY_LABEL: &str = "caprock_priority";
 
 /// Marks a task of the job runner that a drain stops after the agent's other tasks.
 pub const DRAIN_LAST_LABEL: &str = "caprock_drain_last";
+/// The label with the user whose usage totals include a service's task. The job cannot tell,
+/// because another user may submit it again while the task runs.
+pub const PAYER_LABEL: &str = "caprock_job_payer";
 
 /// The label of a default executor with the IDs of its tasks, separated by commas. They start in
 /// this order, and the last one is the main task, with which the others end.

@@ -126,7 +126,10 @@ fn container_address_is_used_only_if_other_hosts_reach_it() {
 fn prometheus_targets_have_valid_label_names() {
     let mut world = World::new();
     let mut fields = service("web", 80);
-    fields["labels"] = json!({"labels": [{"key": "prometheus.io/path", "value": "/m"}]});
+    fields["labels"] = json!({"labels": [
+        {"key": "prometheus.io/path", "value": "/m"},
+        {"key": caprock_model::task::PAYER_LABEL, "value": "ann"},
+    ]});
     world.run(("m", "1"), "c", 80, &fields);
     let entry = world.catalog.entries().next().unwrap();
     let group = TargetGroup::of(entry, Some("http")).unwrap();
@@ -135,5 +138,6 @@ fn prometheus_targets_have_valid_label_names() {
         group.labels["__meta_caprock_label_prometheus_io_path"],
         "/m"
     );
+    assert!(group.labels.values().all(|value| value != "ann"));
     assert_eq!(TargetGroup::of(entry, Some("metrics")), None);
 }

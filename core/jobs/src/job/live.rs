@@ -73,6 +73,8 @@ pub struct Live {
     pub killed: Option<Killed>,
     /// The version of the service that it runs.
     pub version: u32,
+    /// The user that it is charged to, if it is a service's instance.
+    pub payer: Option<Box<str>>,
     /// Whether this leader launched the task, in which case its whole duration was measured with
     /// one clock.
     pub seen_whole: bool,

@@ -25,11 +25,18 @@ const USER_BYTES_MAX: usize = 256;
 const UNKNOWN_TASKS_MAX: usize = 8;
 
 impl Job {
-    fn payer(&self) -> Payer {
+    /// Returns the user that is charged for the tasks that start now.
+    pub(crate) fn paying_user(&self) -> String {
         let user = account::owner(None, self.principal.as_deref(), &self.spec.user);
+        truncated(&user, USER_BYTES_MAX).into_owned()
+    }
+
+    /// Returns who is charged for a task with this [`Live::payer`].
+    fn payer(&self, of_task: Option<&str>) -> Payer {
+        let of_task = of_task.map(|user| truncated(user, USER_BYTES_MAX).into_owned());
         Payer {
             team: self.spec.team().unwrap_or(team::DEFAULT).to_owned(),
-            user: truncated(&user, USER_BYTES_MAX).into_owned(),
+            user: of_task.unwrap_or_else(|| self.paying_user()),
         }
     }
 }
@@ -70,19 +77,20 @@ impl Jobs {
         let services = self.services.unfinished.iter();
         let instances = services.flat_map(|id| self.indexes(*id).map(|index| (*id, index)));
         let batch = self.batch_tasks().map(|(job, index, _)| (job.id, index));
-        let mut by_job: BTreeMap<JobId, Vec<(Millis, Held)>> = BTreeMap::new();
+        let mut by_job: BTreeMap<_, Vec<(Millis, Held)>> = BTreeMap::new();
         for (id, index) in instances.chain(batch) {
             let Some(run) = self.run(id, index) else {
                 continue;
             };
-            let tasks = run.tasks().filter(|task| !run.has_counted(task.number));
-            let tasks = tasks.map(|it| (self.wall_time(it.launched_at), Held::of(&it.resources)));
-            by_job.entry(id).or_default().extend(tasks);
+            for task in run.tasks().filter(|task| !run.has_counted(task.number)) {
+                let tasks = by_job.entry((id, task.payer.as_deref())).or_default();
+                tasks.push((self.wall_time(task.launched_at), Held::of(&task.resources)));
+            }
         }
         let mut running: BTreeMap<Payer, Vec<_>> = BTreeMap::new();
-        for (id, tasks) in by_job {
+        for ((id, user), tasks) in by_job {
             if let Some(job) = self.jobs.get(&id) {
-                running.entry(job.payer()).or_default().extend(tasks);
+                running.entry(job.payer(user)).or_default().extend(tasks);
             }
         }
         self.ledger.with_running(days, self.wall_time(now), running)
@@ -100,7 +108,8 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let (payer, run) = (job.payer(), job.runs.get_mut(index.position()));
+        let payer = job.payer(task.payer.as_deref());
+        let run = job.runs.get_mut(index.position());
         if let Some(run) = run.filter(|run| !run.has_counted(task.number)) {
             run.mark_counted(task.number);
             self.ledger

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::rollouts::{deploy, web};
 use super::world::World;
 use crate::usage::{Day, Query};
-use crate::{Action, JobId};
+use crate::{Action, JobId, Submission};
 
 /// Returns the attempts, the allocated CPU seconds and the used ones. Each task has one CPU.
 fn totals(world: &World) -> (u64, i64, Option<i64>) {
@@ -53,6 +53,35 @@ fn service_counts_on_each_day_before_it_ends_and_writes_nothing() {
         .map(|it| (it.cpu_hours_unmeasured, it.cpu_hours_used));
     assert_eq!(Vec::from_iter(cpus)[1..], [(48.0, None), (4.0, None)]);
     assert_eq!(stored_rows(&world), [""; 0]);
+}
+
+#[test]
+fn instance_stays_with_its_user_when_another_submits_the_service() {
+    let mut world = World::new(&[4]);
+    let submit = |world: &mut World, principal: &str, count| {
+        let submission = Submission {
+            specs: vec![web("ok 900000", count)],
+            principal: Some(principal.to_owned()),
+            ..Submission::default()
+        };
+        world.jobs.submit(world.now, submission).unwrap();
+        world.apply_effects();
+        world.run(100);
+    };
+    let minutes = |world: &World| {
+        let query = Query::parse(Day::of(world.now), [None, None, Some("user")]).unwrap();
+        let ledger = world.jobs.usage_totals(world.now, &query.days);
+        let rows = ledger.report(&query, |_, _| true).rows.into_iter();
+        let rows =
+            rows.map(|it| format!("{} {:.0}", it.user.unwrap(), it.cpu_hours_allocated * 60.0));
+        rows.collect::<Vec<_>>()
+    };
+    submit(&mut world, "ann", 1);
+    submit(&mut world, "bob", 2);
+    assert_eq!(minutes(&world), ["ann 3", "bob 2"]);
+    world.elect();
+    submit(&mut world, "eve", 0);
+    assert_eq!(minutes(&world), ["ann 3", "bob 2"]);
 }
 
 #[test]
