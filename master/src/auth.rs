@@ -15,6 +15,10 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 
 use crate::config::MasterConfig;
+use crate::secrets::identity::is_task_token;
+
+const ONLY_DISCOVERY: &str = "the token of a task is accepted only for service discovery: use a \
+                              password or a certificate for other requests";
 
 /// The principal that the bearer token of a request proves, or why it proves none.
 #[derive(Debug, Clone)]
@@ -69,7 +73,10 @@ impl Authenticator {
         let Some(token) = credentials::token(&parts.headers, "bearer") else {
             return;
         };
-        let caller = Box::pin(self.logins.verify(token)).await;
+        let caller = match is_task_token(token) {
+            true => Err(Refusal::Invalid(ONLY_DISCOVERY.to_owned())),
+            false => Box::pin(self.logins.verify(token)).await,
+        };
         parts
             .extensions
             .insert(Bearer(caller.map(|caller| caller.principal)));

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct LoginStatus {
     /// The principal that the request proves, if any.
     pub principal: Option<String>,
+    /// Why the request's token proves no principal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
     /// The principal's groups at the provider.
     pub groups: Vec<String>,
     /// Whether people can log in through an OpenID Connect provider.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use caprock_auth::jwt::Rejected;
 use caprock_auth::names::{PERSON, PIPELINE};
 use caprock_process::source;
@@ -67,7 +67,18 @@ pub(crate) struct Pipeline {
     name: String,
     issuer: String,
     audience: String,
-    claims: BTreeMap<String, Value>,
+    #[serde(deserialize_with = "patterns")]
+    claims: BTreeMap<String, String>,
+}
+
+/// Reads values as they are written. As a number, the branch `1.10` would admit `1.1`.
+fn patterns<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    BTreeMap::deserialize(deserializer).map_err(|error| {
+        let advice = "a claim takes one value; repeat the pipeline for another";
+        D::Error::custom(format!("{advice}: {error}"))
+    })
 }
 
 fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
@@ -108,13 +119,9 @@ impl Config {
         for pipeline in &self.pipelines {
             let name = &pipeline.name;
             ensure!(is_name(name), "invalid name of a pipeline: {name:?}");
-            let patterns: Option<Vec<_>> = pipeline.claims.values().map(text_of).collect();
-            let Some(patterns) = patterns else {
-                bail!("pipeline '{name}': a claim takes one value; repeat the entry for another");
-            };
             // Every customer of a public CI service gets tokens from the same issuer.
             ensure!(
-                patterns.iter().any(|pattern| pattern != "*"),
+                pipeline.claims.values().any(|pattern| pattern != "*"),
                 "pipeline '{name}' would accept every token of its issuer: add claims, such as \
                  the repository"
             );
@@ -138,7 +145,8 @@ impl Config {
         self.pipelines.iter().filter(move |it| it.name == name)
     }
 
-    /// Returns the first entry that applies to a token with these claims.
+    /// Returns the first entry that applies to a token with these claims, or else the closest
+    /// pipeline, which will refuse it.
     pub fn entry_for(&self, issuer: &str, claims: &Value) -> Result<Entry<'_>, Refusal> {
         let audiences = texts_of(&claims["aud"]);
         let is_for = |url: &str, audience: &str| url == issuer && audiences.contains(audience);
@@ -148,13 +156,9 @@ impl Config {
             return Ok(Entry::Person(provider));
         }
         let pipelines = self.pipelines.iter();
-        let mut pipelines = pipelines.filter(|it| is_for(&it.issuer, &it.audience));
-        pipelines.clone().next().ok_or(Rejected::Audience)?;
-        let found = pipelines.find(|pipeline| pipeline.accepts(claims));
-        found.map(Entry::Pipeline).ok_or_else(|| {
-            let text = "no pipeline in the masters' --oidc matches the claims of the token";
-            Refusal::Invalid(text.to_owned())
-        })
+        let pipelines = pipelines.filter(|it| is_for(&it.issuer, &it.audience));
+        let closest = pipelines.min_by_key(|pipeline| pipeline.unmatched(claims).count());
+        Ok(Entry::Pipeline(closest.ok_or(Rejected::Audience)?))
     }
 }
 
@@ -176,12 +180,7 @@ impl<'a> Entry<'a> {
     pub fn caller(self, claims: &Value) -> Result<Caller, Refusal> {
         match self {
             Self::Person(provider) => provider.caller(claims),
-            Self::Pipeline(pipeline) => Ok(Caller {
-                principal: format!("{PIPELINE}{}", pipeline.name),
-                groups: Arc::default(),
-                issued: time(claims, "iat").unwrap_or_default(),
-                expires: time(claims, "exp")?,
-            }),
+            Self::Pipeline(pipeline) => pipeline.caller(claims),
         }
     }
 }
@@ -222,13 +221,31 @@ impl Provider {
 }
 
 impl Pipeline {
-    fn accepts(&self, claims: &Value) -> bool {
-        self.claims.iter().all(|(name, pattern)| {
-            let both = text_of(pattern).zip(claim(claims, name).and_then(text_of));
-            both.is_some_and(|(pattern, value)| match pattern.strip_suffix('*') {
+    fn caller(&self, claims: &Value) -> Result<Caller, Refusal> {
+        if let Some(name) = self.unmatched(claims).next() {
+            let value = claim(claims, name).unwrap_or(&Value::Null);
+            return Err(Refusal::Invalid(format!(
+                "no pipeline in the masters' --oidc matches the claims of the token: the closest \
+                 does not accept {value} as '{name}'"
+            )));
+        }
+        Ok(Caller {
+            principal: format!("{PIPELINE}{}", self.name),
+            groups: Arc::default(),
+            issued: time(claims, "iat").unwrap_or_default(),
+            expires: time(claims, "exp")?,
+        })
+    }
+
+    /// Returns the names of the claims that do not match. Of a list, one element has to match.
+    fn unmatched<'a>(&'a self, claims: &'a Value) -> impl Iterator<Item = &'a String> {
+        self.claims.iter().filter_map(|(name, pattern)| {
+            let values = claim(claims, name).map(texts_of).unwrap_or_default();
+            let matches = |value: &String| match pattern.strip_suffix('*') {
                 Some(prefix) => value.starts_with(prefix),
                 None => value == pattern,
-            })
+            };
+            (!values.iter().any(matches)).then_some(name)
         })
     }
 }

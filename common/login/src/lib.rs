@@ -142,7 +142,7 @@ impl Logins {
                 "the masters' --oidc does not list the issuer {url:?}"
             ))
         })?;
-        // Unverified claims only select the entry. Verification covers the same claims.
+        // Unverified claims only select the entry, which then checks the verified ones.
         let entry = settings.config.entry_for(url, &claimed)?;
         let claims = issuer.verify(token, entry.audience()).await?;
         let caller = entry.caller(&claims)?;

@@ -1,3 +1,5 @@
+//! Logins against an issuer on the loopback interface.
+
 use std::sync::Mutex;
 
 use caprock_auth::jwt::{KeySet, SigningKey};
@@ -111,6 +113,31 @@ async fn claims_decide_the_principal_or_the_refusal() {
         assert!(text.starts_with(expected), "{changes}: {text}");
     }
     assert_eq!(*fake.fetches.lock().unwrap(), 1);
+}
+
+#[tokio::test]
+async fn claims_of_a_pipeline_are_compared_as_they_are_written() {
+    let fake = Fake::start().await;
+    for (written, value, is_accepted) in [
+        ("1.10", json!("1.10"), true),
+        ("1.10", json!("1.1"), false),
+        ("007", json!("007"), true),
+        ("007", json!(7), false),
+        ("7", json!(7), true),
+        ("on", json!("on"), true),
+        ("on", json!("true"), false),
+        ("acme/*", json!(["other", "acme/ops"]), true),
+        ("acme/*", json!(["other"]), false),
+    ] {
+        let (url, logins) = (&fake.url, Logins::default());
+        let entry = format!("name: a, issuer: '{url}', audience: ci, claims: {{ref: {written} }}");
+        let file = format!("{{pipelines: [{{{entry}}}]}}");
+        logins.load(Some(&file)).unwrap();
+        let token = fake.token(&json!({"aud": "ci", "ref": value}));
+        let refusal = logins.verify(&token).await.err().map(|it| it.to_string());
+        let names_claim = refusal.map(|it| it.ends_with(&format!("{value} as 'ref'")));
+        assert_eq!(names_claim, (!is_accepted).then_some(true), "{written}");
+    }
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use super::{SecretError, SecretStore, keyring, propose, sharing};
 use crate::machine::Leading;
 use keys::SigningKeys;
 pub(super) use tokens::issue;
-pub(crate) use tokens::{TaskCaller, authenticate};
+pub(crate) use tokens::{TaskCaller, authenticate, is_task_token};
 
 /// The name of the secret. Users cannot set, delete or use it, because it is not a valid name.
 pub(crate) const SIGNING_KEYS: &str = "caprock:signing-keys";

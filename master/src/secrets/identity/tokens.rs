@@ -203,6 +203,11 @@ impl TaskCaller {
     }
 }
 
+/// Returns whether a token claims to be that of a task for Caprock's API.
+pub(crate) fn is_task_token(token: &str) -> bool {
+    jwt::unverified(token).is_some_and(|it: Claims| it.caprock.is_some())
+}
+
 /// Returns the task whose token for Caprock's API a request carries, or `None` if it has none.
 ///
 /// # Errors
@@ -211,9 +216,7 @@ pub(crate) async fn authenticate(
     secrets: &SecretStore,
     headers: &HeaderMap,
 ) -> Result<Option<TaskCaller>, Box<Reply>> {
-    let is_own =
-        |token: &&str| jwt::unverified(token).is_some_and(|it: Claims| it.caprock.is_some());
-    let Some(token) = credentials::token(headers, "bearer").filter(is_own) else {
+    let Some(token) = credentials::token(headers, "bearer").filter(|it| is_task_token(it)) else {
         return Ok(None);
     };
     let keys = load(secrets)
