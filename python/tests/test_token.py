@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import base64
+import json
+import time
 from pathlib import Path
 
+import certifi
 import httpx
 import pytest
 
@@ -26,9 +30,38 @@ def test_current_token_goes_to_masters_unless_there_is_a_password(
     with pytest.raises(CaprockError, match="CAPROCK_TOKEN_FILE"):
         sent("/jobs")
     for token in ["first", "second"]:
-        file.write_text(f"{token}\n")
+        file.write_text(f"{token}\r\n", encoding="utf-8-sig")
         assert sent("/jobs") == f"Bearer {token}"
     monkeypatch.setenv("CAPROCK_TOKEN", "third")
     assert sent("/jobs") == "Bearer third"
     assert sent("/jobs", Authorization="Basic YTpi") == "Basic YTpi"
     assert sent("/api/v1/executor") is None
+
+
+@pytest.mark.parametrize(("valid_for", "runs"), [(3600, 1), (-1, 2)])
+def test_token_command_runs_again_only_when_its_token_is_old(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, valid_for: int, runs: int
+) -> None:
+    claims = json.dumps({"exp": time.time() + valid_for}).encode()
+    token = f"a.{base64.urlsafe_b64encode(claims).decode().rstrip('=')}.b"
+    monkeypatch.setenv("CAPROCK_TOKEN_COMMAND", f"echo {token} | tee -a {tmp_path}/runs")
+    assert [sent("/jobs"), sent("/jobs")] == [f"Bearer {token}"] * 2
+    assert (tmp_path / "runs").read_text().count(token) == runs
+
+
+@pytest.mark.parametrize(("command", "cause"), [("exit 3", "status 3"), ("echo null", "a JWT")])
+def test_broken_token_command_is_reported(
+    monkeypatch: pytest.MonkeyPatch, command: str, cause: str
+) -> None:
+    monkeypatch.setenv("CAPROCK_TOKEN_COMMAND", command)
+    with pytest.raises(CaprockError, match=cause):
+        sent("/jobs")
+
+
+def test_token_travels_over_tls_if_the_environment_names_a_ca(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("CAPROCK_CA_FILE", certifi.where())
+    assert transport.Tls().urls("a:1") == ["http://a:1"]
+    monkeypatch.setenv("CAPROCK_TOKEN", "token")
+    assert transport.Tls().urls("a:1") == ["https://a:1"]

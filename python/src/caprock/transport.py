@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import ssl
-from pathlib import Path
 from typing import Any, Union
 
 import httpx
 
+from . import bearer
 from .errors import CaprockError
 from .masters import Addresses, Masters
 from .steps import Answer, Lost, Request
@@ -36,6 +36,7 @@ class Tls:
     ) -> None:
         if key_file is not None and cert_file is None:
             raise CaprockError("key_file needs the certificate that it belongs to in cert_file")
+        ca_file = bearer.ca_file() if ca_file is None else ca_file
         self._has_files = ca_file is not None or cert_file is not None
         # With None, httpx trusts the public CAs of certifi.
         self.context: ssl.SSLContext | None = None
@@ -66,23 +67,12 @@ def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any
     }
 
 
-def _token() -> str | None:
-    """Returns the bearer token that the environment names. A file may change at any time."""
-    token, path = os.getenv("CAPROCK_TOKEN"), os.getenv("CAPROCK_TOKEN_FILE")
-    if not token and path:
-        try:
-            token = Path(path).read_text(encoding="ascii")
-        except (OSError, ValueError) as error:
-            raise CaprockError(f"cannot read CAPROCK_TOKEN_FILE {path}: {error}") from error
-    return token.strip() if token else None
-
-
 def request(client: httpx.Client | httpx.AsyncClient, wanted: Request) -> httpx.Request:
     # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
     # Only masters accept the token, so an executor does not send it to its agent.
     is_for_master = not wanted.url.endswith("/api/v1/executor")
-    if "Authorization" not in headers and is_for_master and (token := _token()):
+    if "Authorization" not in headers and is_for_master and (token := bearer.token()):
         headers["Authorization"] = f"Bearer {token}"
     return client.build_request(wanted.method, wanted.url, headers=headers, content=wanted.body)
 
