@@ -4,7 +4,7 @@
 pub mod stored;
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use caprock_client::credentials::share_token;
 use caprock_login::api::LoginStatus;
 use caprock_login::now;
 use rustls::pki_types::CertificateDer;
+use tokio::process::Command;
 
 use crate::connection::Connection;
 use crate::{block_on, operator};
@@ -21,6 +22,7 @@ use stored::Stored;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 static SOURCE: OnceLock<Source> = OnceLock::new();
 
@@ -140,7 +142,8 @@ impl Source {
                 (text.context("cannot read CAPROCK_TOKEN_FILE")?, 0)
             }
             Self::Command(command) => {
-                let text = output_of(command).context("cannot run CAPROCK_TOKEN_COMMAND")?;
+                let text = block_on(output_of(command, COMMAND_TIMEOUT))?;
+                let text = text.context("cannot run CAPROCK_TOKEN_COMMAND")?;
                 let claims = caprock_auth::jwt::unverified::<serde_json::Value>(text.trim());
                 let expires = claims.and_then(|claims| claims["exp"].as_u64());
                 let expires = expires.context("CAPROCK_TOKEN_COMMAND did not print a JWT")?;
@@ -156,15 +159,33 @@ impl Source {
     }
 }
 
-fn output_of(command: &str) -> anyhow::Result<String> {
-    let mut shell = Command::new("sh");
-    shell
+async fn output_of(command: &str, limit: Duration) -> anyhow::Result<String> {
+    let shell = Command::new("sh")
         .args(["-c", command])
-        .env_remove("CAPROCK_TOKEN_COMMAND");
-    let output = shell
+        .env_remove("CAPROCK_TOKEN_COMMAND")
         .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .output()?;
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let output = tokio::time::timeout(limit, shell.wait_with_output()).await;
+    let output = output
+        .ok()
+        .with_context(|| format!("it did not finish within {limit:?}"))??;
     ensure!(output.status.success(), "it failed with {}", output.status);
     Ok(String::from_utf8(output.stdout)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn token_command_prints_a_token_or_is_stopped() {
+        assert_eq!(output_of("echo a", COMMAND_TIMEOUT).await.unwrap(), "a\n");
+        let hung = output_of("exec sleep 600", Duration::from_millis(50)).await;
+        assert_eq!(
+            hung.unwrap_err().to_string(),
+            "it did not finish within 50ms"
+        );
+    }
 }

@@ -337,6 +337,9 @@ pub fn advice(problem: AccessProblem) -> String {
         (AccessProblem::Unauthenticated, _) if crate::bearer::is_used() => {
             "the masters do not accept the token from the environment".to_owned()
         }
+        (AccessProblem::TlsRequired, _) if crate::bearer::is_used() => {
+            "the cluster requires TLS; name its CA with --ca-file or CAPROCK_CA_FILE".to_owned()
+        }
         (AccessProblem::TlsRequired, Some(_)) => {
             format!("the cluster requires TLS; pass its CA with --ca-file, or run {login}")
         }
