@@ -26,8 +26,8 @@ pub(super) fn advice(text: &str) -> Option<String> {
         );
     } else if text.starts_with("#!") && !has("name") {
         return Some(
-            "this is a script, not a job file. Run it with --command \"$(cat FILE)\", and use \
-             flags such as --cpus and --time-limit in place of #SBATCH lines"
+            "this is a script, not a job file. Save it as a file whose name ends in .sh, and \
+             submit that with 'caprock job submit FILE'"
                 .to_owned(),
         );
     } else {

@@ -61,7 +61,7 @@ fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<Spec> {
     );
     let mut spec = Spec::new(&name_of(&script.name()), "");
     spec.image.clone_from(&flags.fields.all.image);
-    let mut warnings = script.fill_in(&mut spec)?;
+    let mut warnings = script.fill_in(&mut spec, flags.fields.all.cpus)?;
     apply(&flags.fields.all, &mut spec)
         .with_context(|| format!("cannot submit the script '{}'", script.name()))?;
     warnings.extend(script.add_slurm_variables(&mut spec)?);

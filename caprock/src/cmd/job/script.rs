@@ -13,6 +13,11 @@ use caprock_process::source;
 const DEFAULT_OUTPUT: &str = "caprock-%j.out";
 const JOB_FILE_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const SCRIPT_EXTENSIONS: [&str; 7] = ["sh", "bash", "py", "pl", "r", "sbatch", "slurm"];
+/// In Slurm, each task of an array has a number of its own. The factor exceeds every index, and is
+/// odd so that remainders, from which scripts derive ports, also differ between jobs.
+const ID_IN_ARRAY: &str = "$((CAPROCK_JOB_ID * 1000003 + CAPROCK_JOB_INDEX))";
+const NO_SRUN: &str = "there is no srun, so this command would fail: run its program directly, \
+                       and pass --gang and --count for several ranks";
 
 /// A script with its arguments.
 #[derive(Debug)]
@@ -65,8 +70,9 @@ impl Script {
         name.to_string_lossy().into_owned()
     }
 
-    /// Makes a job run the script, and applies its `#SBATCH` lines. Returns warnings.
-    pub fn fill_in(&self, spec: &mut Spec) -> anyhow::Result<Vec<String>> {
+    /// Makes a job run the script, and applies its `#SBATCH` lines. Returns warnings. `cpus` is
+    /// the flag that will override the script's CPUs.
+    pub fn fill_in(&self, spec: &mut Spec, cpus: Option<f64>) -> anyhow::Result<Vec<String>> {
         let place = |line: usize| format!("{}:{line}", self.path.display());
         // The current directory does not exist in a container.
         if spec.image.is_none() {
@@ -74,8 +80,11 @@ impl Script {
             spec.output = Some(DEFAULT_OUTPUT.to_owned());
         }
         let interpreter = self.interpreter().with_context(|| place(1))?;
-        let notes = directives::apply(&self.text, spec)
+        let mut notes = directives::apply(&self.text, spec, cpus)
             .map_err(|(line, error)| error.context(place(line)))?;
+        let mut lines = (1..).zip(self.text.lines());
+        let srun = lines.find(|(_, line)| names_in(line).any(|name| name == "srun"));
+        notes.extend(srun.map(|(number, _)| (number, NO_SRUN.to_owned())));
         let file = format!("script/{}", self.name());
         let script = format!(r#""$MESOS_SANDBOX"/{}"#, shell_word(&file));
         let arguments = self.arguments.iter().map(|word| shell_word(word));
@@ -92,12 +101,7 @@ impl Script {
     /// warnings about the others. Setting all would make libraries such as MPI look for Slurm.
     pub fn add_slurm_variables(&self, spec: &mut Spec) -> anyhow::Result<Vec<String>> {
         let is_array = spec.count > 1 && !spec.gang;
-        let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let code = self
-            .text
-            .lines()
-            .filter(|it| !it.trim_start().starts_with('#'));
-        let words = code.flat_map(|line| line.split(move |c| !is_name(c)));
+        let words = self.text.lines().flat_map(names_in);
         let mut names: Vec<&str> = words.filter(|it| it.starts_with("SLURM_")).collect();
         names.extend(is_array.then_some("SLURM_ARRAY_TASK_ID"));
         names.retain(|name| !spec.env.contains_key(*name));
@@ -106,7 +110,7 @@ impl Script {
         let (mut exports, mut warnings) = (String::new(), Vec::new());
         for name in names {
             let value = match &name["SLURM_".len()..] {
-                "JOB_ID" | "JOBID" if is_array => "${CAPROCK_JOB_ID}_$CAPROCK_JOB_INDEX".to_owned(),
+                "JOB_ID" | "JOBID" if is_array => ID_IN_ARRAY.to_owned(),
                 "JOB_ID" | "JOBID" | "ARRAY_JOB_ID" => "$CAPROCK_JOB_ID".to_owned(),
                 "JOB_NAME" => shell_word(&spec.name),
                 "ARRAY_TASK_ID" => "$CAPROCK_JOB_INDEX".to_owned(),
@@ -139,6 +143,16 @@ impl Script {
             None => shell_word(line),
         })
     }
+}
+
+/// Returns the names of commands and variables in a line, unless it is a comment.
+fn names_in(line: &str) -> impl Iterator<Item = &str> {
+    let code = if line.trim_start().starts_with('#') {
+        ""
+    } else {
+        line
+    };
+    code.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
 }
 
 /// Resolves a directory that the user has named relative to the current one.

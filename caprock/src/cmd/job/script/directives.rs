@@ -13,7 +13,11 @@ const SHORT: [(char, &str); 15] = [
 ];
 
 /// Applies the directives to a job. Warnings and the error come with their line numbers.
-pub fn apply(text: &str, spec: &mut Spec) -> Result<Vec<(usize, String)>, (usize, anyhow::Error)> {
+pub fn apply(
+    text: &str,
+    spec: &mut Spec,
+    cpus: Option<f64>,
+) -> Result<Vec<(usize, String)>, (usize, anyhow::Error)> {
     let (mut warnings, mut is_header, mut mem_per_cpu) = (Vec::new(), true, None);
     for (number, line) in (1..).zip(text.lines()) {
         let Some(rest) = line.strip_prefix("#SBATCH") else {
@@ -33,7 +37,7 @@ pub fn apply(text: &str, spec: &mut Spec) -> Result<Vec<(usize, String)>, (usize
         }
     }
     if let Some(Megabytes(each)) = mem_per_cpu {
-        spec.cpus = spec.cpus.max(1.0);
+        spec.cpus = cpus.unwrap_or(spec.cpus.max(1.0));
         spec.mem = Megabytes(each * spec.cpus);
     }
     Ok(warnings)
@@ -113,6 +117,8 @@ fn set(
         "constraint" | "nodelist" | "exclude" => {
             bail!("it is not supported: remove it, and pass --constraint")
         }
+        "export" if value.eq_ignore_ascii_case("none") => {}
+        "export" => bail!("the environment is not copied: remove it, and pass --env NAME=VALUE"),
         "open-mode" if value == "append" => {}
         "requeue" => {}
         "error" => return Ok(Some("standard error goes to the output file")),

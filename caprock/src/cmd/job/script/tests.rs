@@ -14,7 +14,7 @@ fn submit(name: &str, text: &str) -> anyhow::Result<Option<(Value, String)>> {
         return Ok(None);
     };
     let mut spec = Spec::new("a", "");
-    let mut warnings = script.fill_in(&mut spec)?;
+    let mut warnings = script.fill_in(&mut spec, None)?;
     warnings.extend(script.add_slurm_variables(&mut spec)?);
     Ok(Some((json!(spec), warnings.join("\n"))))
 }
@@ -79,6 +79,7 @@ fn directive_that_would_change_the_result_is_refused_with_its_line() {
         ("-n 8", "pass --gang"),
         ("--exclusive", "--exclusive: it is not supported"),
         ("-d afterok:3", "pass --after"),
+        ("--export=ALL", "pass --env"),
         ("--time=soon", "'soon' is not"),
         ("–mem=1G", "is not an option"),
         ("-J 'fit", "not closed"),
@@ -96,11 +97,13 @@ fn directive_that_would_change_the_result_is_refused_with_its_line() {
 
 #[test]
 fn ignored_directives_and_missing_variables_cause_warnings() {
-    let header = "#SBATCH -p long\necho ${SLURM_JOB_ID} $SLURM_NODELIST\n#SBATCH -c 4";
+    let header =
+        "#SBATCH -p long\necho ${SLURM_JOB_ID} $SLURM_NODELIST\n#SBATCH -c 4\n# srun a\nsrun b";
     let (job, warnings) = with_header(header).unwrap();
     for part in [
         ":2: --partition is ignored",
         ":4: #SBATCH after",
+        ":6: there is no srun",
         "not set SLURM_NODELIST",
     ] {
         assert!(warnings.contains(part), "{warnings}");
@@ -108,4 +111,22 @@ fn ignored_directives_and_missing_variables_cause_warnings() {
     let command = job["command"].as_str().unwrap();
     assert!(command.starts_with("export SLURM_JOB_ID=$CAPROCK_JOB_ID; exec"));
     assert_eq!(job["cpus"], 0.1);
+}
+
+#[test]
+fn memory_for_each_cpu_follows_the_flag() {
+    let mut spec = Spec::new("a", "");
+    directives::apply("#SBATCH --mem-per-cpu=100 -c 2", &mut spec, Some(4.0)).unwrap();
+    assert_eq!(json!(spec)["mem"], 400.0);
+}
+
+#[test]
+fn job_id_of_a_task_in_an_array_is_a_number() {
+    let (job, _) = with_header("#SBATCH --array=0-9\necho $SLURM_JOB_ID").unwrap();
+    let (exports, _) = job["command"].as_str().unwrap().split_once("exec").unwrap();
+    let output = std::process::Command::new("sh")
+        .args(["-c", &format!("{exports} echo $SLURM_JOB_ID")])
+        .envs([("CAPROCK_JOB_ID", "2"), ("CAPROCK_JOB_INDEX", "7")])
+        .output();
+    assert_eq!(output.unwrap().stdout, b"2000013\n");
 }
