@@ -310,7 +310,7 @@ impl Agent {
         let (link, term, fully) = (*link, leadership.term, *fully);
         let message = match fully {
             true => from_agent::Message::Attach(self.fit_report(self.full_report(term))),
-            false => from_agent::Message::Confirm(self.confirmation()),
+            false => from_agent::Message::Confirm(self.confirmation(term)),
         };
         self.send_health();
         self.send_to_master(link, message);
@@ -326,7 +326,7 @@ impl Agent {
     }
 
     /// Computes the digest of the full report without copying every task into one.
-    fn confirmation(&self) -> Confirm {
+    fn confirmation(&self, term: u64) -> Confirm {
         let report = self.report_without_tasks();
         let tasks = self.tasks_to_report().map(|(framework, _, task)| {
             let id = task.info.task_id.value.as_str();
@@ -339,6 +339,7 @@ impl Agent {
         Confirm {
             agent_id: report.agent_id.clone(),
             digest: inventory.digest().to_vec().into(),
+            term,
         }
     }
 

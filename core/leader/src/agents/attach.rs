@@ -49,6 +49,13 @@ pub(crate) struct PendingAttach {
 }
 
 impl LeaderState {
+    /// Returns whether a report or a digest was written for another term, and so must be ignored:
+    /// the agent's tasks and executors may have ended since then. The agent sends a new one when it
+    /// learns of this term. An agent that does not name the term sends 0.
+    pub(super) fn is_other_term(&self, term: u64) -> bool {
+        term != 0 && term != self.term
+    }
+
     pub(crate) fn attach(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -58,9 +65,7 @@ impl LeaderState {
         if !self.agents.is_linked(session) {
             return;
         }
-        // Other leaders may have recorded the end of its tasks since then. The agent sends a new
-        // report when it learns of this term.
-        if attach.term != 0 && attach.term != self.term {
+        if self.is_other_term(attach.term) {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         }
         if attach.info.is_none() {

@@ -56,6 +56,9 @@ impl LeaderState {
         if !self.agents.is_linked(session) {
             return;
         }
+        if self.is_other_term(confirm.term) {
+            return cx.metrics.count(metrics::DROPPED_MESSAGES);
+        }
         let agent = AgentId::from(confirm.agent_id.as_str());
         if self.agents.has_replaced(&agent, session) {
             return self.ask_again(cx, session);

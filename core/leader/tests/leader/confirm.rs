@@ -73,6 +73,7 @@ fn confirm(harness: &mut Harness, attach: &Attach) -> AgentSessionId {
     let confirm = Confirm {
         agent_id: attach.agent_id.clone(),
         digest: Inventory::of(attach).digest().to_vec().into(),
+        term: attach.term,
     };
     harness.receive(session, from_agent::Message::Confirm(confirm));
     session
@@ -113,6 +114,22 @@ fn matching_digest_attaches_without_a_log_entry() {
     assert_eq!(harness.metric("master/slave_reregistrations"), 1.0);
     let after = harness.registry.agent(&harness.only_agent()).unwrap();
     assert_eq!(before.reregistered_at, after.reregistered_at);
+}
+
+/// An executor may have exited since then, which the agent would not report again.
+#[test]
+fn digest_for_an_earlier_term_is_ignored() {
+    let mut harness = Harness::new();
+    harness.agent_as("a", "", AGENT);
+    harness.elect();
+    for (term, is_current) in [(1, false), (2, true)] {
+        let attach = Attach {
+            term,
+            ..report(&harness)
+        };
+        let session = confirm(&mut harness, &attach);
+        assert_eq!(is_attached(&harness, session), is_current, "term {term}");
+    }
 }
 
 /// Regression test: an agent that waited a second for its response was counted as reregistering.

@@ -84,6 +84,7 @@ impl Cluster {
         let confirm = Confirm {
             agent_id: self.agent.clone(),
             digest: Inventory::of(&report).digest().to_vec().into(),
+            term: report.term,
         };
         let confirm = from_agent::Message::Confirm(confirm);
         self.harness.receive(self.session, confirm);
