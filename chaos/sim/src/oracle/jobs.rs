@@ -193,7 +193,7 @@ impl World {
             return self.fail(JOBS, text);
         }
         let is_repeated = match self.planned_job(name).filter(|job| job.gang) {
-            Some(gang) => self.has_gang_succeeded(slot.0, gang),
+            Some(gang) => self.repeats_gang(task, slot, gang),
             None => self.certain_success(slot).is_some(),
         };
         if is_repeated {
@@ -418,7 +418,8 @@ impl World {
                 if state == State::Succeeded && spec.gang {
                     gangs::check_attempt(&job, &history.finished)?;
                 }
-                if state == State::Failed && spec.gang && self.has_gang_succeeded(*id, spec) {
+                let has_succeeded = || self.successful_attempt(*id, spec).is_some();
+                if state == State::Failed && spec.gang && has_succeeded() {
                     return Err(format!(
                         "a gang has succeeded, but counts as failed: {job:?}"
                     ));

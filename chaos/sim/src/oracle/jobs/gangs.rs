@@ -8,7 +8,7 @@ use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
 
 use super::sharing::details;
-use super::{JOBS, parse};
+use super::{JOBS, Slot, parse};
 use crate::world::World;
 
 /// How long a stopped gang waits for a task on a silent agent, according to the manual.
@@ -57,15 +57,23 @@ impl World {
         }
     }
 
-    /// Returns whether the runner must know that one attempt has succeeded.
-    pub(super) fn has_gang_succeeded(&self, id: JobId, spec: &Spec) -> bool {
+    /// Returns whether a task that starts repeats the work of a gang. The launch of a task that
+    /// does not decide the result may still be on its way when its own attempt succeeds.
+    pub(super) fn repeats_gang(&self, task: &str, (id, index): Slot, spec: &Spec) -> bool {
+        self.successful_attempt(id, spec).is_some_and(|attempt| {
+            index < deciding_tasks(spec) || task.rsplit('.').next() != Some(attempt)
+        })
+    }
+
+    /// Returns the attempt that has succeeded, if the runner must know that.
+    pub(super) fn successful_attempt(&self, id: JobId, spec: &Spec) -> Option<&str> {
         let attempts = (0..deciding_tasks(spec)).map(|index| {
             let task = self.certain_success((id, index));
             let task = task.filter(|it| !self.oracles.jobs.given_up.contains(*it))?;
             task.rsplit('.').next()
         });
         let attempts: Option<BTreeSet<&str>> = attempts.collect();
-        attempts.is_some_and(|it| it.len() == 1)
+        attempts.filter(|it| it.len() == 1)?.pop_first()
     }
 }
 
