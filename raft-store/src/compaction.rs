@@ -18,6 +18,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use openraft::ServerState;
+
 use crate::blocking::blocking;
 use crate::db::Db;
 use crate::node::Node;
@@ -70,6 +72,8 @@ pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
     let mut purging: Option<u64> = None;
     // The last purged entry, and the bytes that had been applied when no purge was waiting.
     let mut unblocked = (0, 0);
+    // The last entry whose purge was due at the previous check.
+    let mut due = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let metrics = node.metrics();
@@ -114,6 +118,14 @@ pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
             }
             purging = Some(point);
         }
+        // The engine postpones a purge while a follower needs the entries, and does not resume it
+        // after this member has stopped leading. It accepts only a request for a later entry.
+        let is_forgotten = due > purged && metrics.state != ServerState::Leader;
+        if is_forgotten && node.raft.trigger().purge_log(due + 1).await.is_err() {
+            return;
+        }
+        let unkept = snapshot.saturating_sub(node.options.keep_entries_after_snapshot);
+        due = unkept.max(point.unwrap_or(0));
     }
 }
 
