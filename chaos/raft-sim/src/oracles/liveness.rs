@@ -25,6 +25,12 @@ impl Oracle for Liveness {
             What::Status { member, view, .. } => {
                 self.views.insert(*member, view.clone());
             }
+            // A member reports its status later than the entries that it applies.
+            What::Applied(applied) => {
+                if let Some(view) = self.views.get_mut(&applied.member) {
+                    view.last_log.0 = view.last_log.0.max(applied.index);
+                }
+            }
             What::Crashed { member, .. } | What::Stopped { member, .. } => {
                 self.views.remove(member);
             }

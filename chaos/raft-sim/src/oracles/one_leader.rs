@@ -1,4 +1,7 @@
 //! A term has at most one leader.
+//!
+//! A rollback that no member can detect may erase a vote, so a term that was led before it may get
+//! one more leader. `converged` then checks that the different logs do not go unnoticed.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +15,13 @@ use crate::oracles::history::History;
 #[derive(Default)]
 pub(super) struct OneLeader {
     leaders: BTreeMap<u64, MemberId>,
+    /// The leaders before such a rollback. A member that returns late still names them.
+    before_fork: BTreeMap<u64, MemberId>,
 }
 
 impl OneLeader {
     pub(super) fn terms(&self) -> u64 {
-        self.leaders.len() as u64
+        (self.before_fork.len() + self.leaders.len()) as u64
     }
 }
 
@@ -26,6 +31,9 @@ impl Oracle for OneLeader {
     }
 
     fn observe(&mut self, event: &Event, _history: &History) -> Result<()> {
+        if let What::Forked = event.what {
+            self.before_fork.append(&mut self.leaders);
+        }
         let What::Status { member, view, .. } = &event.what else {
             return Ok(());
         };
@@ -33,7 +41,7 @@ impl Oracle for OneLeader {
             Role::Leader => Some(*member),
             Role::Follower | Role::Candidate | Role::Learner | Role::Stopped => view.leader,
         };
-        let Some(leader) = leader else {
+        let Some(leader) = leader.filter(|id| self.before_fork.get(&view.term) != Some(id)) else {
             return Ok(());
         };
         let known = *self.leaders.entry(view.term).or_insert(leader);
