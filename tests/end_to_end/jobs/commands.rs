@@ -106,6 +106,20 @@ async fn variables_and_flags_change_a_submitted_file() -> Result<()> {
 }
 
 #[tokio::test]
+async fn tail_applies_to_a_task_that_is_still_starting() -> Result<()> {
+    let cluster = start().await?;
+    let sidecar = "{name: setup, init: true, command: 'seq 3; echo end; exec sleep 900'}";
+    let job = format!("{{name: slow, command: 'true', sidecars: [{sidecar}]}}");
+    std::fs::write(cluster.path("slow.yaml"), job)?;
+    cluster.output("caprock job submit slow.yaml").await?;
+    let logs = "caprock job logs slow --sidecar setup";
+    cluster.until(logs, "end").await;
+    let tail = cluster.output(&format!("{logs} --tail 2")).await?;
+    assert_eq!(tail.trim_end(), "3\nend");
+    Ok(())
+}
+
+#[tokio::test]
 async fn logs_select_their_lines_and_end_with_their_reader() -> Result<()> {
     let cluster = start().await?;
     let submit = "caprock job submit --name quiet --command \

@@ -66,7 +66,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                     let member = sidecar.map_or_else(|| id.clone(), |name| format!("{id}.{name}"));
                     output = output.in_group(framework, id, &member);
                 }
-                if let Some(lines) = tail.filter(|_| task.started_at.or(task.ended_at).is_some()) {
+                if let Some(lines) = tail {
                     output.keep_last_lines(lines);
                 }
                 if flags.stderr {
@@ -179,8 +179,11 @@ impl Log {
             match self.output.read_next().await {
                 Ok(Some(piece)) => piece.write().context("cannot write the output")?,
                 Ok(None) => break None,
-                // The agent has not created the sandbox yet.
-                Err(error) if is_starting && is_not_found(&error) => break None,
+                // The agent has not created the sandbox yet, so all later output is new.
+                Err(error) if is_starting && is_not_found(&error) => {
+                    self.output.keep_all_lines();
+                    break None;
+                }
                 Err(error) if error.access_problem().is_some() => {
                     return Err(error).context(format!("cannot read the output of {id}"));
                 }

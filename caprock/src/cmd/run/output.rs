@@ -79,6 +79,13 @@ impl Output {
         }
     }
 
+    /// Starts each stream that has not been read yet at its beginning.
+    pub fn keep_all_lines(&mut self) {
+        for tail in &mut self.tails {
+            tail.last_lines = None;
+        }
+    }
+
     /// Reads only the task's stderr, and writes it to stdout.
     pub fn keep_only_stderr(&mut self) {
         self.tails
