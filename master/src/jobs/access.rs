@@ -23,6 +23,8 @@ pub enum Forbidden {
     Root,
     #[error("Not authorized to run jobs as user '{0}': {1}")]
     User(String, String),
+    #[error("Not authorized to run jobs in this team: {0}")]
+    Team(Denied),
     #[error("Not authorized to use the default team: select one of your teams with --team: {0}")]
     DefaultTeam(String),
     #[error("Not authorized to change the job: {0}")]
@@ -172,6 +174,7 @@ impl JobAccess {
         }
         let teams = acls.teams_of(principal);
         let teams: Vec<&str> = teams.map(|team| team.name.as_str()).collect();
+        let denied = || Denied::in_team(principal, Action::RunTasks, owner.team);
         let remedy = match acls.teams().get(owner.team) {
             Some(team) if self.acls.may_change_job(principal, owner) => format!(
                 "the team '{}' has the users [{}]; use one of them, or ask for 'caprock team \
@@ -179,10 +182,10 @@ impl JobAccess {
                 team.name,
                 team.users.join(", ")
             ),
-            _ if owner.team.is_none() && !teams.is_empty() => {
-                format!("select one of your teams with --team: {}", teams.join(", "))
-            }
-            _ => Denied::in_team(principal, Action::RunTasks, owner.team).to_string(),
+            // The user may be the team's default, which a stranger must not learn.
+            _ if owner.team.is_some() => return Err(Forbidden::Team(denied())),
+            _ if teams.is_empty() => denied().to_string(),
+            _ => format!("select one of your teams with --team: {}", teams.join(", ")),
         };
         Err(Forbidden::User(owner.user.to_owned(), remedy))
     }

@@ -40,6 +40,9 @@ async fn certificate_users_enter_their_teams_tasks_until_they_are_removed() -> R
     cluster
         .fails(&by("dave", "caprock exec web true"), "web")
         .await?;
+    let script = by("dave", "caprock job submit --team shop --command true");
+    let refusal = "Not authorized to run jobs in this team: ";
+    cluster.fails(&script, refusal).await?;
 
     let script = "caprock exec web sh -c 'echo open; exec sleep 1000' > session 2>&1; \
                   echo status $? >> session";
