@@ -79,7 +79,7 @@ fn is_test(path: &str) -> bool {
         "_test.rs",
         "/testing.rs",
         "/test_support.rs",
-        // This file is compiled only with the feature `fault-injection`.
+        // No release build uses this file.
         "/faults/switch.rs",
     ];
     directories.iter().any(|f| path.contains(f)) || files.iter().any(|f| path.ends_with(f))

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_http::{Reply, backlog};
 use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
-use caprock_model::faults::{self, Fault};
 use caprock_process::pauses::Stopwatch;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
@@ -31,6 +30,7 @@ use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::session_table::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
 use super::tracked::{self, Opened, Subscribe};
+use crate::faults::{self, Fault};
 
 /// The interval of the gateway's own heartbeats while there is no leader, which is the same as in
 /// Mesos.

@@ -19,6 +19,7 @@ mod batch;
 mod blocking;
 pub mod direct;
 mod event_stream;
+mod faults;
 mod forward;
 mod hold;
 mod in_flight;

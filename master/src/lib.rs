@@ -44,6 +44,7 @@ mod console;
 mod discovery;
 mod driver;
 pub mod events;
+mod faults;
 mod framework_metrics;
 mod freshness;
 mod grpc;

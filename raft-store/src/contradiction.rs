@@ -12,11 +12,11 @@ use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicBool};
 use std::sync::{Arc, Weak};
 
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 
 use crate::MemberId;
 use crate::db::Db;
+use crate::faults::{self, Fault};
 use crate::log::{self, LogBounds, LogView};
 use crate::types::{LogId, Vote};
 

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::anyhow;
-use caprock_model::faults::{self, Fault};
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, WriteBatch,
     WriteOptions,
@@ -17,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::damage::{self, Synced};
 use crate::error::REPLACE;
+use crate::faults::{self, Fault};
 use crate::{OpenError, determinism};
 
 pub(crate) const LOG: &str = "log";

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_quorum::{Finding, Members};
 
 use crate::MemberId;
+use crate::faults::{self, Fault};
 use crate::identity::{Loss, MemberIdentity};
 use crate::rollback::Rollback;
 

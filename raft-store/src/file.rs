@@ -7,11 +7,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use crate::faults::{self, Fault};
 use crate::identity::FORMAT;
 use crate::snapshot::CHUNK_BYTES_MAX;
 use crate::{LogIndex, MemberId};

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use openraft::errors::{InitializeError, RaftError};
 use pb::join_response::Verdict;
 
 use crate::blocking::blocking;
 use crate::convert::ConvertError;
+use crate::faults::{self, Fault};
 use crate::identity::random_id;
 use crate::network::{AdmitJoin, Throttle, header};
 use crate::node::Node;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, bail};
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft::StoreIdentity;
 use prost::Message;
 use rocksdb::WriteBatch;
 
 use crate::db::{Db, META};
+use crate::faults::{self, Fault};
 use crate::{MemberId, OpenError, determinism};
 
 /// The format that this version writes, and the newest one that it reads.

@@ -57,6 +57,7 @@ mod digest;
 mod early_election;
 mod epoch;
 mod error;
+pub mod faults;
 mod file;
 mod formation;
 mod heartbeat_pause;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use caprock_model::faults::{self, Fault};
 use caprock_quorum::{Survey, Unusable};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
+use crate::faults::{self, Fault};
 use crate::node::Node;
 use crate::types::{Metrics, TypeConfig};
 use crate::{MemberError, MemberId, ReplicationState, compaction};

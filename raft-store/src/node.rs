@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -16,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::contact::Contact;
+use crate::faults::{self, Fault};
 use crate::identity::MemberIdentity;
 use crate::lease::{engine_refuses_writes, followed_at, lease_left};
 use crate::lifecycle::{Lifecycle, Refusal};

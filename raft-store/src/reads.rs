@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use caprock_model::faults::{self, Fault};
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 
+use crate::faults::{self, Fault};
 use crate::network::{ConfirmRead, header};
 use crate::node::Node;
 use crate::read_rounds::Confirmation;

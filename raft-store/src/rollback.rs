@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use caprock_model::faults::{self, Fault};
 use tokio::sync::watch;
 
 use crate::MemberId;
+use crate::faults::{self, Fault};
 use crate::identity::{Loss, MemberIdentity};
 use crate::log::LogView;
 

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use futures::{Stream, StreamExt};
 use openraft::EntryPayload;
@@ -21,6 +20,7 @@ use crate::convert::{
 };
 use crate::deferral::Deferral;
 use crate::determinism;
+use crate::faults::{self, Fault};
 use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
 use crate::log_sizes::LogSizes;
 use crate::machine::{Committed, ErasedMachine, FrozenState};

@@ -30,6 +30,7 @@ mod call;
 mod client;
 mod disks;
 mod event;
+pub mod faults;
 mod large_entries;
 mod machine;
 mod member;

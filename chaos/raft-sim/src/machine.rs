@@ -1,7 +1,6 @@
 //! The real registry as the state machine, with its events recorded.
 
 use bytes::{Bytes, BytesMut};
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::registry::{Entry, SnapshotChunk};
 use caprock_raft_store::{ApplyError, Committed, FrozenState, MemberId, StateMachine};
 use caprock_registry::{Limits, Outcome, Registry};
@@ -9,6 +8,7 @@ use prost::Message;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::event::{Applied, What};
+use crate::faults::{self, Fault};
 use crate::world::World;
 
 /// The chunk size is small, so that a snapshot has many chunks.

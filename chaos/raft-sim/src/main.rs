@@ -44,7 +44,7 @@ enum Subcommands {
         /// Stop at the first failure
         #[arg(long)]
         stop_at_failure: bool,
-        /// Deliberate fault to inject; needs a build with the `fault-injection` feature
+        /// Deliberate fault to inject; a release build needs the feature `fault-injection`
         #[arg(long)]
         fault: Option<String>,
     },
@@ -53,7 +53,7 @@ enum Subcommands {
         /// Seed to replay
         #[arg(long)]
         seed: u64,
-        /// Deliberate fault to inject; needs a build with the `fault-injection` feature
+        /// Deliberate fault to inject; a release build needs the feature `fault-injection`
         #[arg(long)]
         fault: Option<String>,
         /// Filter for the members' logs on standard error, such as `info` or `openraft=debug`
@@ -169,23 +169,23 @@ fn tell(report: &Report) -> ExitCode {
 }
 
 /// Enables a deliberate fault in this process.
-#[cfg(feature = "fault-injection")]
 fn inject(fault: Option<&str>) -> anyhow::Result<()> {
-    use caprock_model::faults::{self, Fault};
+    use caprock_model::faults::{self, Injectable};
 
     let Some(name) = fault else { return Ok(()) };
-    let Some(fault) = Fault::named(name) else {
-        anyhow::bail!("unknown fault '{name}'; available faults: {:?}", Fault::ALL)
-    };
-    faults::set(Some(fault));
-    Ok(())
-}
-
-#[cfg(not(feature = "fault-injection"))]
-fn inject(fault: Option<&str>) -> anyhow::Result<()> {
     anyhow::ensure!(
-        fault.is_none(),
+        faults::ARE_BUILT,
         "this build has no deliberate faults; build it with --features fault-injection"
     );
+    let names = [
+        caprock_quorum::faults::Fault::NAMES,
+        caprock_raft_sim::faults::Fault::NAMES,
+        caprock_raft_store::faults::Fault::NAMES,
+    ]
+    .concat();
+    let Some(name) = names.iter().find(|it| **it == name) else {
+        anyhow::bail!("unknown fault '{name}'; available faults: {names:?}")
+    };
+    faults::set(Some(name));
     Ok(())
 }

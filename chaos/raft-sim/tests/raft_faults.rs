@@ -1,5 +1,7 @@
 //! Puts faults back into the store, and checks that the simulator finds each one.
 
+#![cfg(debug_assertions)]
+
 use std::process::Command;
 
 const PROGRESS: &str = "a usable majority commits";

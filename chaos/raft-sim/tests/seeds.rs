@@ -28,7 +28,16 @@ fn run(from: u64, seeds: u64) {
 
 #[test]
 fn fixed_seeds_violate_no_property() {
-    run(1, 6);
+    run(1, 14);
+}
+
+#[test]
+fn seeds_that_have_failed_pass() {
+    let lines = include_str!("../regressions.txt").lines();
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        let seed = line.split(' ').next().and_then(|seed| seed.parse().ok());
+        run(seed.expect("each line starts with a seed"), 1);
+    }
 }
 
 #[test]

@@ -31,7 +31,6 @@ pub mod framework;
 pub mod jobs;
 pub mod lending;
 pub mod member;
-#[cfg(feature = "fault-injection")]
 pub mod mutants;
 pub mod network;
 pub mod node;

@@ -2,7 +2,7 @@
 //! never caught anything proves nothing.
 
 use caprock_jobs::Spec;
-use caprock_model::faults::{self, Fault};
+use caprock_model::faults;
 
 use crate::case::Case;
 use crate::jobs::{Request, TOO_MANY_PORTS};
@@ -16,7 +16,8 @@ pub const SEEDS: u64 = 1_000;
 /// A fault, and the oracles that must detect it.
 #[derive(Debug, Clone, Copy)]
 pub struct Mutant {
-    pub fault: Fault,
+    /// The name in the `faults.rs` of the crate that has it.
+    pub fault: &'static str,
     /// Any of these oracles may catch it. The first is the intended one.
     pub caught_by: &'static [&'static str],
     /// A part of the violation's text, where one oracle checks several promises.
@@ -35,68 +36,68 @@ pub struct Caught {
 pub fn all() -> Vec<Mutant> {
     use property::*;
 
-    let faults: [(Fault, &'static [&'static str]); _] = [
-        (Fault::LoseLaunches, &[LAUNCHES]),
-        (Fault::LaunchAgain, &[ONCE]),
-        (Fault::RelaunchAfterReboot, &[ONCE]),
-        (Fault::OfferWhatIsUsed, &[RESOURCES]),
-        (Fault::OfferTwice, &[OFFERS]),
-        (Fault::ObeyTheDeposed, &[TERMS]),
-        (Fault::SkipEntries, &[DIGESTS]),
-        (Fault::RepeatUpdates, &[UPDATES]),
-        (Fault::TellOnce, &[UPDATES]),
-        (Fault::SkipCatchUp, &[VIEWS]),
-        (Fault::LieInReconciliation, &[RECONCILIATION]),
-        (Fault::RemoveAtOnce, &[DEADLINES]),
-        (Fault::RemoveNever, &[DEADLINES]),
-        (Fault::IgnoreQuota, &[QUOTA]),
-        (Fault::IgnorePongs, &[HEALTH]),
-        (Fault::GiveUpUpdates, &[UPDATES]),
-        (Fault::AnswerTwice, &[ANSWERS]),
-        (Fault::IgnoreExits, &[LIVENESS]),
-        (Fault::ForgetOperations, &[LIVENESS]),
-        (Fault::KeepCertificates, &[CERTIFICATES]),
-        (Fault::ForgetVolumes, &[VOLUMES]),
-        (Fault::OfferUnhealthy, &[CONDITIONS]),
+    let faults: [(&str, &'static [&'static str]); _] = [
+        ("LoseLaunches", &[LAUNCHES]),
+        ("LaunchAgain", &[ONCE]),
+        ("RelaunchAfterReboot", &[ONCE]),
+        ("OfferWhatIsUsed", &[RESOURCES]),
+        ("OfferTwice", &[OFFERS]),
+        ("ObeyTheDeposed", &[TERMS]),
+        ("SkipEntries", &[DIGESTS]),
+        ("RepeatUpdates", &[UPDATES]),
+        ("TellOnce", &[UPDATES]),
+        ("SkipCatchUp", &[VIEWS]),
+        ("LieInReconciliation", &[RECONCILIATION]),
+        ("RemoveAtOnce", &[DEADLINES]),
+        ("RemoveNever", &[DEADLINES]),
+        ("IgnoreQuota", &[QUOTA]),
+        ("IgnorePongs", &[HEALTH]),
+        ("GiveUpUpdates", &[UPDATES]),
+        ("AnswerTwice", &[ANSWERS]),
+        ("IgnoreExits", &[LIVENESS]),
+        ("ForgetOperations", &[LIVENESS]),
+        ("KeepCertificates", &[CERTIFICATES]),
+        ("ForgetVolumes", &[VOLUMES]),
+        ("OfferUnhealthy", &[CONDITIONS]),
     ];
     let size_faults = [
-        (Fault::KeepHugeStatuses, ""),
-        (Fault::KeepHugeInfos, "a framework has"),
-        (Fault::IgnoreStateQuota, "the state has"),
-        (Fault::IgnoreStateQuota, "was admitted"),
-        (Fault::WithholdReserve, "the task"),
-        (Fault::WithholdReserve, "the job"),
+        ("KeepHugeStatuses", ""),
+        ("KeepHugeInfos", "a framework has"),
+        ("IgnoreStateQuota", "the state has"),
+        ("IgnoreStateQuota", "was admitted"),
+        ("WithholdReserve", "the task"),
+        ("WithholdReserve", "the job"),
     ];
     let job_faults = [
-        (Fault::ForgetJobs, "the runner has the jobs"),
-        (Fault::SubmitAgain, "the runner has the jobs"),
-        (Fault::IgnoreDependencies, "has not succeeded"),
-        (Fault::RepeatSuccesses, "repeats work"),
-        (Fault::HideFailures, "did not really succeed"),
-        (Fault::StopBeforeReplacing, "before its replacement runs"),
-        (Fault::IgnoreParallel, "other instances are stopped"),
-        (Fault::SkipCanaries, "has an unpromoted version"),
-        (Fault::RollBackEarly, "was accepted, but"),
-        (Fault::KeepSurplus, "the instances are"),
-        (Fault::KeepAgents, "the runner keeps agent"),
-        (Fault::IgnoreRefusedClaims, "its claim was refused"),
-        (Fault::ChargeWholeAgents, "a job that fits"),
-        (Fault::IgnoreParentGuarantee, "a job that fits"),
-        (Fault::NeverRescind, "a job that fits"),
-        (Fault::RepeatGangs, "repeats work"),
-        (Fault::ForgetClaims, "has its data on"),
-        (Fault::ForgetUsage, "is not in the log"),
-        (Fault::IgnoreUsage, "has no usage"),
-        (Fault::SplitGangs, "tasks of the gang"),
-        (Fault::EvictAnyone, "without consent"),
-        (Fault::EvictInVain, "without benefit"),
-        (Fault::ReclaimBeyondGuarantee, "without precedence"),
+        ("ForgetJobs", "the runner has the jobs"),
+        ("SubmitAgain", "the runner has the jobs"),
+        ("IgnoreDependencies", "has not succeeded"),
+        ("RepeatSuccesses", "repeats work"),
+        ("HideFailures", "did not really succeed"),
+        ("StopBeforeReplacing", "before its replacement runs"),
+        ("IgnoreParallel", "other instances are stopped"),
+        ("SkipCanaries", "has an unpromoted version"),
+        ("RollBackEarly", "was accepted, but"),
+        ("KeepSurplus", "the instances are"),
+        ("KeepAgents", "the runner keeps agent"),
+        ("IgnoreRefusedClaims", "its claim was refused"),
+        ("ChargeWholeAgents", "a job that fits"),
+        ("IgnoreParentGuarantee", "a job that fits"),
+        ("NeverRescind", "a job that fits"),
+        ("RepeatGangs", "repeats work"),
+        ("ForgetClaims", "has its data on"),
+        ("ForgetUsage", "is not in the log"),
+        ("IgnoreUsage", "has no usage"),
+        ("SplitGangs", "tasks of the gang"),
+        ("EvictAnyone", "without consent"),
+        ("EvictInVain", "without benefit"),
+        ("ReclaimBeyondGuarantee", "without precedence"),
     ];
     let eviction_faults = [
-        (Fault::EvictOwners, "without consent"),
-        (Fault::EvictAllBorrowers, "without benefit"),
-        (Fault::KeepBorrowers, "the owners lack resources"),
-        (Fault::DelayOwners, "no victim is left"),
+        ("EvictOwners", "without consent"),
+        ("EvictAllBorrowers", "without benefit"),
+        ("KeepBorrowers", "the owners lack resources"),
+        ("DelayOwners", "no victim is left"),
     ];
     let eviction_faults =
         eviction_faults.map(|(fault, text)| (fault, &[EVICTIONS] as &[&str], text));
@@ -114,7 +115,7 @@ pub fn all() -> Vec<Mutant> {
 
 /// Returns whether a case has the requests that a fault of the job runner needs. Skipping the other
 /// seeds saves most of the time.
-fn may_expose(fault: Fault, case: &Case) -> bool {
+fn may_expose(fault: &str, case: &Case) -> bool {
     let submissions = case.job_requests.iter().filter_map(|it| match &it.what {
         Request::Submit(specs) => specs.first(),
         Request::Cancel(_) | Request::Promote(_) | Request::SetPolicy(_) | Request::CancelAll => {
@@ -128,21 +129,19 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
     });
     let is_contended = specs.iter().any(|spec| spec.ports > 0);
     match fault {
-        Fault::KeepSurplus => updates.any(|(old, new)| new.count < old.count),
-        Fault::IgnoreParallel => updates.any(|(old, new)| {
+        "KeepSurplus" => updates.any(|(old, new)| new.count < old.count),
+        "IgnoreParallel" => updates.any(|(old, new)| {
             let service = new.service.as_ref().filter(|it| it.canaries == 0);
             let is_limited = service.is_some_and(|it| it.parallel < old.count.min(new.count));
             new.is_stateful() && is_limited && new.command != old.command
         }),
-        Fault::ForgetUsage | Fault::IgnoreUsage => is_contended,
-        Fault::EvictAnyone => specs.iter().any(|spec| spec.priority > 0),
-        Fault::EvictInVain => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),
-        Fault::ReclaimBeyondGuarantee => case.lends && is_contended,
-        Fault::ChargeWholeAgents | Fault::IgnoreParentGuarantee | Fault::NeverRescind => {
-            case.has_gpus
-        }
-        Fault::KeepAgents | Fault::IgnoreRefusedClaims => is_contended || case.has_gpus,
-        Fault::SplitGangs | Fault::RepeatGangs => specs.iter().any(|spec| spec.gang),
+        "ForgetUsage" | "IgnoreUsage" => is_contended,
+        "EvictAnyone" => specs.iter().any(|spec| spec.priority > 0),
+        "EvictInVain" => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),
+        "ReclaimBeyondGuarantee" => case.lends && is_contended,
+        "ChargeWholeAgents" | "IgnoreParentGuarantee" | "NeverRescind" => case.has_gpus,
+        "KeepAgents" | "IgnoreRefusedClaims" => is_contended || case.has_gpus,
+        "SplitGangs" | "RepeatGangs" => specs.iter().any(|spec| spec.gang),
         _ => !specs.is_empty() && !is_contended && !case.has_gpus,
     }
 }
@@ -151,23 +150,23 @@ fn may_expose(fault: Fault, case: &Case) -> bool {
 /// search continues with the next ones. `caprock-sim mutants` prints the current values.
 fn likely_seed(mutant: Mutant) -> u64 {
     match (mutant.fault, mutant.text) {
-        (Fault::GiveUpUpdates | Fault::ForgetOperations, _) => 5,
-        (Fault::ObeyTheDeposed, _) => 24,
-        (Fault::EvictAllBorrowers, _) => 38,
-        (Fault::ForgetClaims | Fault::SubmitAgain, _) => 45,
-        (Fault::RemoveNever, _) => 51,
-        (Fault::LoseLaunches, _) => 58,
-        (Fault::IgnoreStateQuota, "the state has") | (Fault::WithholdReserve, "the job") => 59,
-        (Fault::WithholdReserve, "the task") => 79,
-        (Fault::RelaunchAfterReboot, _) => 65,
-        (Fault::IgnoreUsage, _) => 74,
-        (Fault::ReclaimBeyondGuarantee, _) => 93,
-        (Fault::IgnoreRefusedClaims, _) => 20,
-        (Fault::IgnoreParentGuarantee, _) | (Fault::IgnoreStateQuota, "was admitted") => 39,
-        (Fault::RepeatGangs, _) => 149,
-        (Fault::ChargeWholeAgents, _) => 150,
-        (Fault::KeepSurplus, _) => 223,
-        (Fault::IgnoreParallel, _) => 705,
+        ("GiveUpUpdates" | "ForgetOperations", _) => 5,
+        ("ObeyTheDeposed", _) => 24,
+        ("EvictAllBorrowers", _) => 38,
+        ("ForgetClaims" | "SubmitAgain", _) => 45,
+        ("RemoveNever", _) => 51,
+        ("LoseLaunches", _) => 58,
+        ("IgnoreStateQuota", "the state has") | ("WithholdReserve", "the job") => 59,
+        ("WithholdReserve", "the task") => 79,
+        ("RelaunchAfterReboot", _) => 65,
+        ("IgnoreUsage", _) => 74,
+        ("ReclaimBeyondGuarantee", _) => 93,
+        ("IgnoreRefusedClaims", _) => 20,
+        ("IgnoreParentGuarantee", _) | ("IgnoreStateQuota", "was admitted") => 39,
+        ("RepeatGangs", _) => 149,
+        ("ChargeWholeAgents", _) => 150,
+        ("KeepSurplus", _) => 223,
+        ("IgnoreParallel", _) => 705,
         _ => 0,
     }
 }

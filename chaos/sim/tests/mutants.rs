@@ -1,7 +1,6 @@
-//! Checks that every deliberate fault is caught by the oracle of the property that it violates. Run
-//! with `cargo nextest run -p caprock-sim --features fault-injection`.
+//! Checks that every deliberate fault is caught by the oracle of the property that it violates.
 
-#![cfg(feature = "fault-injection")]
+#![cfg(debug_assertions)]
 
 use caprock_sim::mutants::{SEEDS, all, hunt};
 

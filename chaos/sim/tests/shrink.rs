@@ -1,15 +1,14 @@
-//! Checks that a failure is minimized and still fails. Run with `cargo nextest run -p caprock-sim
-//! --features fault-injection`.
+//! Checks that a failure is minimized and still fails.
 
-#![cfg(feature = "fault-injection")]
+#![cfg(debug_assertions)]
 
-use caprock_model::faults::{self, Fault};
+use caprock_model::faults;
 use caprock_sim::shrink::shrink;
 use caprock_sim::{Case, run_case};
 
 #[test]
 fn failure_shrinks_to_a_minimal_case() {
-    faults::set(Some(Fault::OfferTwice));
+    faults::set(Some("OfferTwice"));
     let seed = (0..500)
         .find(|seed| run_case(Case::of(*seed)).is_err())
         .expect("a seed that fails");

@@ -1,4 +1,4 @@
-//! Seeds that every change must pass, beside those in `regressions.txt`.
+//! Seeds that every change must pass, including those in `regressions.txt`.
 //!
 //! `CAPROCK_SEEDS` sets the number of seeds per test, and `CAPROCK_SEED` runs a single one. A
 //! failure prints the command that repeats it.
@@ -70,6 +70,15 @@ fn seeds_of_block_2() {
 #[test]
 fn seeds_of_block_3() {
     run_block(3);
+}
+
+#[test]
+fn seeds_that_have_failed_pass() {
+    let lines = include_str!("../regressions.txt").lines();
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        let seed = line.split(' ').next().and_then(|seed| seed.parse().ok());
+        run_whole(seed.expect("each line starts with a seed"));
+    }
 }
 
 #[test]

@@ -2,12 +2,12 @@
 //! required fields, and fails with Mesos' status and text.
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_process::threads;
 use caprock_proto::call::ApiCall;
 use caprock_proto::{BadBody, MediaType, MesosMessage, footprint, json};
 use http::{HeaderMap, Method, Request, StatusCode};
 
+use crate::faults::{self, Fault};
 use crate::limits::Limits;
 use crate::{Reply, accept, body, reply};
 

@@ -20,6 +20,7 @@ pub mod body;
 pub mod call;
 pub mod cors;
 pub mod cutoff;
+mod faults;
 pub mod limits;
 pub mod logging_level;
 pub mod outbox;

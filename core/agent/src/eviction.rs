@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::lending::lendable;
 use caprock_model::task::{eviction_priority, state_for};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, Quantities};
@@ -17,6 +16,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use crate::agent::Agent;
 use crate::effect::{Effect, LaunchSpec};
 use crate::executor::{Executor, Termination};
+use crate::faults::{self, Fault};
 use crate::input::{Limitation, TimerKey};
 use crate::log_line::LogLine;
 use crate::view::{ExecutorState, Phase};

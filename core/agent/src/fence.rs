@@ -2,12 +2,12 @@
 //! seen, and any second leader of the same term. The fence is on disk before any of its leader's
 //! orders are performed, because a step checkpoints first.
 
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::caprock::session::{Fenced, from_agent};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
+use crate::faults::{self, Fault};
 use crate::input::LinkId;
 
 /// A leader's epoch and term. The epoch takes precedence: terms may restart after a recovery from

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session::{self, from_agent};
 use caprock_proto::mesos::v1::{ExecutorInfo, FrameworkInfo, TaskInfo, TaskState};
@@ -14,6 +13,7 @@ use crate::checkpoint::Key;
 use crate::command_task::command_executor_info;
 use crate::container_resources::ContainerResources;
 use crate::executor::{Executor, REBOOTED};
+use crate::faults::{self, Fault};
 use crate::finished::Over;
 use crate::framework::Framework;
 use crate::log_line::LogLine;

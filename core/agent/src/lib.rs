@@ -28,6 +28,7 @@ pub mod collection;
 pub mod conditions;
 pub mod config;
 pub mod effect;
+mod faults;
 pub mod input;
 pub mod job_check;
 pub mod recovery;

@@ -2,13 +2,13 @@
 //! and exits (Mesos: Slave::shutdown and Slave::finalize).
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::session::{Unregister, from_agent};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::view::Phase;
 

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::checkpoint;
@@ -15,6 +14,7 @@ use prost::Message;
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::log_line::LogLine;
 

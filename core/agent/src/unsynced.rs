@@ -5,11 +5,11 @@
 //! executor's task that it does not know, and that was accepted before it attached, as gone. The
 //! outcome is the same as if the launch had arrived just before the reboot.
 
-use caprock_model::faults::{self, Fault};
 use caprock_proto::mesos::v1::TaskState;
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
+use crate::faults::{self, Fault};
 use crate::launch::LaunchRequest;
 use crate::view::{ExecutorKind, ExecutorState};
 

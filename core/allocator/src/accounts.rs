@@ -6,10 +6,10 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{FrameworkId, Name, Quantities, Resources, Role, Scalar};
 
 use crate::book::Book;
+use crate::faults::{self, Fault};
 use crate::quota::{Allowance, Quotas, Subject};
 use crate::request::{Options, Quota};
 use crate::vacancy::Holder;

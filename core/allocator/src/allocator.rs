@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 
 use crate::allocation::{Grant, JobsTurn, Tally};
 use crate::awake::Awake;
 use crate::book::Book;
 use crate::cycle::{Candidate, Cycle};
+use crate::faults::{self, Fault};
 use crate::from_scratch::add_charged;
 use crate::request::{
     AgentSupply, FrameworkDemand, Options, Quota, Request, RoleDemand, Surroundings,

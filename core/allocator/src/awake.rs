@@ -9,8 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, Resources};
+
+use crate::faults::{self, Fault};
 
 /// The result of visiting an agent, which determines whether the next cycle must visit it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,11 +7,11 @@ use caprock_model::{FrameworkId, Quantities, Resources, Role, Scalar};
 
 use crate::allocation::Tally;
 use crate::clients::Clients;
+use crate::faults::{self, Fault};
 use crate::quota::Quotas;
 use crate::request::{FrameworkDemand, Options, Quota, RoleDemand};
 use crate::shares::{Dimensions, accumulate, difference, removal};
 use crate::tree::Tree;
-use caprock_model::faults::{self, Fault};
 
 /// The allocator's state for one role.
 #[derive(Debug, Clone)]

@@ -15,6 +15,7 @@ use crate::awake::Prospect;
 use crate::book::Book;
 use crate::entitlement::{is_allocatable, receivable};
 use crate::explain::{Verdict, Watch};
+use crate::faults::{self, Fault};
 use crate::lending;
 use crate::portions::{Portions, Terms};
 use crate::quota::{Pass, Subject};
@@ -22,7 +23,6 @@ use crate::request::{AgentSupply, Options};
 use crate::restrictions::{Restrictions, has_volume, reason_against};
 use crate::shuffle::Random;
 use crate::tree::Walk;
-use caprock_model::faults::{self, Fault};
 
 /// An agent that may be offered.
 #[derive(Debug, Clone, Copy)]

@@ -40,6 +40,7 @@ mod condition;
 mod cycle;
 mod entitlement;
 mod explain;
+mod faults;
 mod from_scratch;
 mod lending;
 mod placement;

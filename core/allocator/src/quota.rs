@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::allocation::Reason;
+use crate::faults::{self, Fault};
 use crate::request::Quota;
 use crate::shares::{Dimensions, accumulate};
-use caprock_model::faults::{self, Fault};
 
 const UNLIMITED: i64 = i64::MAX;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use caprock_model::{Name, Quantities, Resource};
 
-use caprock_model::faults::{self, Fault};
+use crate::faults::{self, Fault};
 
 /// The scalar resource names and their cluster totals. Names are never removed, so vector positions
 /// stay valid, and a shorter vector is zero for the later names.

@@ -1,6 +1,6 @@
 //! An in-memory cluster for tests. It records grants so that cycles can be run in sequence.
 
-#[cfg(feature = "fault-injection")]
+#[cfg(debug_assertions)]
 mod broken;
 mod divisible;
 mod explained;

@@ -44,11 +44,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use caprock_leader::JobCall;
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
 use crate::cluster::Hosts;
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};

@@ -28,6 +28,7 @@ pub mod cluster;
 mod constraint;
 mod contact;
 mod cron;
+mod faults;
 mod fields;
 pub mod identity;
 mod ids;

@@ -1,9 +1,9 @@
 //! The first step of a term, which completes the state that the standby has prepared.
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, FrameworkId};
 
 use crate::context::StepContext;
+use crate::faults::{self, Fault};
 use crate::frameworks::removal::failover_timeout;
 use crate::input::TimerKey;
 use crate::log_age::{Election, LogAge};

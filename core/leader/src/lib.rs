@@ -43,6 +43,7 @@ mod context;
 mod effect;
 mod elected;
 mod event;
+mod faults;
 mod frameworks;
 mod ids;
 mod input;

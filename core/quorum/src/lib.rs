@@ -7,6 +7,7 @@
 //! "recently" requires), `digests` (when a state is known to differ).
 
 mod digests;
+pub mod faults;
 mod log_ends;
 mod survey;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use caprock_model::DurationMs;
-use caprock_model::faults::{self, Fault};
 
+use crate::faults::{self, Fault};
 use crate::{MemberId, Members, is_majority};
 
 /// The facts about one member.

@@ -36,6 +36,7 @@ mod digest;
 mod drain;
 mod executor;
 mod failures;
+mod faults;
 mod framework;
 mod freed_ports;
 mod history;

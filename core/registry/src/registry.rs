@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::team::Teams;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Role, TaskId};
 use caprock_proto::caprock::registry::entry::Command;
@@ -10,6 +9,7 @@ use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord};
 
 use crate::Maintenance;
 use crate::audit::AuditTrail;
+use crate::faults::{self, Fault};
 use crate::idempotency::{Idempotency, Remembered};
 use crate::jobs::JobRecords;
 use crate::journal::Journal;

@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use caprock_model::faults::{self, Fault};
 use openraft::entry::RaftEntry;
 use openraft::storage::IOFlushed;
 use prost::Message;
@@ -19,6 +18,7 @@ use super::syncs::Syncs;
 use super::tail::Tail;
 use crate::convert::{entry_to_proto, log_id_to_proto, vote_to_proto};
 use crate::db::{Db, LOG, META};
+use crate::faults::{self, Fault};
 use crate::simulation::World;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use futures::channel::mpsc::{self, UnboundedSender};
 use futures::stream::{self, BoxStream};
@@ -18,6 +17,7 @@ use tonic::Streaming;
 use super::client::{Failure, Outcome, Peer, Request, Responses, Stamp};
 use super::flow::{Flow, SMALL_BYTES_MAX};
 use super::{Lane, batching};
+use crate::faults::{self, Fault};
 
 /// Opens a stream, and returns one response per request. Requests are read only while the responses
 /// are being polled, so dropping the responses releases `rest`.

@@ -9,9 +9,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use tokio::time::Instant;
+
+use crate::faults::{self, Fault};
 
 /// The time that bulk data may spend in queues. It is well below the shortest election timeout.
 const QUEUE_DELAY: Duration = Duration::from_millis(50);

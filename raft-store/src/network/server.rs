@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
@@ -25,6 +24,7 @@ use crate::convert::{
     vote_to_proto,
 };
 use crate::differing::Differing;
+use crate::faults::{self, Fault};
 use crate::identity::{Loss, MemberIdentity};
 use crate::log::{LogView, Syncs};
 use crate::rollback::Rollback;

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use rocksdb::WriteBatch;
 
@@ -15,6 +14,7 @@ use super::key;
 use crate::blocking::blocking;
 use crate::db::{Db, SM, describe};
 use crate::digest::Digest;
+use crate::faults::{self, Fault};
 
 pub(crate) struct Generation {
     pub(super) db: Arc<Db>,

@@ -19,13 +19,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use caprock_model::faults::{self, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::acks::Acks;
+use crate::faults::{self, Fault};
 use crate::lease::followed_at;
 use crate::state::Raft;
 use crate::types::{TypeConfig, Vote};

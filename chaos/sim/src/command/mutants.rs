@@ -5,10 +5,6 @@ use std::process::ExitCode;
 use clap::Args;
 
 #[derive(Debug, Args)]
-#[cfg_attr(
-    not(feature = "fault-injection"),
-    allow(dead_code, reason = "this build has no injected faults")
-)]
 pub struct Mutants {
     /// Maximum number of seeds to try per fault
     #[arg(long, default_value_t = 1_000)]
@@ -18,20 +14,23 @@ pub struct Mutants {
     faults: Vec<String>,
 }
 
-#[cfg(feature = "fault-injection")]
 pub fn mutants(args: &Mutants) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        caprock_model::faults::ARE_BUILT,
+        "this build has no deliberate faults; build it with --features fault-injection"
+    );
     let mut survivors = 0;
     let mut mutants = caprock_sim::mutants::all();
-    let name = |mutant: &caprock_sim::mutants::Mutant| format!("{:?}", mutant.fault);
     for fault in &args.faults {
-        let is_known = mutants.iter().any(|mutant| name(mutant) == *fault);
+        let is_known = mutants.iter().any(|mutant| mutant.fault == fault);
         anyhow::ensure!(is_known, "the simulator has no fault '{fault}'");
     }
-    mutants.retain(|mutant| args.faults.is_empty() || args.faults.contains(&name(mutant)));
+    mutants
+        .retain(|mutant| args.faults.is_empty() || args.faults.iter().any(|it| it == mutant.fault));
     println!("{:<22} {:<16} first seed", "fault", "judge");
     for mutant in mutants {
         let caught = caprock_sim::mutants::hunt(mutant, args.seeds);
-        let fault = name(&mutant);
+        let fault = mutant.fault;
         match caught.first {
             Some((seed, property)) => println!("{fault:<22} {property:<16} {seed}"),
             None => {
@@ -44,12 +43,4 @@ pub fn mutants(args: &Mutants) -> anyhow::Result<ExitCode> {
         0 => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     })
-}
-
-#[cfg(not(feature = "fault-injection"))]
-pub fn mutants(_args: &Mutants) -> anyhow::Result<ExitCode> {
-    anyhow::bail!(
-        "this build has no deliberate faults; use\n  cargo run --release -p caprock-sim \
-         --features fault-injection -- mutants"
-    )
 }

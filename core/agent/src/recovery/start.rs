@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId};
 
@@ -16,6 +15,7 @@ use crate::drain::Drain;
 use crate::effect::Effect;
 use crate::executor::Termination;
 use crate::exit_status;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::log_line::LogLine;
 use crate::view::{ExecutorKind, ExecutorState, Phase};

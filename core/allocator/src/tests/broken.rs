@@ -3,11 +3,12 @@
 
 use std::fmt::Debug;
 
+use caprock_model::faults::{self, Injectable};
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestCaseResult, TestError, TestRng, TestRunner};
 
 use super::{divisible, incremental, properties, quota_properties};
-use caprock_model::faults::{self, Fault};
+use crate::faults::Fault;
 
 /// Searches for a case that exposes the fault.
 fn shows<V: Debug>(
@@ -24,7 +25,7 @@ fn shows<V: Debug>(
     // Use the same cases on every run.
     let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config, random);
-    faults::set(Some(fault));
+    faults::set(Some(fault.name()));
     let outcome = runner.run(cases, property);
     faults::set(None);
     assert!(

@@ -4,7 +4,6 @@
 //! service, so it outlives scaling and cancellation. The runner never destroys a volume: a claim
 //! ends when an operator has destroyed its volumes, or when a user detaches the instance.
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{Millis, Quantities, Resource, Scalar};
 use caprock_proto::mesos::v1::TaskState;
 
@@ -12,6 +11,7 @@ use super::end::End;
 use super::submit::invalid;
 use super::{Jobs, Refusal};
 use crate::cluster::Host;
+use crate::faults::{self, Fault};
 use crate::job::{Index, JobId, Killed};
 use crate::record::Key;
 use crate::spec::Spec;

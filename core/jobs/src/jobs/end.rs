@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use caprock_model::exit::ExitReport;
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::{Jobs, LEARNT_MAX, Learnt, gangs};
+use crate::faults::{self, Fault};
 use crate::job::{Ended, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::spec::Spec;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::Millis;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::Jobs;
 use super::end::End;
+use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live};
 use crate::record::Key;
 use crate::task::Place;

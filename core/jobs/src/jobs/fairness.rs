@@ -8,10 +8,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis, Quantities};
 
 use super::Jobs;
+use crate::faults::{self, Fault};
 use crate::job::{JobId, Live};
 use crate::queue::Order;
 use crate::record::Key;

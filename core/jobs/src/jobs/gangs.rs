@@ -5,11 +5,11 @@
 //! starts when all runs are ready again.
 
 use caprock_model::Millis;
-use caprock_model::faults::{self, Fault};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::end::End;
 use super::{Jobs, runs_of};
+use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::task;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_leader::{Demand, JobCall, ResourceClaim, Share, Supply};
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 
@@ -12,6 +11,7 @@ use super::Jobs;
 use super::need::Allotment;
 use super::round::{self, Start};
 use crate::cluster::Silence;
+use crate::faults::{self, Fault};
 use crate::job::{Agent, Index, JobId};
 use crate::task::{self, Place};
 

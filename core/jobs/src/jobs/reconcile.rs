@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_model::exit::ExitReport;
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::Jobs;
 use super::end::End;
+use crate::faults::{self, Fault};
 use crate::job::{Agent, Index, JobId, Killed, Live, Phase};
 use crate::task::{self, Place};
 

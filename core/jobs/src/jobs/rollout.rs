@@ -13,11 +13,11 @@ mod overlap;
 mod replace;
 mod sets;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 
 use super::end::{End, STEADY, service_backoff};
 use super::{Explainer, Jobs};
+use crate::faults::{self, Fault};
 use crate::job::{Index, JobId, Live, Phase, Run};
 use crate::record::Key;
 use crate::spec::Service;

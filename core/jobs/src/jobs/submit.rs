@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{Millis, team};
 use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
 
 use super::{Jobs, QueueLimits};
 use crate::check::{Problem, check};
+use crate::faults::{self, Fault};
 use crate::job::{Dependency, Job, JobId, Phase, Run};
 use crate::plan::CountChange;
 use crate::queue::{Order, Rules};

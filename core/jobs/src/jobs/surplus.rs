@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::faults::{self, Fault};
-
 use super::Jobs;
 use super::capacity::Room;
 use super::runs_of;
 use crate::check::COUNT_MAX;
+use crate::faults::{self, Fault};
 use crate::job::{Counted, Index, Job, JobId, Killed, Live, Phase, Run};
 use crate::record::Key;
 

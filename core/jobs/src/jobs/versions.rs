@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use caprock_model::Millis;
-use caprock_model::faults::{self, Fault};
 
 use super::sizes::Change;
 use super::{Jobs, Refusal};
+use crate::faults::{self, Fault};
 use crate::job::{Cover, Fallback, Job, JobId, Phase, Version};
 use crate::record::Key;
 use crate::routes::Route;

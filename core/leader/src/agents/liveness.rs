@@ -1,7 +1,6 @@
 //! Detects lost agents through missed pings, broken streams and deadlines (Mesos: SlaveObserver in
 //! src/master/master.cpp).
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, DurationMs, Millis, TaskId};
 use caprock_proto::caprock::registry::RecordedUpdate;
 use caprock_proto::caprock::session::{Ping, from_master};
@@ -10,6 +9,7 @@ use caprock_proto::mesos::v1::{TaskState, task_status::Reason};
 use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
+use crate::faults::{self, Fault};
 use crate::input::{AgentSessionId, TimerKey};
 use crate::log_line::LogLine;
 use crate::orders;

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, Millis};
 
 use crate::agents::removal_reason::RemovalReason;
 use crate::agents::{Peer, Presence};
 use crate::config::Config;
 use crate::context::StepContext;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::log_line::LogLine;
 use crate::metrics;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::session::{Attach, Attached, from_master};
@@ -18,6 +17,7 @@ use crate::agents::confirm::Unseen;
 use crate::agents::liveness::Pings;
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::frameworks::catch_up::RETURNED;
 use crate::input::AgentSessionId;
 use crate::log_age::Election;

@@ -9,7 +9,6 @@ use caprock_allocator::{
     RoleDemand, Surroundings, Vacancy,
 };
 use caprock_model::capabilities::region_of;
-use caprock_model::faults::{self, Fault};
 use caprock_model::lending::Lending;
 use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resource, Resources, Role};
@@ -19,6 +18,7 @@ use caprock_registry::{Agent, Framework, Quota, Registry};
 use super::Policy;
 use crate::agents::{Agents, Peer};
 use crate::claims::{AgentState, Offered, Stock};
+use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Sessions;
 use crate::offers::{Offers, for_frameworks, free_on};
 

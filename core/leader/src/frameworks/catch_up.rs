@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::scheduler_view::baseline_event;
 use caprock_model::task::{is_terminal, state_for};
 use caprock_model::{AgentId, ExecutorId, Millis, TaskId};
@@ -21,6 +20,7 @@ use caprock_registry::{Agent, Framework, Operation, Registry, Task};
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::frameworks::summary::tasks_to_compare;
 use crate::input::SessionId;
 use crate::log_line::LogLine;

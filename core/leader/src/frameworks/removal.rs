@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis};
 use caprock_proto::caprock::registry::{DisconnectFramework, RemoveFramework, entry::Command};
 use caprock_registry::{Framework, Outcome};
@@ -11,6 +10,7 @@ use caprock_registry::{Framework, Outcome};
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::Reply;
+use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Session;
 use crate::input::{RequestId, TimerKey};
 use crate::log_line::LogLine;

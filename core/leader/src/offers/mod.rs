@@ -12,7 +12,6 @@ pub(crate) mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, FrameworkId, OfferId, Quantities, Resources, Role};
 use caprock_proto::mesos::v1;
 use caprock_registry::{Agent, Framework};
@@ -20,6 +19,7 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::agents::Agents;
 use crate::allocate::Touched;
+use crate::faults::{self, Fault};
 use crate::view::OfferView;
 
 /// One offer that has not been answered.

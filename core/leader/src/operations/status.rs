@@ -13,7 +13,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::operation::conversion;
 use caprock_model::{AgentId, FrameworkId, Resources};
 use caprock_proto::caprock::registry::{AcknowledgeOperation, RecordOperation, entry::Command};
@@ -26,6 +25,7 @@ use prost::bytes::Bytes;
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Sessions;
 use crate::input::RequestId;
 use crate::log_line::LogLine;

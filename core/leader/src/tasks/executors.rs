@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, ExecutorId, FrameworkId};
 use caprock_proto::caprock::registry::{ExecutorKey, ForgetExecutor, entry::Command};
 use caprock_proto::caprock::session::ExecutorExited;
 
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::TaskHandler;
 

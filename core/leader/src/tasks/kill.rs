@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{RequestKill, entry::Command};
@@ -12,6 +11,7 @@ use caprock_proto::mesos::v1::scheduler::call::{Kill, reconcile};
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::effect::Reply;
+use crate::faults::{self, Fault};
 use crate::input::RequestId;
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::{TaskHandler, stop_delay};

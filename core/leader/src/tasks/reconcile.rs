@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::task::state_for;
 use caprock_model::{AgentId, TaskId};
 use caprock_proto::caprock::registry::remove_agent::Removal;
@@ -15,6 +14,7 @@ use crate::agents::Presence;
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::tasks::TaskHandler;
 use crate::tasks::status::MasterStatus;
 

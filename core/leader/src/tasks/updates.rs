@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::sizes::{self, LARGE_BYTES, SHORT_TEXT_BYTES};
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -18,6 +17,7 @@ use prost::Message;
 
 use crate::context::StepContext;
 use crate::event;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::log_line::LogLine;
 use crate::metrics;

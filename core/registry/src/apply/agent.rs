@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::remove_agent::Removal;
 use caprock_proto::caprock::registry::{AdmitAgent, MarkAgentUnreachable, RemoveAgent};
@@ -11,6 +10,7 @@ use caprock_proto::mesos::v1::task_status::Reason;
 
 use super::Moment;
 use super::loss::Loss;
+use crate::faults::{self, Fault};
 use crate::outcome::{Outcome, Rejection};
 use crate::removed::RemovedAgent;
 use crate::{Agent, Reachability, Registry};

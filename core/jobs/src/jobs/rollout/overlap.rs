@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use caprock_model::faults::{self, Fault};
-
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, Live, Run};
 use crate::jobs::Jobs;
 use crate::task;

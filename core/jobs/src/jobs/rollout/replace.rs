@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Millis};
 
 use super::lineup::Lineup;
 use super::overlap::Overlap;
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Killed, Live, Run};
 use crate::jobs::Jobs;
 use crate::jobs::capacity::Room;

@@ -1,9 +1,8 @@
 //! Moves runs from the old set of an update to the new set, `parallel` at a time.
 
-use caprock_model::faults::{self, Fault};
-
 use super::lineup::Lineup;
 use super::overlap::Overlap;
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live};
 use crate::jobs::Jobs;
 use crate::record::Key;

@@ -1,11 +1,11 @@
 //! Decides whether a run may evict a task. Whichever ground applies, the victim has no ground to
 //! evict the run in return.
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::{Name, Quantities, Resources, Role};
 
 use super::Round;
 use super::victims::Victim;
+use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::jobs::need::{Form, Need};
 

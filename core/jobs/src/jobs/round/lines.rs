@@ -8,10 +8,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::Accounts;
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Quantities, Role};
 
 use super::{Round, Verdict};
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId};
 use crate::jobs::Jobs;
 use crate::jobs::need::Need;

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::{Holder, cap_unreserved};
-use caprock_model::faults::{self, Fault};
 use caprock_model::{Name, Resources, Role, Scalar};
 
 use super::nodes::common;
 use super::victims::Options;
 use super::{Round, Start, Verdict};
+use crate::faults::{self, Fault};
 use crate::job::Index;
 use crate::jobs::need::{Allotment, Form, Need, Penalty};
 

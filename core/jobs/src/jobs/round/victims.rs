@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
-use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Quantities, Resource, Resources, Role};
 
 use super::Round;
 use super::grounds::Ground;
 use super::search::Search;
+use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId};
 use crate::jobs::need::{Form, Need, Penalty};
 

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::faults::{self, Fault};
 use caprock_model::sizes::{self, SHORT_TEXT_BYTES};
 use caprock_model::task::state_for;
 use caprock_model::{
@@ -19,6 +18,7 @@ use super::plan::{AcceptPlan, ExecutorState, NotLaunched, Part};
 use super::repeat::{CallKey, dropped};
 use crate::call::Admitted;
 use crate::context::StepContext;
+use crate::faults::{self, Fault};
 use crate::input::{ProposalId, RequestId};
 use crate::metrics;
 use crate::offers::handler::OfferHandler;

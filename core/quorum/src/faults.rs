@@ -1,0 +1,12 @@
+//! The faults that tests can inject into this crate.
+
+pub(crate) use caprock_model::faults::is;
+
+caprock_model::declare_faults! {
+    // The Raft simulator (chaos/raft-sim) detects the following faults.
+
+    /// Every member that answers heartbeats counts as usable.
+    AnsweringIsUsable,
+    /// A leader stays although its entries do not reach the other members.
+    StarvingLeaderStays,
+}

@@ -1,0 +1,10 @@
+//! The faults that tests can inject into this crate.
+
+pub(crate) use caprock_model::faults::is;
+
+caprock_model::declare_faults! {
+    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
+
+    /// A gateway closes its streams when the leader's streams close.
+    StreamsEndWithLeaders,
+}
