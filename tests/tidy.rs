@@ -103,6 +103,22 @@ fn lines_are_short() {
 }
 
 #[test]
+fn every_long_test_exists() {
+    let sources = sources();
+    let is_declared = |name: &str| {
+        let declaration = format!("fn {name}(");
+        sources.iter().any(|(_, text)| text.contains(&declaration))
+    };
+    let names = include_str!("long.txt").lines();
+    let names = names.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let missing: Vec<String> = names
+        .filter(|it| !is_declared(it))
+        .map(Into::into)
+        .collect();
+    assert_none(&missing, "tests/long.txt names tests that do not exist");
+}
+
+#[test]
 fn every_module_has_a_header_comment() {
     let silent = |(path, text): &(String, String)| {
         (!text.trim_start().starts_with("//!")).then(|| path.clone())
