@@ -79,6 +79,7 @@ async fn wait_for_end(scheduler: &mut WireScheduler) -> Result<()> {
 
 #[tokio::test]
 async fn stream_at_the_leader_survives_transfers_there_and_back() -> Result<()> {
+    // The tests in this file choose the leader, which an unplanned election would change.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     for media in [MediaType::Json, MediaType::Protobuf] {
         let info = impatient(media.as_str());

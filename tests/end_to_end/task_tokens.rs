@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_images::testing::{Access, TestImage, TestRegistry};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{Environment, TaskState};
-use caprock_tests::cluster::{LASTING_LEADER, free_ports};
+use caprock_tests::cluster::free_ports;
 use caprock_tests::framework::command_task;
 use caprock_tests::{Cluster, Framework, eventually, wire};
 use serde_json::{Value, json};
@@ -23,8 +23,7 @@ const CURL: &str = "curl -s --cacert master-1/tls/authorities.pem";
 /// Starts a cluster in which the teams `shop` and `blog` share a user, and each has a service `db`.
 /// `ann` is a member of `shop`.
 async fn start() -> Result<SecureCluster> {
-    let flags = [&[ACLS][..], &LASTING_LEADER].concat();
-    let mut cluster = SecureCluster::start("127.0.0.1", &[], &flags).await?;
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &[ACLS]).await?;
     let ports = free_ports(8)?.into_iter().map(|it| format!("{it}-{it}"));
     let ports = ports.collect::<Vec<_>>().join(",");
     let resources = format!("--resources=cpus:4;mem:4096;ports:[{ports}]");

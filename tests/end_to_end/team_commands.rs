@@ -1,7 +1,6 @@
 //! The CLI in a cluster with teams: the selection of a team, and what users with passwords may do.
 
 use anyhow::{Result, ensure};
-use caprock_tests::cluster::LASTING_LEADER;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -12,8 +11,7 @@ use crate::secure_cluster::SecureCluster;
 async fn cluster_with_admins(admins: &[&str], agents: &[&str]) -> Result<SecureCluster> {
     let acls = serde_json::json!({"role_bindings": [{"role": "admin", "principals": admins}]});
     let acls = format!("--acls={acls}");
-    let flags = [LASTING_LEADER[0], LASTING_LEADER[1], &acls];
-    SecureCluster::start("127.0.0.1", agents, &flags).await
+    SecureCluster::start("127.0.0.1", agents, &[&acls]).await
 }
 
 #[tokio::test]

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
-use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::{Cluster, eventually};
 
 use crate::gateway::kills;
@@ -72,8 +71,7 @@ async fn pymesos_runs_tasks_through_each_of_three_masters() -> Result<()> {
     let Some(python) = python() else {
         return Ok(());
     };
-    // One of the masters is the leader, so its scheduler has no gateway to hold its calls.
-    let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
+    let cluster = Cluster::start_with(3, 1, &[]).await?;
     for master in &cluster.masters {
         let mut scheduler = start(&python, cluster.dir.path(), &master.address(), &[], 3)?;
         finished(&mut scheduler, cluster.dir.path()).await?;

@@ -1,7 +1,6 @@
 //! The options of `caprock job`, and commands that follow something in a pipe.
 
 use anyhow::Result;
-use caprock_tests::cluster::LASTING_LEADER;
 
 use crate::secure_cluster::SecureCluster;
 
@@ -15,7 +14,7 @@ service: {min_healthy_time: 0s}
 ";
 
 async fn start() -> Result<SecureCluster> {
-    SecureCluster::start("127.0.0.1", &["node-a"], &LASTING_LEADER).await
+    SecureCluster::start("127.0.0.1", &["node-a"], &[]).await
 }
 
 #[tokio::test]
