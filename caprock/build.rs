@@ -1,5 +1,5 @@
 //! Records the Git commit for `caprock version`, and links the binary so that it starts quickly.
-//! Every launcher and watchdog is a process of this binary.
+//! Every check, fetcher and watchdog is a process of this binary.
 
 use std::path::Path;
 use std::process::Command;
@@ -34,7 +34,7 @@ fn record_commit() {
 }
 
 /// Links libstdc++ statically if its archive is installed, because loading the shared library takes
-/// a quarter of a launcher's startup. RocksDB asks for `-lstdc++`, and the linker takes the first
+/// a quarter of the startup time. RocksDB asks for `-lstdc++`, and the linker takes the first
 /// directory that has any form of it.
 fn prefer_static_cpp_library() -> io::Result<()> {
     const ARCHIVE: &str = "libstdc++.a";

@@ -5,6 +5,7 @@
 mod cache;
 mod engine;
 mod fake;
+mod fork_server;
 mod full_disk;
 mod images;
 mod interrupted;
@@ -14,7 +15,6 @@ mod measured;
 mod nested;
 mod networks;
 mod pods;
-mod reuse;
 
 use std::fs;
 use std::path::Path;

@@ -4,13 +4,16 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
+use caprock_agent::launcher::{FORK_SERVER, Order};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -18,7 +21,10 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Run {
     dir: TempDir,
-    launcher: Child,
+    server: Child,
+    /// The agent's end of the socket for orders.
+    orders: Option<OwnedFd>,
+    reply: BufReader<UnixStream>,
     /// The launcher's reply to the agent.
     answer: String,
 }
@@ -54,21 +60,30 @@ fn run_with(
     });
     change(&mut text);
     fs::write(&spec, text.to_string()).unwrap();
-    let (reader, writer) = std::io::pipe().unwrap();
-    let output = fs::File::create(dir.path().join("stdout")).unwrap();
-    let launcher = Command::new(env!("CARGO_BIN_EXE_agent-under-test"))
-        .arg("launch")
-        .arg(&spec)
-        .stdin(writer)
-        .stdout(output.try_clone().unwrap())
-        .stderr(output)
+    let (orders, server) = Order::channel().unwrap();
+    let server = Command::new(env!("CARGO_BIN_EXE_agent-under-test"))
+        .args(["launch", FORK_SERVER])
+        .stdin(server)
         .spawn()
         .unwrap();
-    let mut answer = String::new();
-    BufReader::new(reader).read_line(&mut answer).unwrap();
+    let (reply, theirs) = UnixStream::pair().unwrap();
+    let output = fs::File::create(dir.path().join("stdout")).unwrap();
+    let order = Order {
+        spec_path: spec,
+        reply: theirs.into(),
+        stdout: output.try_clone().unwrap().into(),
+        stderr: output.into(),
+    };
+    order.send(&orders).unwrap();
+    drop(order);
+    reply.set_read_timeout(Some(DEADLINE)).unwrap();
+    let (mut reply, mut answer) = (BufReader::new(reply), String::new());
+    reply.read_line(&mut answer).unwrap();
     Run {
         dir,
-        launcher,
+        server,
+        orders: Some(orders),
+        reply,
         answer: answer.trim().to_string(),
     }
 }
@@ -79,18 +94,19 @@ impl Run {
     }
 
     fn command_pid(&self) -> Pid {
-        let pid = self
-            .answer
-            .strip_prefix("started ")
-            .expect("the command runs");
+        assert!(self.answer.starts_with("started "), "{}", self.answer);
+        let (_, pid) = self.answer.rsplit_once(' ').unwrap();
         Pid::from_raw(pid.parse().unwrap()).unwrap()
+    }
+
+    /// Waits until the launcher has exited.
+    fn wait(&mut self) {
+        self.reply.read_to_end(&mut Vec::new()).unwrap();
     }
 
     /// Waits for the launcher and returns the raw status that it wrote.
     fn status(&mut self) -> i32 {
-        until("the launcher ends", || {
-            self.launcher.try_wait().unwrap().is_some()
-        });
+        self.wait();
         fs::read_to_string(self.path("status"))
             .unwrap()
             .trim()
@@ -105,8 +121,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let _ = self.launcher.kill();
-        let _ = self.launcher.wait();
+        let _ = self.server.kill();
+        let _ = self.server.wait();
     }
 }
 
@@ -232,9 +248,7 @@ fn a_program_that_cannot_start_is_reported() {
             .answer
             .starts_with("error Failed to execute 'no-such-program'")
     );
-    until("the launcher ends", || {
-        failed.launcher.try_wait().unwrap().is_some()
-    });
+    failed.wait();
     assert!(!failed.path("status").exists());
 }
 
@@ -244,50 +258,19 @@ fn a_program_is_found_in_the_path_and_in_the_sandbox() {
     assert_eq!((done.status(), done.text("stdout").as_str()), (0, "one"));
     let mut failed = run_spec(&json!(["./tool"]), "./tool");
     assert!(failed.answer.starts_with("error "), "{}", failed.answer);
-    until("the launcher ends", || {
-        failed.launcher.try_wait().unwrap().is_some()
-    });
+    failed.wait();
 }
 
 #[test]
 fn the_status_survives_the_death_of_the_agent() {
-    // A shell stands for the agent: it starts the launcher in the background, then is killed.
-    let dir = tempfile::tempdir().unwrap();
-    let spec = dir.path().join("spec.json");
-    let script = "while ! test -e go; do :; done; exit 5";
-    let text = json!({
-        "program": "/bin/sh",
-        "arguments": ["sh", "-c", script],
-        "environment": [["PATH", "/usr/bin:/bin"]],
-        "directory": dir.path(),
-        "account": null,
-        "launcher_arguments": [],
+    let mut running = run("while ! test -e go; do sleep 0.01; done; exit 5");
+    running.orders = None;
+    until("the fork server exits", || {
+        running.server.try_wait().unwrap().is_some()
     });
-    fs::write(&spec, text.to_string()).unwrap();
-    let mut agent = Command::new("/bin/sh")
-        .arg("-c")
-        .arg("\"$0\" launch \"$1\" & wait")
-        .arg(env!("CARGO_BIN_EXE_agent-under-test"))
-        .arg(&spec)
-        .stdin(Stdio::null())
-        .spawn()
-        .unwrap();
-    let processes = dir.path().join("processes");
-    until("the command runs", || processes.exists());
-    let text = fs::read_to_string(&processes).unwrap();
-    let launcher: i32 = text.split_whitespace().next().unwrap().parse().unwrap();
-    let launcher = Pid::from_raw(launcher).unwrap();
-    kill_process(Pid::from_child(&agent), Signal::KILL).unwrap();
-    agent.wait().unwrap();
-    test_kill_process(launcher).expect("the launcher lives on");
-    fs::write(dir.path().join("go"), "").unwrap();
-    let status = dir.path().join("status");
-    until("the status is written", || status.exists());
-    assert_eq!(
-        fs::read_to_string(status).unwrap().trim(),
-        (5 << 8).to_string()
-    );
-    until("the launcher is gone", || has_exited(launcher));
+    test_kill_process(running.command_pid()).expect("the command keeps running");
+    fs::write(running.path("go"), "").unwrap();
+    assert_eq!(running.status(), 5 << 8);
 }
 
 #[test]
@@ -325,7 +308,7 @@ fn another_user_starts_in_a_sandbox_below_a_private_directory() {
             spec["directory"] = json!(sandbox);
             spec["account"] = json!({"uid": 65534, "gid": 65534, "groups": groups});
         });
-        run.launcher.wait().unwrap();
+        run.wait();
         let output = fs::read_to_string(run.dir.path().join("stdout")).unwrap();
         assert_eq!(output, "65534\n", "{}", run.answer);
     }

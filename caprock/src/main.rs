@@ -50,7 +50,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A launcher starts for every task and a watchdog for every leader, so both skip the cost of
+    // A helper starts for every check and a watchdog for every leader, so both skip the cost of
     // the argument parser, the async runtime and logging.
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next().unwrap_or_default();

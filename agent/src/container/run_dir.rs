@@ -54,7 +54,7 @@ const SECRETS: &str = "secrets.json";
 
 /// The disk limit of a container with its own sandbox.
 pub const DISK: &str = "disk.json";
-/// What the container has used. The agent creates an empty record to have the launcher measure it.
+/// What the container has used.
 pub const CONSUMPTION: &str = "consumption.json";
 /// The GPUs that are assigned to the container.
 pub const GPUS: &str = "gpus.json";
@@ -87,6 +87,9 @@ pub struct LaunchInfo {
     /// settings.
     #[serde(default)]
     pub log_rotation: Option<Rotation>,
+    /// Whether the launcher records what the container has used, in [`CONSUMPTION`].
+    #[serde(default)]
+    pub is_measured: bool,
     /// The arguments that make this binary a launcher. The field is serialized under the name that
     /// the first release used, so that a downgraded agent can still run checks.
     #[serde(rename = "shim_arguments", alias = "launcher_arguments")]
@@ -147,6 +150,17 @@ pub struct Processes {
     pub launcher: u32,
     /// The command's PID, which is also its process group.
     pub command: u32,
+}
+
+impl Processes {
+    /// Parses the two PIDs as a launcher writes them.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (launcher, command) = text.trim().split_once(' ')?;
+        Some(Self {
+            launcher: launcher.parse().ok()?,
+            command: command.parse().ok()?,
+        })
+    }
 }
 
 /// The state of a container according to its files.
@@ -536,11 +550,7 @@ impl RunDir {
     /// Returns the PIDs, if the command was started.
     pub fn processes(&self) -> Option<Processes> {
         let text = fs::read_to_string(self.path.join(PROCESSES)).ok()?;
-        let (launcher, command) = text.trim().split_once(' ')?;
-        Some(Processes {
-            launcher: launcher.parse().ok()?,
-            command: command.parse().ok()?,
-        })
+        Processes::parse(&text)
     }
 
     /// Returns whether the container's launcher is running, but has locked another directory. The
@@ -626,6 +636,7 @@ mod tests {
             group: None,
             inside: None,
             log_rotation: None,
+            is_measured: false,
             launcher_arguments: vec![],
         }
     }

@@ -76,8 +76,8 @@ impl Containerizer {
         let own = id.clone();
         let describe = move |this: &Self| Ok(this.config_of_canary(&own, subject));
         let result = match Box::pin(self.start(describe, signals)).await {
-            Ok(started) => {
-                started.launcher.close().await;
+            Ok(mut started) => {
+                started.launcher.exited().await;
                 Ok(())
             }
             Err(error) => Err(error),
@@ -114,6 +114,7 @@ impl Containerizer {
             needs_root,
             inside: None,
             is_executor: false,
+            is_measured: false,
             network_of: None,
             pod: None,
             resources: ContainerResources::default(),

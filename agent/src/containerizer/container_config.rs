@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
-use caprock_model::exit::Consumption;
 use caprock_model::task::is_job_runner;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
@@ -15,8 +14,7 @@ use super::supported::plain;
 use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::account::{self, Account};
-use crate::container::run_dir::ExecSpec;
-use crate::container::run_dir::{CONSUMPTION, RunDir};
+use crate::container::run_dir::{ExecSpec, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::volumes;
 
@@ -31,6 +29,8 @@ pub(super) struct ContainerConfig {
     pub inside: Option<Box<ExecSpec>>,
     /// Whether the container runs an executor, which must be able to reach the agent.
     pub is_executor: bool,
+    /// Whether the launcher records what the container has used.
+    pub is_measured: bool,
     /// The ancestor container whose network this container uses.
     pub network_of: Option<String>,
     /// The pod whose network this container shares.
@@ -81,10 +81,6 @@ impl Containerizer {
             run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
             self.record_disk_limit(&run, &spec.resources, &spec.volumes)?;
         }
-        if is_job_runner(&spec.framework_id) {
-            run.write_record(CONSUMPTION, &Consumption::default())
-                .map_err(Error::Sandbox)?;
-        }
         let info = spec.container_info.clone().unwrap_or_else(plain);
         let pod = spec.parent.as_ref().map(|pod| Pod {
             id: pod.to_string(),
@@ -106,6 +102,7 @@ impl Containerizer {
         Ok(ContainerConfig {
             id: spec.container.to_string(),
             needs_root,
+            is_measured: is_job_runner(&spec.framework_id),
             is_executor: spec.task_id.is_none(),
             inside: None,
             network_of: None,

@@ -17,10 +17,10 @@ use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, Type as SourceType};
 use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Volume};
 use caprock_runtime::docker;
-use tokio::process::Child;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
+use super::launchers::Launcher;
 use super::state::Containerizer;
 use super::supported::plain;
 use super::templates::Location;
@@ -176,14 +176,14 @@ impl Containerizer {
     pub(super) async fn wait_for_engine(
         &self,
         run: &RunDir,
-        client: &mut Child,
+        client: &Launcher,
     ) -> Result<Vec<NetworkInfo>, Error> {
         let Some(mut delegated) = run.engine() else {
             return Ok(Vec::new());
         };
         loop {
             let failed = |error| Error::io("wait for the Docker engine", error);
-            let has_ended = client.try_wait().map_err(failed)?.is_some();
+            let has_ended = client.has_exited().map_err(failed)?;
             if let Some(seen) = delegated.inspect().await {
                 delegated.seen = Some(seen);
                 run.record_engine(&delegated).map_err(failed)?;

@@ -1,6 +1,8 @@
 //! Launches a container and waits for it to exit. All kinds of containers use this path.
 
+use std::iter;
 use std::pin::pin;
+use std::process::Command;
 use std::time::Duration;
 
 use caprock_agent_core::{Input, LaunchSpec, Limitation};
@@ -19,12 +21,10 @@ use super::rootfs::Provided;
 use super::state::Containerizer;
 use super::subject::Subject;
 use super::templates::Templates;
-use crate::container::order::Order;
 use crate::container::run_dir::{CONSUMPTION, Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
-use crate::launcher::REUSABLE;
-use crate::processes::pid_of;
+use crate::launcher::FORK_SERVER;
 
 /// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl Containerizer {
         };
         match started {
             Ok(Started {
-                launcher,
+                mut launcher,
                 processes,
                 networks,
             }) => {
@@ -71,8 +71,8 @@ impl Containerizer {
                     networks,
                 })
                 .await;
-                let idle = launcher.finished().await;
-                self.ended(&container, idle).await;
+                launcher.exited().await;
+                self.ended(&container).await;
             }
             Err(error) => {
                 self.live().remove(&container);
@@ -144,7 +144,7 @@ impl Containerizer {
         mut signals: Signals,
     ) -> Result<(), Error> {
         let begun = tokio::select! {
-            begun = self.wait_for_engine(run, &mut launched.launcher.child) => begun,
+            begun = self.wait_for_engine(run, &launched.launcher) => begun,
             _ = signals.wait_for(Option::is_some) => Err(Error::Killed),
         };
         match begun {
@@ -154,9 +154,7 @@ impl Containerizer {
                 let killed = move || signal::send(processes, Signal::KILL);
                 // Awaiting the task fails only during shutdown.
                 let _ = tokio::task::spawn_blocking(killed).await;
-                if let Err(error) = launched.launcher.child.wait().await {
-                    tracing::warn!(%error, "cannot wait for the Docker client");
-                }
+                launched.launcher.exited().await;
                 return Err(error);
             }
         }
@@ -220,9 +218,7 @@ impl Containerizer {
         prepared: Prepared,
         provided: Option<Provided>,
     ) -> Result<Started, Error> {
-        let failed = |error| Error::io("start the launcher", error);
         let networks = provided.as_ref().map(Provided::networks);
-        let is_reusable = prepared.can_reuse_launcher();
         let subject = provided
             .as_ref()
             .map_or(Subject::Commands, |_| Subject::Containers);
@@ -234,42 +230,24 @@ impl Containerizer {
         };
         let created = tokio::task::spawn_blocking(create).await;
         let spec_path = created??;
-        let launcher = if is_reusable {
-            let order = Order {
-                spec_path,
-                stdout: prepared.stdout.into(),
-                stderr: prepared.stderr.into(),
-            };
-            let command = || self.launcher_command([REUSABLE.into()]);
-            self.shared.launchers.order(order, command).await
-        } else {
-            let mut command = self.launcher_command([spec_path.into()]);
-            command.stdout(prepared.stdout).stderr(prepared.stderr);
-            Launcher::start(command)
+        let start = async {
+            let (server, logs) = (&self.shared.fork_server, (prepared.stdout, prepared.stderr));
+            let ordered = server.order(spec_path, logs, || self.fork_server_command());
+            let failed = |error| Error::io("start the launcher", error);
+            let mut launcher = ordered.await.map_err(failed)?;
+            Ok(Started {
+                processes: launcher.started().await?,
+                launcher,
+                networks: networks.unwrap_or_default(),
+            })
         };
-        let mut launcher = launcher.map_err(failed)?;
-        let pid = pid_of(&launcher.child).map_err(failed)?;
-        let answer = self.suspect_if_slow(subject, launcher.answer()).await;
-        let answer = answer.map_err(failed)?;
-        let Some(command) = answer
-            .strip_prefix("started ")
-            .and_then(|pid| pid.parse().ok())
-        else {
-            // The launcher must have exited before its files are removed.
-            launcher.close().await;
-            return Err(match answer.strip_prefix("error ") {
-                Some(cause) => Error::Reported(cause.to_string()),
-                None => Error::LauncherSilent,
-            });
-        };
-        Ok(Started {
-            processes: Processes {
-                launcher: pid,
-                command,
-            },
-            launcher,
-            networks: networks.unwrap_or_default(),
-        })
+        self.suspect_if_slow(subject, start).await
+    }
+
+    fn fork_server_command(&self) -> Command {
+        let groups = self.settings().tools.groups.as_ref().ok();
+        let cgroup = groups.map(|groups| groups.launchers().into());
+        self.launcher_command(iter::once(FORK_SERVER.into()).chain(cgroup))
     }
 
     async fn suspect_if_slow<T>(&self, subject: Subject, start: impl Future<Output = T>) -> T {
@@ -293,8 +271,8 @@ impl Containerizer {
         }
     }
 
-    /// Reports the exit of a container whose launcher has exited or is `idle`.
-    pub(super) async fn ended(&self, container: &ContainerId, idle: Option<Launcher>) {
+    /// Reports the exit of a container whose launcher has exited.
+    pub(super) async fn ended(&self, container: &ContainerId) {
         let run = self.run_dir(container);
         // The launcher's PID may be reused during the cleanup.
         if let Some(live) = self.live().get_mut(container) {
@@ -309,16 +287,8 @@ impl Containerizer {
         self.shared
             .exits
             .remember(vec![container.to_string()], wait_status);
-        let mut was_signalled = false;
         if let Some(live) = self.live().remove(container) {
             live.exit.send_replace(Some(wait_status));
-            was_signalled = live.pending.borrow().is_some();
-        }
-        match idle {
-            // No more signals can be sent now, but an earlier one may still be in flight.
-            Some(launcher) if was_signalled => launcher.close().await,
-            Some(launcher) => self.shared.launchers.keep(launcher),
-            None => {}
         }
         if wait_status.is_none() {
             tracing::warn!(%container, "the launcher was killed");

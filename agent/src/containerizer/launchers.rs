@@ -1,160 +1,119 @@
-//! The agent's handles to its launchers, and the pool of idle ones. Loading the binary costs more
-//! than everything else in the launch of a short command, so launchers are reused.
+//! The agent's handles to its launchers, and to the fork server that creates them.
 
-use std::io;
-use std::num::NonZero;
+use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
+use std::os::unix::net;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, BufReader};
+use rustix::io::Errno;
+use rustix::net::RecvFlags;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Interest};
 use tokio::net::UnixStream;
-use tokio::process::Child;
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::sync::Mutex;
 
-use crate::container::order::{IDLE, Order};
+use super::error::Error;
+use crate::container::order::Order;
+use crate::container::run_dir::Processes;
 
-/// An idle launcher exits after this time.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of idle launchers.
-const IDLE_MAX: usize = 32;
 /// A buffer size that fits a typical reply from a launcher. It is small because every running
 /// container has such a buffer.
 const ANSWER_BYTES: usize = 64;
 
-/// A launcher that this agent has started.
+/// A launcher that this agent has ordered. Its socket closes when it exits.
 #[derive(Debug)]
-pub(super) struct Launcher {
-    pub child: Child,
-    /// The socket is the launcher's standard input, because its stdout and stderr belong to the
-    /// container.
-    socket: BufReader<UnixStream>,
-    is_reusable: bool,
-}
+pub(super) struct Launcher(BufReader<UnixStream>);
 
 impl Launcher {
-    /// Starts a launcher for the one container that the command names.
-    pub fn start(mut command: Command) -> io::Result<Self> {
-        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        let socket = BufReader::with_capacity(ANSWER_BYTES, UnixStream::from_std(ours)?);
-        command.stdin(OwnedFd::from(theirs));
-        Ok(Self {
-            child: tokio::process::Command::from(command).spawn()?,
-            socket,
-            is_reusable: false,
+    /// Waits until the command has started. If it has not, the launcher has exited when this
+    /// returns, so that its files can be removed.
+    pub async fn started(&mut self) -> Result<Processes, Error> {
+        let mut line = String::new();
+        let read = self.0.read_line(&mut line).await;
+        if let Some(processes) = line.strip_prefix("started ").and_then(Processes::parse) {
+            return Ok(processes);
+        }
+        self.exited().await;
+        read.map_err(|error| Error::io("start the launcher", error))?;
+        Err(match line.strip_prefix("error ") {
+            Some(cause) => Error::Reported(cause.trim_end().to_owned()),
+            None => Error::LauncherSilent,
         })
     }
 
-    /// Reads the launcher's next line, which is empty if it has exited.
-    pub async fn answer(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        self.socket.read_line(&mut line).await?;
-        Ok(line.trim_end().to_string())
-    }
-
-    /// Waits until the container has terminated. Returns the launcher if it can run another one.
-    pub async fn finished(mut self) -> Option<Self> {
-        if self.is_reusable && self.answer().await.is_ok_and(|line| line == IDLE) {
-            return Some(self);
-        }
-        self.close().await;
-        None
-    }
-
-    /// Waits for the launcher to exit, which it does once it has no container.
-    pub async fn close(mut self) {
-        drop(self.socket);
-        if let Err(error) = self.child.wait().await {
+    /// Waits for the launcher to exit, which it does when its container has terminated.
+    pub async fn exited(&mut self) {
+        if let Err(error) = self.0.read_to_end(&mut Vec::new()).await {
             tracing::warn!(%error, "cannot wait for a launcher");
         }
     }
-}
 
-/// The idle launchers.
-#[derive(Debug)]
-pub(super) struct Pool {
-    /// Ordered by the time at which each one expires.
-    idle: Mutex<Vec<(Instant, Launcher)>>,
-    /// Limits concurrent launcher starts, which are CPU-bound. In a burst of short commands, later
-    /// commands then reuse the launchers of earlier ones.
-    starting: Semaphore,
-}
-
-impl Default for Pool {
-    fn default() -> Self {
-        let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self {
-            idle: Mutex::default(),
-            starting: Semaphore::new(cpus.div_ceil(2)),
+    pub fn has_exited(&self) -> io::Result<bool> {
+        match rustix::net::recv(self.0.get_ref(), &mut [0], RecvFlags::PEEK) {
+            Err(Errno::AGAIN) => Ok(false),
+            received => Ok(received?.0 == 0),
         }
     }
 }
 
-impl Pool {
-    /// Sends the order to an idle launcher, or else to a new one that `command` starts.
+/// The socket of the fork server. The server starts with the first container, and again if it has
+/// died. Its death does not affect the running launchers.
+#[derive(Debug, Default)]
+pub(super) struct ForkServer(Mutex<Option<UnixStream>>);
+
+impl ForkServer {
+    /// Orders a launcher for a container. `command` starts the server if necessary.
     pub async fn order(
         &self,
-        order: Order,
+        spec_path: PathBuf,
+        (stdout, stderr): (File, File),
         command: impl FnOnce() -> Command,
     ) -> io::Result<Launcher> {
-        if let Some(launcher) = self.order_idle(&order) {
-            return Ok(launcher);
+        let mut server = self.0.lock().await;
+        let (ours, theirs) = net::UnixStream::pair()?;
+        let launcher = Launcher(BufReader::with_capacity(ANSWER_BYTES, register(ours)?));
+        let order = Order {
+            spec_path,
+            reply: theirs.into(),
+            stdout: stdout.into(),
+            stderr: stderr.into(),
+        };
+        if let Some(socket) = &*server {
+            match send(&order, socket).await {
+                Err(error) if is_closed(&error) => {
+                    tracing::warn!("the fork server has exited; starting another one");
+                }
+                sent => return sent.map(|()| launcher),
+            }
         }
-        let _permit = self.starting.acquire().await.map_err(io::Error::other)?;
-        if let Some(launcher) = self.order_idle(&order) {
-            return Ok(launcher);
-        }
-        let mut command = command();
-        command.stdout(Stdio::null());
-        let mut launcher = Launcher::start(command)?;
-        launcher.is_reusable = true;
-        if launcher.answer().await? != IDLE {
-            launcher.close().await;
-            return Err(io::Error::other("it exited immediately"));
-        }
-        order.send(launcher.socket.get_ref())?;
+        send(&order, server.insert(start(command())?)).await?;
         Ok(launcher)
     }
+}
 
-    /// Sends the order to an idle launcher. The most recent one is preferred, so that surplus ones
-    /// expire.
-    fn order_idle(&self, order: &Order) -> Option<Launcher> {
-        loop {
-            let (_, launcher) = self.idle().pop()?;
-            match order.send(launcher.socket.get_ref()) {
-                Ok(()) => return Some(launcher),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot reuse an idle launcher");
-                    tokio::spawn(launcher.close());
-                }
-            }
-        }
-    }
+fn start(mut command: Command) -> io::Result<UnixStream> {
+    let (ours, theirs) = Order::channel()?;
+    command.stdin(theirs).stdout(Stdio::null());
+    // Tokio reaps the process if it exits before the agent.
+    tokio::process::Command::from(command).spawn()?;
+    register(ours)
+}
 
-    /// Keeps a launcher for later containers. No signal for its last container may be in flight,
-    /// because signals go to all descendants of the launcher.
-    pub fn keep(self: &Arc<Self>, launcher: Launcher) {
-        let mut idle = self.idle();
-        if idle.len() >= IDLE_MAX {
-            tokio::spawn(launcher.close());
-            return;
-        }
-        let expiry = Instant::now() + IDLE_TIMEOUT;
-        idle.push((expiry, launcher));
-        let pool = Arc::clone(self);
-        tokio::spawn(async move {
-            tokio::time::sleep_until(expiry).await;
-            for (_, expired) in pool.idle().extract_if(.., |(at, _)| *at <= expiry) {
-                tokio::spawn(expired.close());
-            }
-        });
-    }
+fn register(socket: impl Into<OwnedFd>) -> io::Result<UnixStream> {
+    let socket = net::UnixStream::from(socket.into());
+    socket.set_nonblocking(true)?;
+    UnixStream::from_std(socket)
+}
 
-    fn idle(&self) -> MutexGuard<'_, Vec<(Instant, Launcher)>> {
-        // Poisoning is harmless, because each change to the list is a single call.
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+async fn send(order: &Order, socket: &UnixStream) -> io::Result<()> {
+    let sent = socket.async_io(Interest::WRITABLE, || order.send(socket));
+    sent.await
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
+    )
 }

@@ -18,6 +18,7 @@ use super::engine::arguments;
 use super::error::Error;
 use super::exits::Exits;
 use super::image_collector;
+use super::launchers::ForkServer;
 use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
 use crate::container::run_dir::{Grace, LaunchInfo};
@@ -47,7 +48,7 @@ impl Containerizer {
                 disk_usage: Mutex::default(),
                 exits: Exits::default(),
                 collector,
-                launchers: Arc::default(),
+                fork_server: ForkServer::default(),
                 counts,
             }),
         })

@@ -156,6 +156,7 @@ impl Containerizer {
             id: spec.id.join("."),
             needs_root,
             is_executor: false,
+            is_measured: false,
             inside,
             // The top-level container or pod is the one that is attached to networks.
             network_of: above.first().cloned(),
@@ -215,7 +216,7 @@ impl Containerizer {
         &self,
         id: ContainerPath,
         run: RunDir,
-        launcher: Launcher,
+        mut launcher: Launcher,
         processes: Processes,
     ) {
         if let Some(known) = self.nested().get_mut(&id) {
@@ -226,7 +227,7 @@ impl Containerizer {
         }
         let this = self.clone();
         tokio::spawn(async move {
-            launcher.close().await;
+            launcher.exited().await;
             this.nested_ended(&id, &run).await;
         });
     }

@@ -153,6 +153,7 @@ impl Containerizer {
             group,
             inside: None,
             log_rotation: None,
+            is_measured: false,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         run.create(&launch_info).map_err(Error::Sandbox)?;

@@ -36,21 +36,6 @@ pub(super) struct Prepared {
     pub stderr: File,
 }
 
-impl Prepared {
-    /// Returns whether a reusable launcher can run the container. A launcher cannot be reused after
-    /// it has entered namespaces or set rlimits, because those changes are permanent. Reuse also
-    /// needs a cgroup: without one, a container's statistics would include the CPU time of the
-    /// launcher's earlier containers.
-    pub fn can_reuse_launcher(&self) -> bool {
-        let info = &self.launch_info;
-        self.group.is_some()
-            && self.root.is_none()
-            && info.inside.is_none()
-            && info.read_only.is_empty()
-            && info.rlimits.is_empty()
-    }
-}
-
 impl Containerizer {
     pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, Error> {
         supported::command(&config.command)?;
@@ -82,6 +67,7 @@ impl Containerizer {
             rlimits: Vec::new(),
             group: None,
             inside: config.inside.clone(),
+            is_measured: config.is_measured,
             log_rotation: tools.log_rotation,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };

@@ -114,7 +114,7 @@ impl Containerizer {
                 if let Err(error) = watch.ended().await {
                     tracing::error!(%container, %error, "cannot watch the launcher");
                 }
-                this.ended(&container, None).await;
+                this.ended(&container).await;
             });
         }
     }

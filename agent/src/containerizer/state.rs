@@ -17,7 +17,7 @@ use super::collector::Collector;
 use super::counts::Counts;
 use super::enclosures::Enclosures;
 use super::exits::{ContainerPath, Exit, Exits};
-use super::launchers::Pool;
+use super::launchers::ForkServer;
 use super::settings::Settings;
 use super::streams::SessionInput;
 use crate::container::command_tree::CommandTree;
@@ -51,7 +51,7 @@ pub(super) struct Shared {
     pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
     pub exits: Exits,
     pub collector: Collector,
-    pub launchers: Arc<Pool>,
+    pub fork_server: ForkServer,
     pub counts: Arc<Counts>,
 }
 

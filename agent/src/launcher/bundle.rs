@@ -16,13 +16,11 @@ pub(super) struct Running {
 /// Starts the container and returns its main PID, which is a child of this subreaper.
 pub(super) fn start(mut bundle: Bundle, group: Option<&Group>) -> Result<(u32, Running), Error> {
     let is_in_group = bundle.is_in_group;
-    if let Some(group) = group.filter(|_| !is_in_group) {
-        // The runtime moves the container into its cgroup.
-        group.leave_agent()?;
-        // The task's own setting takes precedence.
-        if bundle.container.oom_score_adj.is_none() {
-            bundle.container.oom_score_adj = group.oom_score()?;
-        }
+    // Here the runtime moves the container into its cgroup. The task's own score takes precedence.
+    if let Some(group) = group.filter(|_| !is_in_group)
+        && bundle.container.oom_score_adj.is_none()
+    {
+        bundle.container.oom_score_adj = group.oom_score()?;
     }
     let devices = bundle.prepare()?;
     let start = || match bundle.container.terminal {

@@ -1,8 +1,10 @@
 //! Waits for, and signals, the processes below the launcher.
 
 use std::io;
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open};
 
 use crate::container::run_dir::{Grace, RunDir};
 use crate::processes;
@@ -20,6 +22,17 @@ pub(super) fn wait_for(child: u32) -> io::Result<i32> {
             return Ok(status.as_raw());
         }
     }
+}
+
+/// Waits for the command without reaping it. Returns false on a timeout, and on any error.
+pub(super) fn exits_within(child: u32, timeout: Duration) -> bool {
+    let wait = || {
+        let pid = Pid::from_raw(child.try_into().ok()?)?;
+        let pidfd = pidfd_open(pid, PidfdFlags::empty()).ok()?;
+        let timeout = timeout.try_into().ok()?;
+        poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&timeout)).ok()
+    };
+    wait() == Some(1)
 }
 
 /// Waits until all processes have exited, and kills them unless there is a grace period.
@@ -44,7 +57,7 @@ pub(super) fn end_leftovers(run: &RunDir) {
 }
 
 /// Returns whether any child is still running. Reaps those that have exited.
-fn has_children() -> bool {
+pub(super) fn has_children() -> bool {
     loop {
         match rustix::process::wait(WaitOptions::NOHANG) {
             Ok(Some(_)) | Err(rustix::io::Errno::INTR) => {}

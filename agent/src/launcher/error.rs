@@ -14,7 +14,7 @@ const NOT_FOUND: u8 = 127;
 /// The launcher or one of its helper processes failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("usage: caprock launch SPEC")]
+    #[error("this command is internal to the agent; to run a task, use `caprock run`")]
     Usage,
     #[error("the pod has no cgroup")]
     PodWithoutCgroup,

@@ -3,7 +3,6 @@
 use std::io::{self, PipeWriter};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use caprock_cgroups::Cgroup;
@@ -14,8 +13,12 @@ use super::error::Error;
 use crate::container::hierarchies;
 use crate::container::run_dir::{GroupPaths, LimitExceeded};
 
-/// Whether this launcher has left the agent's cgroup. A reusable launcher does so only once.
-static HAS_LEFT_AGENT: AtomicBool = AtomicBool::new(false);
+/// Moves this process into the launchers' cgroup, so that stopping the agent's service does not
+/// kill its children.
+pub(super) fn enter_launchers(path: &Path) -> Result<(), Error> {
+    let entered = hierarchies().and_then(|hierarchies| hierarchies.group(path).enter());
+    entered.map_err(failed)
+}
 
 /// The cgroups of the container and of the launchers.
 #[derive(Debug)]
@@ -69,16 +72,13 @@ impl Group {
         self.container.enter().map_err(failed)?;
         self.enter_enclosure()?;
         let started = start();
-        self.leave_agent()?;
+        self.launchers.enter().map_err(failed)?;
         started
     }
 
     /// Like [`Self::start`], for a command that runs without an OCI runtime.
     pub fn start_plain<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         // The command stays in the launchers' cgroup in the hierarchies that it does not use.
-        if !HAS_LEFT_AGENT.load(Ordering::Relaxed) {
-            self.leave_agent()?;
-        }
         self.container.plain().enter().map_err(failed)?;
         let started = start();
         self.launchers.plain().enter().map_err(failed)?;
@@ -87,7 +87,7 @@ impl Group {
 
     /// Moves this process into the cgroup of a running plain command.
     pub fn join_plain(&self) -> Result<(), Error> {
-        self.leave_agent()?;
+        self.launchers.enter().map_err(failed)?;
         self.container.plain().enter().map_err(failed)?;
         self.enter_enclosure()
     }
@@ -95,13 +95,6 @@ impl Group {
     fn enter_enclosure(&self) -> Result<(), Error> {
         let entered = self.enclosure.as_ref().map(Cgroup::enter_enclosure);
         entered.unwrap_or(Ok(())).map_err(failed)
-    }
-
-    /// Leaves the agent's cgroup, so that stopping the agent's service does not kill the launcher.
-    pub fn leave_agent(&self) -> Result<(), Error> {
-        self.launchers.enter().map_err(failed)?;
-        HAS_LEFT_AGENT.store(true, Ordering::Relaxed);
-        Ok(())
     }
 
     /// Applies the device rules, for a runtime that does not manage cgroups.

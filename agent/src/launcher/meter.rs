@@ -11,7 +11,7 @@ use caprock_model::exit::Consumption;
 use procfs::process::Process;
 
 use super::group::Group;
-use crate::container::run_dir::{CONSUMPTION, RunDir};
+use crate::container::run_dir::{CONSUMPTION, LaunchInfo, RunDir};
 use crate::processes;
 
 /// The interval between samples is a quarter of the container's age, within these bounds.
@@ -20,27 +20,66 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Without a cgroup, each sample reads all of `/proc`.
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// The thread that measures. Dropping this records the result in the run directory.
+/// Measures a container. Dropping this records the result in the run directory.
 #[derive(Debug)]
-pub(super) struct Meter(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub(super) struct Meter {
+    run: RunDir,
+    cgroup: Option<Cgroup>,
+    start: Instant,
+    sampler: Option<Sampler>,
+}
+
+/// The thread that takes samples until its channel closes.
+type Sampler = (mpsc::Sender<()>, JoinHandle<io::Result<Samples>>);
 
 impl Meter {
     /// Starts measuring if the agent has asked for that. After an error the consumption is unknown.
-    pub fn start(run: &RunDir, group: Option<&Group>) -> Self {
+    pub fn start(run: &RunDir, info: &LaunchInfo, group: Option<&Group>) -> Option<Self> {
         // Of a container in a Docker engine, the launcher sees only the client.
-        if run.read_record::<Consumption>(CONSUMPTION).is_none() || run.engine().is_some() {
-            return Self(None);
+        if !info.is_measured || run.engine().is_some() {
+            return None;
         }
-        Self(spawn(run.clone(), group).inspect_err(report).ok())
+        // The resources of an attempt include those of its sidecars, so its consumption does too.
+        let cgroup = group.map(Group::outermost).transpose();
+        Some(Self {
+            cgroup: cgroup.inspect_err(report).ok()?,
+            run: run.clone(),
+            start: Instant::now(),
+            sampler: None,
+        })
+    }
+
+    /// Starts taking samples of the memory. Without them, only the kernel's peak is known.
+    pub fn sample(&mut self) {
+        let (cgroup, start) = (self.cgroup.clone(), self.start);
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("meter".into());
+        let thread = thread.spawn(move || take_samples(cgroup.as_ref(), start, &stopped));
+        self.sampler = thread.inspect_err(report).ok().map(|it| (stop, it));
+    }
+
+    fn record(&mut self) -> io::Result<()> {
+        let mut samples = match self.sampler.take() {
+            Some((stop, thread)) => {
+                drop(stop);
+                let panicked = |_| io::Error::other("the sampling thread has panicked");
+                thread.join().map_err(panicked)??
+            }
+            None => Samples::default(),
+        };
+        let cgroup = self.cgroup.as_ref();
+        let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
+        samples.add(self.start.elapsed(), memory, false);
+        let cpu = cgroup.map_or(Ok(None), Cgroup::cpu_time)?;
+        let cpu = cpu.map_or_else(reaped_cpu_time, Ok)?;
+        self.run.write_record(CONSUMPTION, &samples.with_cpu(cpu))
     }
 }
 
 impl Drop for Meter {
     fn drop(&mut self) {
-        if let Some((stop, thread)) = self.0.take() {
-            drop(stop);
-            // A panic has already been printed.
-            let _ = thread.join();
+        if let Err(error) = self.record() {
+            report(&error);
         }
     }
 }
@@ -49,42 +88,21 @@ fn report(error: &io::Error) {
     eprintln!("caprock launch: cannot measure CPU time and memory: {error}");
 }
 
-fn spawn(run: RunDir, group: Option<&Group>) -> io::Result<(mpsc::Sender<()>, JoinHandle<()>)> {
-    // The resources of an attempt include those of its sidecars, so its consumption does too.
-    let cgroup = group.map(Group::outermost).transpose()?;
-    let reaped_before = reaped_cpu_time()?;
-    let (stop, stopped) = mpsc::channel();
-    let work = move || {
-        let used = measure(cgroup.as_ref(), reaped_before, &stopped);
-        if let Err(error) = used.and_then(|used| run.write_record(CONSUMPTION, &used)) {
-            report(&error);
-        }
-    };
-    let thread = std::thread::Builder::new().name("meter".into());
-    Ok((stop, thread.spawn(work)?))
-}
-
-/// Takes samples until the channel closes.
-fn measure(
+fn take_samples(
     cgroup: Option<&Cgroup>,
-    reaped_before: Duration,
+    start: Instant,
     stopped: &mpsc::Receiver<()>,
-) -> io::Result<Consumption> {
-    let (start, mut samples) = (Instant::now(), Samples::default());
+) -> io::Result<Samples> {
+    let mut samples = Samples::default();
     let longest = cgroup.map_or(SCAN_INTERVAL_MAX, |_| INTERVAL_MAX);
-    let mut is_running = true;
-    while is_running {
-        let interval = (start.elapsed() / 4).clamp(INTERVAL_MIN, longest);
-        is_running = stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout);
+    let mut interval = INTERVAL_MIN.saturating_sub(start.elapsed());
+    while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
         let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
-        let memory = memory.or_else(|| is_running.then(memory_of_descendants)?);
-        samples.add(start.elapsed(), memory, is_running);
+        let memory = memory.or_else(memory_of_descendants);
+        samples.add(start.elapsed(), memory, true);
+        interval = (start.elapsed() / 4).clamp(INTERVAL_MIN, longest);
     }
-    let cpu = match cgroup.map_or(Ok(None), Cgroup::cpu_time)? {
-        Some(cpu) => cpu,
-        None => reaped_cpu_time()?.saturating_sub(reaped_before),
-    };
-    Ok(samples.with_cpu(cpu))
+    Ok(samples)
 }
 
 /// Returns the CPU time of the processes that the launcher, or one of them, has waited for.

@@ -1,6 +1,6 @@
 //! The agent with few flags, and its launcher, as one small program.
 //!
-//! `agent-under-test agent MASTER PORT WORK_DIR [FLAG...]` | `agent-under-test launch SPEC`
+//! `agent-under-test agent MASTER PORT WORK_DIR [FLAG...]` | `agent-under-test launch ARGUMENT...`
 
 use std::process::ExitCode;
 

@@ -146,7 +146,7 @@ async fn many_containers_leave_nothing_behind() {
                 let start = std::time::Instant::now();
                 until("all containers are removed", || {
                     let mut now = found();
-                    // The first count includes a few idle launchers, which expire.
+                    // The first count may include files that were about to be closed.
                     now.open_files = now.open_files.max(before.open_files);
                     let late = start.elapsed() > super::DEADLINE / 2;
                     assert!(!late || now == *before, "{now:?} instead of {before:?}");

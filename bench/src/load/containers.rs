@@ -280,14 +280,23 @@ async fn finish(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Returns the proportional set size of a process's direct children, which for an agent are its
-/// launchers.
-fn proportional_kb(parent: u32) -> Result<u64> {
-    let parent = i32::try_from(parent)?;
-    // A process may exit at any point, so errors are skipped.
-    let processes = procfs::process::all_processes()?.flatten();
-    let children = processes.filter(|process| process.stat().is_ok_and(|stat| stat.ppid == parent));
-    let rollups = children.filter_map(|child| child.smaps_rollup().ok());
+/// Returns the proportional set size of an agent's descendants that run its binary: the fork server
+/// and the launchers.
+fn proportional_kb(agent: u32) -> Result<u64> {
+    let agent = procfs::process::Process::new(i32::try_from(agent)?)?;
+    let (binary, mut parents) = (agent.exe()?, vec![agent.pid]);
+    let mut found = Vec::new();
+    for _generation in 0..2 {
+        // A process may exit at any point, so errors are skipped.
+        let all = procfs::process::all_processes()?.flatten();
+        let children: Vec<_> = all
+            .filter(|it| it.stat().is_ok_and(|stat| parents.contains(&stat.ppid)))
+            .filter(|it| it.exe().is_ok_and(|exe| exe == binary))
+            .collect();
+        parents = children.iter().map(|it| it.pid).collect();
+        found.extend(children);
+    }
+    let rollups = found.iter().filter_map(|it| it.smaps_rollup().ok());
     let maps = rollups.flat_map(|rollup| rollup.memory_map_rollup.0);
     let bytes = maps.filter_map(|map| map.extension.map.get("Pss").copied());
     Ok(bytes.sum::<u64>() / 1024)

@@ -1,0 +1,81 @@
+//! The process from which the agent's launchers are forked. Loading and relocating the binary takes
+//! longer than a short task, and 2 MB of private memory. A forked launcher shares that memory with
+//! the server and with all other launchers.
+//!
+//! The server must never start a thread, because a child could then inherit a lock that nobody
+//! releases. It reads no spec, so that a launcher holds nothing of another container.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use fork::Fork;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
+
+use super::children::has_children;
+use super::error::Error;
+use super::group;
+use super::supervision::{self, Agent};
+use crate::container::order::Order;
+
+/// How long an exited launcher may remain a zombie. The agent does not wait for this.
+const REAP_INTERVAL: Timespec = Timespec {
+    tv_sec: 1,
+    tv_nsec: 0,
+};
+
+/// Forks a launcher for each order on stdin, until the agent closes the socket or exits.
+/// `launchers` is the cgroup for this process and its launchers.
+pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
+    let server = rustix::process::getpid();
+    while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
+        let agent = Agent::new(&order.reply, server);
+        // The move is tried for each order until it succeeds, so that the agent receives the cause.
+        let forked = launchers
+            .map_or(Ok(()), group::enter_launchers)
+            .inspect(|()| launchers = None)
+            .and_then(|()| fork::fork().map_err(|error| Error::io("start the launcher", error)));
+        match forked {
+            Ok(Fork::Parent(_)) => {}
+            Ok(Fork::Child) => launch(&order, &agent),
+            Err(error) => agent.report_failure(&error),
+        }
+    }
+    Ok(())
+}
+
+/// Waits for an order, and reaps launchers in the meantime.
+fn next_order() -> io::Result<Option<Order>> {
+    let socket = io::stdin();
+    loop {
+        let timeout = has_children().then_some(&REAP_INTERVAL);
+        match poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout) {
+            Ok(0) | Err(Errno::INTR) => {}
+            Ok(_) => return Order::receive(&socket),
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Runs the container and exits. The exit closes the reply socket, which is how the agent learns of
+/// it.
+fn launch(order: &Order, agent: &Agent<'_>) -> ! {
+    let outcome = set_streams(order)
+        .map_err(|error| Error::io("redirect the output", error))
+        .inspect_err(|error| agent.report_failure(error))
+        .and_then(|()| supervision::run(&order.spec_path, agent));
+    if let Err(error) = &outcome {
+        eprintln!("caprock launch: {error}");
+    }
+    // The exit handlers of RocksDB would copy the shared pages that they free.
+    signal_hook::low_level::exit(i32::from(outcome.is_err()))
+}
+
+/// Also replaces stdin, so that the agent can notice the death of the server on its socket.
+fn set_streams(order: &Order) -> io::Result<()> {
+    dup2_stdin(File::open("/dev/null")?)?;
+    dup2_stdout(&order.stdout)?;
+    Ok(dup2_stderr(&order.stderr)?)
+}

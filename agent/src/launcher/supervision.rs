@@ -1,0 +1,192 @@
+//! Runs one container, from the start of its command to the record of its exit.
+
+use std::fmt::Display;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use caprock_runtime::Bundle;
+use rustix::net::SendFlags;
+use rustix::process::{Pid, Signal};
+
+use super::children::{end_descendants, end_leftovers, exits_within, signal_descendants, wait_for};
+use super::error::Error;
+use super::group::Group;
+use super::meter::Meter;
+use super::output::Output;
+use super::{bundle, command, inside};
+use crate::container::run_dir::{LaunchInfo, RunDir};
+use crate::logs::Rotation;
+use crate::mounts;
+use crate::processes::Identity;
+
+/// The threads that watch a container start after this time, because they cost as much as a short
+/// command. An OOM kill before that is still found, since the cgroup counts it.
+const SHORT_COMMAND: Duration = Duration::from_millis(50);
+
+/// The launcher's link to the agent that has ordered the container.
+#[derive(Debug)]
+pub(super) struct Agent<'a> {
+    reply: BorrowedFd<'a>,
+    fork_server: Pid,
+}
+
+impl<'a> Agent<'a> {
+    pub fn new(reply: &'a impl AsFd, fork_server: Pid) -> Self {
+        let reply = reply.as_fd();
+        Self { reply, fork_server }
+    }
+
+    pub fn report_failure(&self, error: &dyn Display) {
+        self.send(&format!("error {error}\n"));
+    }
+
+    fn send(&self, line: &str) {
+        // The agent may have exited, in which case the next agent reads the run directory. The call
+        // does not block, because the agent reads only the first line of a long error.
+        let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
+        let _ = rustix::net::send(self.reply, line.as_bytes(), flags);
+    }
+
+    /// The fork server exits with its agent, and its launchers then get another parent.
+    fn may_have_exited(&self) -> bool {
+        rustix::process::getppid() != Some(self.fork_server)
+    }
+}
+
+/// Runs the container, and answers the agent when the command has started or has failed to.
+pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
+    let run = RunDir::of_spec(spec_path);
+    // The lock shows that the container is running. The kernel releases it on any exit.
+    let opened = run
+        .open_locked()
+        .map_err(|error| Error::spec(spec_path, error));
+    let (info, _lock) = opened.inspect_err(|error| agent.report_failure(error))?;
+    // This fails only for a process group leader, which needs no new session.
+    let _ = rustix::process::setsid();
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
+        .map_err(|error| Error::io("become a subreaper", error))?;
+    // This is dropped before the lock, so that the logs are complete when the container is seen to
+    // exit.
+    let mut output = None;
+    let started = prepare(&run, &info).and_then(|bundle| {
+        output = redirect_output(&info, bundle.as_ref())?;
+        let group = info.group.as_ref().map(Group::open).transpose()?;
+        let (child, running) = match bundle {
+            Some(bundle) => {
+                let (child, running) = bundle::start(bundle, group.as_ref())?;
+                (child, Some(running))
+            }
+            None => (start(&info, spec_path, group.as_ref())?, None),
+        };
+        let copying = output.as_mut().map_or(Ok(()), Output::start);
+        copying.map_err(|error| Error::io("start copying the output", error))?;
+        Ok((group, child, running))
+    });
+    let (group, child, running) = match started {
+        Ok(started) => started,
+        Err(error) => {
+            end_descendants();
+            agent.report_failure(&error);
+            return Err(error);
+        }
+    };
+    report_start(&run, agent, child, group.is_none() || info.inside.is_some());
+    let mut meter = Meter::start(&run, &info, group.as_ref());
+    let mut watch = None;
+    if !exits_within(child, SHORT_COMMAND) {
+        watch = group.as_ref().map(Group::end_when_out_of_memory);
+        if let Some(Err(error)) = &watch {
+            eprintln!("caprock launch: cannot watch for OOM kills: {error}");
+        }
+        meter.iter_mut().for_each(Meter::sample);
+    }
+    let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
+    if let Some(group) = &group
+        && let Err(error) = record_limitation(&run, group)
+    {
+        eprintln!("caprock launch: cannot check for OOM kills: {error}");
+    }
+    // A running agent checkpoints the exit with the task's status, so no sync is needed.
+    let recorded = run.record_status(status, agent.may_have_exited());
+    end_leftovers(&run);
+    // Dropping the meter records the consumption, for which the cgroup must still exist.
+    drop((watch, meter));
+    if let Some(running) = running {
+        running.finish();
+    }
+    let forgotten = run.forget_processes();
+    recorded
+        .and(forgotten)
+        .map_err(|error| Error::io("record the exit", error))
+}
+
+/// Does the setup that must precede the command, so that its failure is reported. Returns the
+/// bundle of an OCI container.
+fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, Error> {
+    run.reserve_status()
+        .map_err(|error| Error::io("reserve space for the exit status", error))?;
+    let record = run
+        .bundle()
+        .map_err(|error| Error::io("read the bundle", error))?;
+    if let Some(record) = record {
+        return Ok(Some(record.bundle));
+    }
+    mounts::protect(&info.read_only, &info.directory)?;
+    info.rlimits.iter().try_for_each(|limit| limit.allow())?;
+    Ok(None)
+}
+
+/// Redirects the output to pipes if needed. A plain command whose logs are not rotated writes
+/// directly to the files.
+fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, Error> {
+    let options = bundle.map(|bundle| bundle.container.log);
+    let rotation = Rotation::with_options(info.log_rotation, options.unwrap_or_default());
+    if rotation.is_none() && bundle.is_none() && info.inside.is_none() {
+        return Ok(None);
+    }
+    Output::redirect(&info.directory, rotation)
+        .map(Some)
+        .map_err(|error| Error::io("create pipes for the output", error))
+}
+
+/// Starts a plain command, and returns its PID.
+fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u32, Error> {
+    if let Some(inside) = &info.inside {
+        // The command joins the cgroup of its container.
+        return inside::start(inside, info.group.as_ref(), spec_path, Stdio::null());
+    }
+    let start = || command::spawn(info, spec_path);
+    match group {
+        Some(group) => group.start_plain(start),
+        None => start(),
+    }
+}
+
+/// Records the command's process, and reports it to the agent. A command that cannot be recorded is
+/// killed.
+fn report_start(run: &RunDir, agent: &Agent<'_>, child: u32, needs_identity: bool) {
+    let launcher = std::process::id();
+    let mut recorded = run.record_processes(launcher, child);
+    if needs_identity {
+        recorded = recorded.and_then(|()| run.record_command(&Identity::of(child)?));
+    }
+    match recorded {
+        Ok(()) => agent.send(&format!("started {launcher} {child}\n")),
+        Err(error) => {
+            agent.report_failure(&format!("cannot record the process: {error}"));
+            signal_descendants(Signal::KILL);
+        }
+    }
+}
+
+/// Records an exceeded limit. This precedes the exit status, so that the limit is there when the
+/// status is read.
+fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
+    match group.exceeded()? {
+        Some(exceeded) => run.record_limitation(&exceeded),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,103 @@
+//! Tests of the fork server, from which all launchers of an agent descend.
+
+use std::fs;
+use std::path::Path;
+
+use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::task_status::Reason;
+use procfs::process::Process;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::fake::{AgentProcess, command_task};
+use super::{World, container, has_exited, sandbox, text_of, until, world, world_with};
+
+const WAITS: &str = "while ! test -e go; do sleep 0.01; done; exit 4";
+
+/// Starts a task, and returns the PID of its launcher.
+async fn start(world: &mut World, id: &str, script: &str) -> String {
+    let script = format!("echo $PPID > launcher; {script}");
+    world.master.launch(command_task(id, &script));
+    world.master.receive_state(id, TaskState::TaskRunning).await;
+    text_of(&sandbox(world.work.path(), id).join("launcher"))
+}
+
+/// Runs a task to completion, and returns the PID of its launcher.
+async fn finish(world: &mut World, id: &str, script: &str) -> String {
+    let launcher = start(world, id, script).await;
+    world
+        .master
+        .receive_state(id, TaskState::TaskFinished)
+        .await;
+    launcher
+}
+
+fn parent_of(pid: &str) -> String {
+    let process = Process::new(pid.parse().unwrap()).unwrap();
+    process.stat().unwrap().ppid.to_string()
+}
+
+/// Lets a task that runs `WAITS` exit, and checks that its status arrives.
+async fn release(world: &mut World, id: &str) {
+    fs::write(sandbox(world.work.path(), id).join("go"), "").unwrap();
+    let update = world.master.receive_state(id, TaskState::TaskFailed).await;
+    let status = update.status.unwrap();
+    assert_eq!(status.message(), "Command exited with status 4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn container_leaves_nothing_to_the_next_one() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let mut world = world_with(&["--isolation=cgroups/mem"]).await;
+    let report = "ulimit -n; ls /proc/self/fd";
+    let server = parent_of(&start(&mut world, "t1", &format!("{report}; {WAITS}")).await);
+    release(&mut world, "t1").await;
+
+    let mut hog = command_task("t2", "echo two; tail /dev/zero; sleep 1000");
+    let limit = r#""rlimit_info":{"rlimits":[{"type":"RLMT_NOFILE","soft":100,"hard":100}]}"#;
+    hog.container = Some(container(limit));
+    world.master.launch(hog);
+    let update = world.master.receive_state("t2", TaskState::TaskFailed);
+    let reason = update.await.status.unwrap().reason();
+    assert_eq!(reason, Reason::ContainerLimitationMemory);
+
+    let last = finish(&mut world, "t3", report).await;
+    let output = |id| fs::read_to_string(sandbox(world.work.path(), id).join("stdout")).unwrap();
+    assert_eq!((output("t2"), output("t3")), ("two\n".into(), output("t1")));
+    // The fourth descriptor is the directory that `ls` reads.
+    assert!(output("t3").ends_with("\n0\n1\n2\n3\n"), "{}", output("t3"));
+    let entries = |name: &str| fs::read_dir(format!("/proc/{server}/{name}")).unwrap();
+    assert_eq!((entries("task").count(), entries("fd").count()), (1, 3));
+    until("the launcher is reaped", || {
+        !Path::new("/proc").join(&last).exists()
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fork_server_exits_with_its_agent_and_tasks_survive() {
+    let mut world = world().await;
+    let launcher = start(&mut world, "t1", WAITS).await;
+    let server = parent_of(&launcher);
+    assert_eq!(parent_of(&server), world.agent.child.id().to_string());
+    world.agent.signal(Signal::KILL);
+    world.agent.child.wait().unwrap();
+    until("the fork server exits", || has_exited(&server));
+    let port = world.agent.port;
+    world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
+    world.master.receive_attach().await;
+    release(&mut world, "t1").await;
+    assert!(has_exited(&launcher));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_fork_server_is_replaced_and_its_tasks_survive() {
+    let mut world = world().await;
+    let server = parent_of(&start(&mut world, "t1", WAITS).await);
+    let pid = Pid::from_raw(server.parse().unwrap()).unwrap();
+    kill_process(pid, Signal::KILL).unwrap();
+    until("the fork server is dead", || has_exited(&server));
+    assert_ne!(parent_of(&start(&mut world, "t2", WAITS).await), server);
+    release(&mut world, "t1").await;
+    release(&mut world, "t2").await;
+}
