@@ -1,6 +1,7 @@
 //! Caches large responses. One is built once for all concurrent identical requests, and rebuilt
 //! only after the state changes. No reader receives a state older than its request.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -18,12 +19,16 @@ const KEPT: usize = 4;
 const KEPT_BYTES: usize = 16 << 20;
 /// How long a response stays cached after it was built.
 const KEPT_FOR: Duration = Duration::from_secs(10);
+/// A buffer for a smaller response just grows as needed.
+const LARGE_BYTES: usize = 1 << 20;
 
 /// Everything that a response depends on, apart from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
-    /// The call, its parameters, and the format.
-    pub call: String,
+    /// The call or endpoint, and the format. A client cannot invent new values.
+    pub kind: String,
+    /// The parameters, and the version of the ACLs.
+    pub details: String,
     /// The requesting principal, whose permissions determine what is visible.
     pub principal: Option<String>,
     /// Whether the client accepts a compressed body.
@@ -56,9 +61,14 @@ struct Slot {
     last: Mutex<Option<Answer>>,
 }
 
-/// The cached responses, with the most recently requested last.
+/// The cached responses.
 #[derive(Debug, Default)]
-pub struct Answers(Mutex<Vec<Arc<Slot>>>);
+pub struct Answers {
+    /// The most recently requested one is last.
+    slots: Mutex<Vec<Arc<Slot>>>,
+    /// The size of the latest large response of each kind.
+    sizes: Mutex<BTreeMap<String, usize>>,
+}
 
 impl Answers {
     /// Returns a cached response that is recent enough, or builds one with `write`. This blocks the
@@ -71,7 +81,7 @@ impl Answers {
         published: &Published,
         asked_at: Instant,
         question: Question,
-        write: impl FnOnce(Snapshot) -> Result<Vec<u8>, E>,
+        write: impl FnOnce(Snapshot, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<Answer, E> {
         let zip = question.zip;
         let slot = self.slot(question);
@@ -89,8 +99,9 @@ impl Answers {
             Arc::downgrade(&snapshot.view),
         );
         let applied = snapshot.registry.applied();
+        let bytes = self.fill(&slot.question.kind, |out| write(snapshot, out))?;
         let answer = Answer {
-            content: Content::new(write(snapshot)?, zip),
+            content: Content::new(bytes, zip),
             applied,
             taken_at,
             registry,
@@ -100,8 +111,29 @@ impl Answers {
         Ok(answer)
     }
 
+    /// Fills a buffer that fits the previous response of this kind. A buffer that doubled instead
+    /// would need up to three times the memory of a large response while it is copied.
+    fn fill<E>(
+        &self,
+        kind: &str,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<Vec<u8>, E> {
+        let sizes = || self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        let expected = sizes().get(kind).copied().unwrap_or(0);
+        let mut out = Vec::with_capacity(expected + expected / 4);
+        write(&mut out)?;
+        if out.len() >= LARGE_BYTES {
+            sizes().insert(kind.to_owned(), out.len());
+        }
+        // The limits on unread responses count only the length.
+        if out.len() < expected / 2 {
+            out.shrink_to_fit();
+        }
+        Ok(out)
+    }
+
     fn slot(&self, question: Question) -> Arc<Slot> {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let known = slots.iter().position(|slot| slot.question == question);
         let slot = match known {
             Some(index) => slots.remove(index),
@@ -119,7 +151,7 @@ impl Answers {
 
     /// Evicts the responses that exceed `KEPT_BYTES`, before another one is built.
     fn shrink(&self) {
-        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let mut room = KEPT_BYTES;
         // A locked slot is being written.
         for mut last in slots.iter().rev().filter_map(|it| it.last.try_lock().ok()) {
@@ -135,7 +167,7 @@ impl Answers {
     pub async fn evict_expired(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEPT_FOR).await;
-            let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
             slots.retain(|slot| {
                 // A locked slot is being written.
                 let last = slot.last.try_lock();
@@ -151,6 +183,8 @@ fn is_fresh(answer: &Answer) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
     use crate::published::Shown;
 
@@ -164,7 +198,8 @@ mod tests {
 
     fn question(call: &str) -> Question {
         Question {
-            call: call.to_owned(),
+            kind: "State".to_owned(),
+            details: call.to_owned(),
             principal: None,
             zip: false,
         }
@@ -174,9 +209,9 @@ mod tests {
     fn written(answers: &Answers, published: &Published, questions: &[&str]) -> usize {
         let mut count = 0;
         for call in questions {
-            let write = |_| {
+            let write = |_, out: &mut Vec<u8>| {
                 count += 1;
-                Ok::<_, ()>(call.as_bytes().to_vec())
+                out.write_all(call.as_bytes())
             };
             answers
                 .get(published, Instant::now(), question(call), write)
@@ -207,7 +242,7 @@ mod tests {
     fn only_the_newest_of_several_large_responses_stays_cached() {
         let (answers, published) = (Answers::default(), published());
         for call in ["old", "new"] {
-            let write = |_| Ok::<_, ()>(vec![0; KEPT_BYTES + 1]);
+            let write = |_, out: &mut Vec<u8>| out.write_all(&vec![0; KEPT_BYTES + 1]);
             let answer = answers.get(&published, Instant::now(), question(call), write);
             answer.unwrap();
         }
@@ -216,9 +251,27 @@ mod tests {
     }
 
     #[test]
+    fn large_response_fits_its_buffer_from_the_second_time_on() {
+        let answers = Answers::default();
+        let capacities = |kind, bytes| {
+            let mut at_start = 0;
+            let filled = answers.fill(kind, |out| {
+                at_start = out.capacity();
+                out.write_all(&vec![0; bytes])
+            });
+            let at_end = filled.unwrap().capacity();
+            (at_start, at_end)
+        };
+        assert_eq!(capacities("State", 8 << 20).0, 0);
+        assert_eq!(capacities("State", 10), (10 << 20, 10));
+        assert_eq!(capacities("Slaves", 10).0, 0);
+        assert_eq!(capacities("State", 9 << 20), (10 << 20, 10 << 20));
+    }
+
+    #[test]
     fn errors_are_not_cached() {
         let (answers, published) = (Answers::default(), published());
-        let refused = answers.get(&published, Instant::now(), question("a"), |_| Err("no"));
+        let refused = answers.get(&published, Instant::now(), question("a"), |_, _| Err("no"));
         assert_eq!(refused.unwrap_err(), "no");
         assert_eq!(written(&answers, &published, &["a"]), 1);
     }
@@ -226,7 +279,7 @@ mod tests {
     #[test]
     fn concurrent_readers_share_one_response() {
         let (answers, published) = (Answers::default(), published());
-        let (before, write) = (Instant::now(), |_| Ok::<_, ()>(Vec::new()));
+        let (before, write) = (Instant::now(), |_, _: &mut _| Ok::<_, ()>(()));
         let first = answers.get(&published, before, question("a"), write);
         published.set_view(LeaderView::default());
         let second = answers.get(&published, before, question("a"), write);

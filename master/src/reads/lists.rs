@@ -4,117 +4,84 @@
 use caprock_proto::mesos::v1::master::{Response, response};
 use caprock_proto::{MediaType, MesosMessage};
 
-/// Encodes an answer of the operator API.
+use super::json::{self, Object};
+
+/// Encodes a response of the operator API.
 pub fn write_response(media: MediaType, answer: &Response) -> Vec<u8> {
     let mut out = Vec::new();
-    match media {
-        MediaType::Protobuf => caprock_proto::encode(media, answer, &mut out),
-        MediaType::Json => write_json(answer, &mut out),
-    }
+    append_response(media, answer, &mut out);
     out
 }
 
-fn write_json(answer: &Response, out: &mut Vec<u8>) {
-    let (name, body) = match answer.r#type() {
-        response::Type::GetState => ("get_state", answer.get_state.as_ref().map(state)),
-        response::Type::GetTasks => ("get_tasks", answer.get_tasks.as_ref().map(tasks)),
-        response::Type::GetExecutors => (
-            "get_executors",
-            answer.get_executors.as_ref().map(executors),
-        ),
-        response::Type::GetFrameworks => (
-            "get_frameworks",
-            answer.get_frameworks.as_ref().map(frameworks),
-        ),
-        response::Type::GetAgents => ("get_agents", answer.get_agents.as_ref().map(agents)),
-        response::Type::GetOperations => (
-            "get_operations",
-            answer.get_operations.as_ref().map(operations),
-        ),
+/// Like [`write_response`], but appends to a buffer.
+pub fn append_response(media: MediaType, answer: &Response, out: &mut Vec<u8>) {
+    use response::Type;
+
+    let write: fn(&mut Object<'_>, &Response) = match answer.r#type() {
+        _ if media == MediaType::Protobuf => return caprock_proto::encode(media, answer, out),
+        Type::GetState => |o, it| part(o, "get_state", it.get_state.as_ref(), state),
+        Type::GetTasks => |o, it| part(o, "get_tasks", it.get_tasks.as_ref(), tasks),
+        Type::GetExecutors => {
+            |o, it| part(o, "get_executors", it.get_executors.as_ref(), executors)
+        }
+        Type::GetFrameworks => {
+            |o, it| part(o, "get_frameworks", it.get_frameworks.as_ref(), frameworks)
+        }
+        Type::GetAgents => |o, it| part(o, "get_agents", it.get_agents.as_ref(), agents),
+        Type::GetOperations => {
+            |o, it| part(o, "get_operations", it.get_operations.as_ref(), operations)
+        }
         _ => return answer.write_json(out),
     };
-    let kind = answer.r#type().as_str_name();
-    out.extend_from_slice(format!("{{\"type\":\"{kind}\",\"{name}\":").as_bytes());
-    out.extend_from_slice(&body.unwrap_or_else(|| b"{}".to_vec()));
-    out.push(b'}');
+    json::append(out, |o| {
+        o.field("type", answer.r#type().as_str_name());
+        write(o, answer);
+    });
 }
 
-/// Writes the GET_STATE response, which is also part of the first event of an operator stream.
-pub fn state(state: &response::GetState) -> Vec<u8> {
-    let mut fields = Vec::new();
-    let parts = [
-        ("get_tasks", state.get_tasks.as_ref().map(tasks)),
-        ("get_executors", state.get_executors.as_ref().map(executors)),
-        (
-            "get_frameworks",
-            state.get_frameworks.as_ref().map(frameworks),
-        ),
-        ("get_agents", state.get_agents.as_ref().map(agents)),
-    ];
-    for (name, body) in parts {
-        if let Some(body) = body {
-            fields.push((name, body));
-        }
+/// Writes the fields of GET_STATE, which is also part of the first event of an operator stream.
+pub fn state(o: &mut Object<'_>, state: &response::GetState) {
+    if let Some(it) = &state.get_tasks {
+        o.object("get_tasks", |o| tasks(o, it));
     }
-    object(fields)
-}
-
-fn tasks(tasks: &response::GetTasks) -> Vec<u8> {
-    object(vec![
-        ("tasks", array(&tasks.tasks)),
-        ("unreachable_tasks", array(&tasks.unreachable_tasks)),
-        ("completed_tasks", array(&tasks.completed_tasks)),
-    ])
-}
-
-fn executors(executors: &response::GetExecutors) -> Vec<u8> {
-    object(vec![("executors", array(&executors.executors))])
-}
-
-fn frameworks(frameworks: &response::GetFrameworks) -> Vec<u8> {
-    object(vec![
-        ("frameworks", array(&frameworks.frameworks)),
-        (
-            "completed_frameworks",
-            array(&frameworks.completed_frameworks),
-        ),
-    ])
-}
-
-fn agents(agents: &response::GetAgents) -> Vec<u8> {
-    object(vec![
-        ("agents", array(&agents.agents)),
-        ("recovered_agents", array(&agents.recovered_agents)),
-    ])
-}
-
-fn operations(operations: &response::GetOperations) -> Vec<u8> {
-    object(vec![("operations", array(&operations.operations))])
-}
-
-fn object(fields: Vec<(&str, Vec<u8>)>) -> Vec<u8> {
-    let mut out = vec![b'{'];
-    for (index, (name, value)) in fields.into_iter().enumerate() {
-        if index > 0 {
-            out.push(b',');
-        }
-        out.extend_from_slice(format!("\"{name}\":").as_bytes());
-        out.extend_from_slice(&value);
+    if let Some(it) = &state.get_executors {
+        o.object("get_executors", |o| executors(o, it));
     }
-    out.push(b'}');
-    out
+    if let Some(it) = &state.get_frameworks {
+        o.object("get_frameworks", |o| frameworks(o, it));
+    }
+    if let Some(it) = &state.get_agents {
+        o.object("get_agents", |o| agents(o, it));
+    }
 }
 
-fn array<M: MesosMessage>(items: &[M]) -> Vec<u8> {
-    let mut out = vec![b'['];
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            out.push(b',');
-        }
-        item.write_json(&mut out);
-    }
-    out.push(b']');
-    out
+/// Writes an object, which is empty if the message is missing.
+fn part<M>(o: &mut Object<'_>, name: &str, message: Option<&M>, write: fn(&mut Object<'_>, &M)) {
+    o.object(name, |o| message.into_iter().for_each(|it| write(o, it)));
+}
+
+fn tasks(o: &mut Object<'_>, tasks: &response::GetTasks) {
+    o.messages("tasks", &tasks.tasks);
+    o.messages("unreachable_tasks", &tasks.unreachable_tasks);
+    o.messages("completed_tasks", &tasks.completed_tasks);
+}
+
+fn executors(o: &mut Object<'_>, executors: &response::GetExecutors) {
+    o.messages("executors", &executors.executors);
+}
+
+fn frameworks(o: &mut Object<'_>, frameworks: &response::GetFrameworks) {
+    o.messages("frameworks", &frameworks.frameworks);
+    o.messages("completed_frameworks", &frameworks.completed_frameworks);
+}
+
+fn agents(o: &mut Object<'_>, agents: &response::GetAgents) {
+    o.messages("agents", &agents.agents);
+    o.messages("recovered_agents", &agents.recovered_agents);
+}
+
+fn operations(o: &mut Object<'_>, operations: &response::GetOperations) {
+    o.messages("operations", &operations.operations);
 }
 
 #[cfg(test)]

@@ -3,22 +3,22 @@
 use caprock_leader::OfferView;
 use caprock_registry::{Executor, Framework};
 
-use super::json::{self, Object};
 use super::{resources, tasks};
+use crate::reads::json::{self, Object};
 use crate::reads::{Snapshot, is_recovered};
 
 /// Writes all frameworks, or only the requested one.
-pub fn frameworks(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
+pub fn frameworks(snapshot: &Snapshot, only: Option<&String>, out: &mut Vec<u8>) {
     let wanted = |framework: &&_| only.is_none_or(|id| framework_id(framework) == id);
     let live = snapshot.frameworks().map(|f| &**f).filter(wanted);
     let completed = snapshot.completed_frameworks().map(|f| &**f);
-    json::object(|o| {
+    json::append(out, |o| {
         o.list("frameworks", live, |o, f| full(o, snapshot, f));
         o.list("completed_frameworks", completed.filter(wanted), |o, f| {
             full(o, snapshot, f);
         });
         o.list("unregistered_frameworks", [], |_, ()| {});
-    })
+    });
 }
 
 fn framework_id(framework: &Framework) -> &str {

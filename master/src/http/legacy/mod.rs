@@ -2,7 +2,6 @@
 //! src/master/readonly_handler.cpp). mesos-dns, exporters, the CLI and web pages read them.
 
 mod frameworks;
-mod json;
 mod local;
 mod maintenance;
 mod operations;
@@ -137,26 +136,23 @@ async fn state_read(
     parameters: Parameters,
 ) -> Reply {
     let question = Question {
-        call: format!("{endpoint:?} {parameters:?} {}", api.acls.reloads()),
+        kind: format!("{endpoint:?}"),
+        details: format!("{parameters:?} {}", api.acls.reloads()),
         principal: principal.clone(),
         zip: accept::allows_gzip(&parts.headers),
     };
     let jsonp = parameters.get("jsonp").cloned();
     let content_type = jsonp.as_ref().map_or(accept::JSON, |_| reply::JAVASCRIPT);
     let reader = Arc::clone(api);
-    let write = move |snapshot: Snapshot| {
-        let snapshot = snapshot.seen_by(reader.acls.viewer(principal.as_deref()));
-        let text = write(
-            &reader,
-            endpoint,
-            &snapshot,
-            principal.as_deref(),
-            &parameters,
-        )?;
-        Ok(match jsonp {
-            Some(function) => [function.as_bytes(), b"(", &text, b")"].concat(),
-            None => text,
-        })
+    let write = move |snapshot: Snapshot, out: &mut Vec<u8>| {
+        let principal = principal.as_deref();
+        let snapshot = snapshot.seen_by(reader.acls.viewer(principal));
+        if let Some(function) = &jsonp {
+            out.extend_from_slice(format!("{function}(").as_bytes());
+        }
+        write(&reader, endpoint, &snapshot, principal, &parameters, out)?;
+        out.extend(jsonp.map(|_| b')'));
+        Ok(())
     };
     answer(api, question, content_type, write).await
 }
@@ -167,22 +163,24 @@ fn write(
     snapshot: &Snapshot,
     principal: Option<&str>,
     parameters: &Parameters,
-) -> anyhow::Result<Vec<u8>> {
+    out: &mut Vec<u8>,
+) -> anyhow::Result<()> {
     let common = &api.acls.common();
-    Ok(match endpoint {
-        Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot),
-        Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id")),
-        Endpoint::Frameworks => frameworks::frameworks(snapshot, parameters.get("framework_id")),
-        Endpoint::Tasks => tasks::page(snapshot, parameters)?,
+    match endpoint {
+        Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot, out),
+        Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id"), out),
+        Endpoint::Frameworks => {
+            frameworks::frameworks(snapshot, parameters.get("framework_id"), out);
+        }
+        Endpoint::Tasks => tasks::page(snapshot, parameters, out)?,
         Endpoint::Roles => {
             let may_see = |role: &str| common.may_view_role(principal, role);
             let whitelist = api.config.roles.as_deref();
-            roles::roles(snapshot, whitelist, may_see)
-                .to_string()
-                .into()
+            serde_json::to_writer(out, &roles::roles(snapshot, whitelist, may_see))?;
         }
-        _ => state::state(api, snapshot, common.may_view_flags(principal)),
-    })
+        _ => state::state(api, snapshot, common.may_view_flags(principal), out),
+    }
+    Ok(())
 }
 
 async fn teardown_form(api: &OperatorApi, asker: Asker<'_>, body: &Bytes) -> Reply {

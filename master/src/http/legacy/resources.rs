@@ -5,7 +5,7 @@ use caprock_model::{Amount, Quantities, Resource, Resources};
 use caprock_proto::MesosMessage;
 use serde_json::Value;
 
-use super::json::Object;
+use crate::reads::json::Object;
 
 /// The resources that are listed even when their amount is zero.
 const ALWAYS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
@@ -82,7 +82,7 @@ pub fn message<M: MesosMessage>(message: &M) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::legacy::json;
+    use crate::reads::json;
 
     fn written(resources: &Resources) -> Value {
         let text = json::object(|object| write(object, resources));

@@ -5,16 +5,16 @@ use caprock_proto::mesos::v1::{Attribute, value};
 use caprock_registry::Agent;
 use serde_json::Value;
 
-use super::json::{self, Object};
 use super::resources;
+use crate::reads::json::{self, Object};
 use crate::reads::{Snapshot, pid};
 
 /// Writes `{"slaves": [..], "recovered_slaves": [..]}` for all agents, or only the requested one.
-pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
+pub fn slaves(snapshot: &Snapshot, only: Option<&String>, out: &mut Vec<u8>) {
     let wanted = |agent: &Agent| only.is_none_or(|id| agent.id.as_str() == id);
     let reachable = snapshot.reachable_agents().filter(|agent| wanted(agent));
     let awaited = snapshot.awaited_agents().filter(|agent| wanted(agent));
-    json::object(|o| {
+    json::append(out, |o| {
         o.list("slaves", reachable, |o, agent| {
             // These lists hold messages, with both the old and the new reservation fields.
             let full = |o: &mut Object<'_>, name: &str, resources: &Resources| {
@@ -36,7 +36,7 @@ pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
             full(o, "offered_resources_full", &offered);
         });
         o.list("recovered_slaves", awaited, |o, agent| recovered(o, agent));
-    })
+    });
 }
 
 fn shown_reservations(

@@ -2,14 +2,14 @@
 
 use caprock_process::version;
 
-use super::json::{self, Object};
 use super::{frameworks, slaves};
 use crate::http::operator::OperatorApi;
 use crate::reads::Snapshot;
+use crate::reads::json::{self, Object};
 
 /// Writes the `/state` document.
-pub fn state(api: &OperatorApi, snapshot: &Snapshot, shows_flags: bool) -> Vec<u8> {
-    json::object(|o| {
+pub fn state(api: &OperatorApi, snapshot: &Snapshot, shows_flags: bool, out: &mut Vec<u8>) {
+    json::append(out, |o| {
         for (name, value) in version::fields() {
             o.field(&name, value);
         }
@@ -33,7 +33,7 @@ pub fn state(api: &OperatorApi, snapshot: &Snapshot, shows_flags: bool) -> Vec<u
         });
         o.list("orphan_tasks", [], |_, ()| {});
         o.list("unregistered_frameworks", [], |_, ()| {});
-    })
+    });
 }
 
 fn about_master(o: &mut Object<'_>, api: &OperatorApi, snapshot: &Snapshot) {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_proto::mesos::v1::TaskState;
 
-use super::json::{self, Object};
 use super::{frameworks, slaves};
 use crate::config::MasterConfig;
 use crate::member::MemberInfo;
+use crate::reads::json::{self, Object};
 use crate::reads::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
 
 /// States that are counted; Mesos has no counters for the others.
@@ -42,7 +42,12 @@ impl Count<'_> {
 }
 
 /// Writes the `/state-summary` document.
-pub fn state_summary(config: &MasterConfig, member: &MemberInfo, snapshot: &Snapshot) -> Vec<u8> {
+pub fn state_summary(
+    config: &MasterConfig,
+    member: &MemberInfo,
+    snapshot: &Snapshot,
+    out: &mut Vec<u8>,
+) {
     let mut by_agent: BTreeMap<&str, Count<'_>> = BTreeMap::new();
     let mut by_framework: BTreeMap<&str, Count<'_>> = BTreeMap::new();
     let tasks = live_tasks(snapshot).chain(unreachable_tasks(snapshot));
@@ -57,7 +62,7 @@ pub fn state_summary(config: &MasterConfig, member: &MemberInfo, snapshot: &Snap
         }
     }
     let none = Count::default();
-    json::object(|o| {
+    json::append(out, |o| {
         o.field("hostname", &member.hostname);
         o.optional("cluster", config.cluster.as_ref());
         o.list("slaves", snapshot.reachable_agents(), |o, agent| {
@@ -70,5 +75,5 @@ pub fn state_summary(config: &MasterConfig, member: &MemberInfo, snapshot: &Snap
             let count = by_framework.get(framework.id.as_str()).unwrap_or(&none);
             count.write(o, "slave_ids");
         });
-    })
+    });
 }

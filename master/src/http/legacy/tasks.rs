@@ -8,15 +8,15 @@ use caprock_model::secrets::redacted;
 use caprock_proto::mesos::v1::{self, TaskStatus};
 use caprock_registry::{Executor, Task};
 
-use super::json::{self, Object};
 use super::{Parameters, resources};
+use crate::reads::json::{self, Object};
 use crate::reads::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
 
 /// The default page size.
 const LIMIT: usize = 100;
 
 /// Returns one page of all tasks in the order of their first statuses.
-pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> anyhow::Result<Vec<u8>> {
+pub fn page(snapshot: &Snapshot, parameters: &Parameters, out: &mut Vec<u8>) -> anyhow::Result<()> {
     let number = |name: &str, default: usize| match parameters.get(name) {
         None => Ok(default),
         // A negative limit means no limit. The CLI passes -1.
@@ -51,9 +51,8 @@ pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> anyhow::Result<Vec<
         _ => tasks.sort_by_cached_key(|task| Reverse(place(task))),
     }
     let shown = tasks.into_iter().skip(offset).take(limit);
-    Ok(json::object(|o| {
-        o.list("tasks", shown, |o, one| task(o, one));
-    }))
+    json::append(out, |o| o.list("tasks", shown, |o, one| task(o, one)));
+    Ok(())
 }
 
 /// Writes the fields of one task.

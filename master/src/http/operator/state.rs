@@ -11,15 +11,17 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
     let (media, acls) = (context.media, std::sync::Arc::clone(&context.api.acls));
     let principal = context.principal.clone();
     let question = Question {
-        call: format!("{kind:?} {media:?} {}", acls.reloads()),
+        kind: format!("{kind:?} {media:?}"),
+        details: acls.reloads().to_string(),
         principal: context.principal.clone(),
         zip: accept::allows_gzip(context.headers),
     };
-    let write = move |snapshot: Snapshot| {
+    let write = move |snapshot: Snapshot, out: &mut Vec<u8>| {
         // The response is cached, so its teams must not be older than its state.
         let viewer = acls.viewer(principal.as_deref());
         let answer = build(&snapshot.seen_by(viewer), kind);
-        Ok(reads::write_response(media, &answer))
+        reads::append_response(media, &answer, out);
+        Ok(())
     };
     state_read::answer(context.api, question, media.as_str(), write).await
 }

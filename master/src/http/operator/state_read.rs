@@ -12,7 +12,7 @@ use crate::admission::Kind;
 use crate::http::answer::mark_state;
 use crate::reads::{Question, Snapshot};
 
-/// Responds with the result of `write` for a snapshot, or with its error.
+/// Responds with the output of `write` for a snapshot, or with its error.
 pub async fn answer<W>(
     api: &Arc<OperatorApi>,
     question: Question,
@@ -20,7 +20,7 @@ pub async fn answer<W>(
     write: W,
 ) -> Reply
 where
-    W: FnOnce(Snapshot) -> anyhow::Result<Vec<u8>> + Send + 'static,
+    W: FnOnce(Snapshot, &mut Vec<u8>) -> anyhow::Result<()> + Send + 'static,
 {
     let (reader, asked_at) = (Arc::clone(api), Instant::now());
     let principal = question.principal.as_deref();

@@ -151,11 +151,14 @@ fn subscribed_record(snapshot: &Snapshot, media: MediaType) -> Vec<u8> {
     let seconds = HEARTBEAT.as_secs_f64();
     match media {
         MediaType::Json => {
-            let mut record = br#"{"type":"SUBSCRIBED","subscribed":{"get_state":"#.to_vec();
-            record.extend_from_slice(&reads::write_state(&state));
-            record.extend_from_slice(
-                format!(",\"heartbeat_interval_seconds\":{seconds:?}}}}}").as_bytes(),
-            );
+            let mut record = Vec::new();
+            reads::json::append(&mut record, |o| {
+                o.field("type", "SUBSCRIBED");
+                o.object("subscribed", |o| {
+                    o.object("get_state", |o| reads::write_state(o, &state));
+                    o.field("heartbeat_interval_seconds", seconds);
+                });
+            });
             record
         }
         MediaType::Protobuf => {

@@ -1,21 +1,25 @@
 //! Writes JSON directly to bytes, so that large responses are not first built as trees of values.
 
+use caprock_proto::MesosMessage;
 use serde::Serialize;
 
 /// An object that is being written, field by field. Each name is given once.
+#[derive(Debug)]
 pub struct Object<'a> {
     out: &'a mut Vec<u8>,
     is_empty: bool,
 }
 
-/// Writes a complete JSON object.
+/// Returns a complete JSON object.
+#[cfg(test)]
 pub fn object(write: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
     let mut out = Vec::new();
     append(&mut out, write);
     out
 }
 
-fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Object<'_>)) {
+/// Appends a complete JSON object to a buffer.
+pub fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Object<'_>)) {
     out.push(b'{');
     write(&mut Object {
         out,
@@ -63,13 +67,27 @@ impl Object<'_> {
         items: impl IntoIterator<Item = T>,
         mut write: impl FnMut(&mut Object<'_>, T),
     ) {
+        self.array(name, items, |out, item| append(out, |o| write(o, item)));
+    }
+
+    /// Writes a field whose value is a list of API messages.
+    pub fn messages(&mut self, name: &str, messages: &[impl MesosMessage]) {
+        self.array(name, messages, |out, message| message.write_json(out));
+    }
+
+    fn array<T>(
+        &mut self,
+        name: &str,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Vec<u8>, T),
+    ) {
         self.name(name);
         self.out.push(b'[');
         for (index, item) in items.into_iter().enumerate() {
             if index > 0 {
                 self.out.push(b',');
             }
-            append(self.out, |object| write(object, item));
+            write(self.out, item);
         }
         self.out.push(b']');
     }
