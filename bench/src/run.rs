@@ -59,8 +59,7 @@ pub(crate) struct Bench {
     // These fields come before the cluster so that they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
     agents: Threads,
-    /// The runtimes of the sessions with each master. A real agent closes one session when the
-    /// leader dies, so the next leader's messages must not queue behind the closing of thousands.
+    /// The runtimes of the sessions with each master.
     sessions: Vec<Threads>,
     pub(crate) cluster: Cluster,
     pub(crate) world: Arc<World>,
@@ -321,6 +320,13 @@ impl Bench {
         self.cluster.prepare_for(fault);
         tokio::time::sleep(self.options.settle).await;
         let leader = self.cluster.leader().await?;
+        // When the leader dies, each real agent closes one session on its own machine. Here,
+        // closing thousands would take the CPUs from the next leader, and queue before its first
+        // order. The agents therefore notice the death only after the first launch.
+        let unaware = match fault {
+            Fault::Kill => Some(self.sessions[leader].suspend().await),
+            Fault::Stop | Fault::Pause | Fault::Isolate => None,
+        };
         let at = self.began.elapsed();
         self.world.watch.begin(Instant::now());
         let by_the_clock = SystemTime::now();
@@ -337,6 +343,10 @@ impl Bench {
         }
         for framework in &self.frameworks {
             self.tell(framework, Order::Probe)?;
+        }
+        if let Some(_unaware) = unaware {
+            self.wait_for_marks(|marks| marks.launch.is_none().then_some("a launch"))
+                .await;
         }
         let missing = self.wait_for_marks(Marks::missing).await;
         if let Some(missing) = missing {
