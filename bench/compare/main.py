@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import launches
+import overload
 import preemption
 import quorum
 from report import BASELINE, Results, Row, chart, table
@@ -47,19 +48,21 @@ def main() -> None:
         "--scale", type=float, default=1, help="Factor for the amount of work; 0.1 for a quick try"
     )
     parser.add_argument(
-        "--only", choices=["mesos", "preemption", "quorum"], help="Print only one table"
+        "--only",
+        choices=["mesos", "overload", "preemption", "quorum"],
+        help="Print only one table; the one for overload is printed only on request",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
     parser.add_argument("--baseline", metavar="FILE", help="Also measure this other caprock binary")
-    for installation in "caprock", "mesos", "peers":
+    for installation in "caprock", "load", "mesos", "peers":
         parser.add_argument(f"--{installation}", help=argparse.SUPPRESS)
     flags = parser.parse_args()
     if flags.rounds < 1 or flags.scale <= 0:
         parser.error("--rounds and --scale must be positive")
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
-    if flags.svg and flags.only == "preemption":
-        parser.error("the chart does not include preemption; omit --svg")
+    if flags.svg and flags.only in ("overload", "preemption"):
+        parser.error(f"the chart does not include {flags.only}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
     results: Results = {}
@@ -99,6 +102,8 @@ def main() -> None:
             },
             flags.rounds,
         )
+    if flags.only == "overload":
+        alternate(of_each(lambda it: overload.measure(flags.load, it, flags.scale)), flags.rounds)
     if flags.svg:
         charted = {row: results[row] for row in CHARTED if row in results}
         for values in charted.values():

@@ -26,10 +26,15 @@ def figure(values: list[float], unit: str) -> str:
 
 
 def ratio(row: Row, values: dict[str, list[float]]) -> str:
-    """Compares Caprock with the best other system: the median and range over the rounds."""
+    """Compares Caprock with the best other system, or else with the baseline.
+
+    Returns the median and the range over the rounds.
+    """
     best = max if row.higher_is_better else min
     peers = (own for system, own in values.items() if system not in ("Caprock", BASELINE))
-    peer = best(peers, key=median)
+    peer = best(peers, key=median, default=values.get(BASELINE))
+    if peer is None:
+        return ""
     pairs = zip(values["Caprock"], peer, strict=True)
     ratios = [ours / theirs if row.higher_is_better else theirs / ours for ours, theirs in pairs]
     return f"{median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"

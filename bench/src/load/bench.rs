@@ -30,6 +30,8 @@ pub struct Bench {
     pub cluster: Cluster,
     pub framework: Framework,
     kind: Kind,
+    /// If this is set, tasks use only the resources that are reserved for it.
+    role: Option<&'static str>,
     next_task: usize,
 }
 
@@ -41,9 +43,15 @@ impl Bench {
 
     /// Subscribes to a running cluster.
     pub async fn on(cluster: Cluster, kind: Kind) -> Result<Self> {
+        Self::in_role(cluster, kind, None).await
+    }
+
+    /// Subscribes in a role, whose reserved resources its tasks then use.
+    pub async fn in_role(cluster: Cluster, kind: Kind, role: Option<&'static str>) -> Result<Self> {
         let info = FrameworkInfo {
             user: "root".to_owned(),
             name: "load".to_owned(),
+            role: role.map(str::to_owned),
             checkpoint: Some(true),
             failover_timeout: Some(3600.0),
             ..Default::default()
@@ -53,6 +61,7 @@ impl Bench {
             framework: Framework::subscribe_in(Mode::Concurrent, scheduler).await?,
             cluster,
             kind,
+            role,
             next_task: 0,
         })
     }
@@ -72,7 +81,14 @@ impl Bench {
 
     /// Returns how many tasks fit in an offer.
     pub fn room(&self, offer: &Offer) -> usize {
-        let amount = |name| caprock_tests::framework::scalar(&offer.resources, name);
+        let amount = |name| {
+            let usable = |it: &&Resource| it.name == name && role_of(it) == self.role;
+            let amounts = offer.resources.iter().filter(usable);
+            amounts
+                .flat_map(|it| it.scalar)
+                .map(|it| it.value)
+                .sum::<f64>()
+        };
         let overhead = if self.kind == Kind::Custom {
             TASK_CPUS
         } else {
@@ -87,7 +103,7 @@ impl Bench {
     fn task(&mut self, offer: &Offer) -> TaskInfo {
         self.next_task += 1;
         let (executor, command) = match self.kind {
-            Kind::Custom => (Some(executor(&offer.agent_id.value)), None),
+            Kind::Custom => (Some(executor(&offer.agent_id.value, self.role)), None),
             Kind::Command => {
                 let value = Some("true".to_owned());
                 (
@@ -103,7 +119,7 @@ impl Bench {
             name: "load".to_owned(),
             task_id: self.latest_task(),
             agent_id: offer.agent_id.clone(),
-            resources: resources(),
+            resources: resources(self.role),
             executor,
             command,
             ..Default::default()
@@ -136,7 +152,7 @@ impl Bench {
     }
 }
 
-fn executor(agent: &str) -> ExecutorInfo {
+fn executor(agent: &str, role: Option<&str>) -> ExecutorInfo {
     let this = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("caprock-load"));
     let command = CommandInfo {
         value: Some(this.display().to_string()),
@@ -148,16 +164,21 @@ fn executor(agent: &str) -> ExecutorInfo {
         r#type: Some(executor_info::Type::Custom as i32),
         executor_id: format!("load-{agent}").as_str().into(),
         command: Some(command),
-        resources: resources(),
+        resources: resources(role),
         ..Default::default()
     }
 }
 
-fn resources() -> Vec<Resource> {
+fn role_of(resource: &Resource) -> Option<&str> {
+    resource.role.as_deref().filter(|role| *role != "*")
+}
+
+fn resources(role: Option<&str>) -> Vec<Resource> {
     let scalar = |name: &str, value: f64| Resource {
         name: name.to_owned(),
         r#type: value::Type::Scalar as i32,
         scalar: Some(value::Scalar { value }),
+        role: role.map(str::to_owned),
         ..Default::default()
     };
     vec![scalar("cpus", TASK_CPUS), scalar("mem", TASK_MEM_MB)]

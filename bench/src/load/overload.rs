@@ -1,5 +1,8 @@
 //! The launch latency of a well-behaved framework while other clients misbehave, with each master
 //! in a memory cgroup. It fails if a master is killed, the leader changes or a call is lost.
+//!
+//! That framework has an agent to itself, so its latency shows the masters' delay and not the
+//! competition for agents.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +21,7 @@ use crate::latency::{WARM_UP_TASKS, one_task};
 /// The pause between two tasks of the well-behaved framework.
 const PAUSE: Duration = Duration::from_millis(20);
 const QUIET_TASKS: usize = 300;
+const ROLE: &str = "measured";
 
 #[derive(Debug, Args)]
 pub struct Flags {
@@ -30,6 +34,9 @@ pub struct Flags {
     /// Misbehaviours to run, such as ReviveFlood,UnreadState; by default all
     #[arg(long, value_delimiter = ',', value_parser = misbehaviour)]
     only: Vec<Misbehaviour>,
+    /// Run the measured tasks on the agents that the misbehaving clients use too
+    #[arg(long)]
+    shared_agents: bool,
 }
 
 fn misbehaviour(name: &str) -> Result<Misbehaviour> {
@@ -53,7 +60,13 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
         master.start_again()?;
         cluster.wait_until_caught_up(number).await;
     }
-    let mut bench = Bench::on(cluster, Kind::Custom).await?;
+    let role = (!flags.shared_agents).then_some(ROLE);
+    if role.is_some() {
+        let all = format!("cpus({ROLE}):8;mem({ROLE}):8192;disk({ROLE}):8192");
+        cluster.start_agent(&[&format!("--resources={all};ports({ROLE}):[31000-32000]")])?;
+        cluster.wait_for_agents(cluster.agents.len()).await;
+    }
+    let mut bench = Bench::in_role(cluster, Kind::Custom, role).await?;
     let leader = bench.cluster.masters[bench.cluster.leader().await].address();
     launch(&mut bench, |done| done < WARM_UP_TASKS).await?;
     let quiet = launch(&mut bench, |done| done < QUIET_TASKS).await?;
@@ -105,7 +118,7 @@ async fn launch(bench: &mut Bench, continues: impl Fn(usize) -> bool) -> Result<
     let mut times = Times::default();
     for _ in (0..).take_while(|done| continues(*done)) {
         times.record(one_task(bench).await?.0);
-        // Leave the other agent to the misbehaving frameworks, which also need offers.
+        // Leave the other agents to the misbehaving frameworks, which also need offers.
         bench.decline_all();
         tokio::time::sleep(PAUSE).await;
     }
