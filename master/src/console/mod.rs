@@ -53,6 +53,7 @@ use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
 use crate::health_facts::HealthSources;
+use crate::http::answer::unfinished;
 use crate::jobs::{JobContext, JobsHandle};
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
@@ -230,11 +231,9 @@ impl Reader {
             let _permit = permit;
             build(&self)
         });
-        built.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot serve a console request");
-            let status = StatusCode::INTERNAL_SERVER_ERROR;
-            Err(Box::new(reply::status_line(status)))
-        })
+        built
+            .await
+            .unwrap_or_else(|error| Err(Box::new(unfinished(&error))))
     }
 }
 

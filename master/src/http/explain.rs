@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acls, Viewer};
 use crate::driver::DriverHandle;
+use crate::http::answer::unfinished;
 use crate::published::Published;
 
 /// The body of `POST /simulate`.
@@ -73,10 +74,7 @@ pub(super) async fn handle(
             Err(refused) => *refused,
         }
     });
-    built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot compute an explanation");
-        reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-    })
+    built.await.unwrap_or_else(|error| unfinished(&error))
 }
 
 type Built = Result<String, Box<Reply>>;

@@ -3,7 +3,7 @@
 //! Reading order: [`server`] (one request from end to end), [`scheduler`], [`operator`],
 //! [`legacy`], [`own_routes`]. The routes and their rules are in `caprock-master-api`.
 
-mod answer;
+pub(crate) mod answer;
 mod batches;
 mod explain;
 mod kill_task;

@@ -17,6 +17,7 @@ use crate::acl::Acls;
 use crate::admission::{Admission, Kind};
 use crate::audit::Requester;
 use crate::driver::DriverHandle;
+use crate::http::answer::unfinished;
 use crate::idempotency::Claim;
 use crate::jobs::http::logs;
 use crate::jobs::{self, JobContext};
@@ -98,10 +99,7 @@ async fn answer(
             _ => answer,
         }
     }));
-    Ok(task.await.unwrap_or_else(|error| {
-        tracing::error!(%error, ?endpoint, "cannot handle a request");
-        reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-    }))
+    Ok(task.await.unwrap_or_else(|error| unfinished(&error)))
 }
 
 /// Returns the response to a key that has been used, or `None` if it is new.

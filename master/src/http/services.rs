@@ -13,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::answer::mark_state;
+use super::answer::{mark_state, unfinished};
 use crate::acl::Acls;
 use crate::discovery::Discovery;
 use crate::published::Published;
@@ -63,10 +63,7 @@ pub async fn handle(
             mark_state(&mut answer, applied, published.age_ms());
             answer
         }
-        Err(error) => {
-            tracing::error!(%error, "cannot list services");
-            reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-        }
+        Err(error) => unfinished(&error),
     }
 }
 

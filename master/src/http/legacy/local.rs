@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
 use crate::acl::Audience;
+use crate::http::answer::unfinished;
 use crate::http::leadership;
 use crate::http::operator::OperatorApi;
 use crate::machine::Leading;
@@ -60,7 +61,7 @@ pub(super) async fn metrics_snapshot(
     let sources = Arc::clone(sources);
     match tokio::task::spawn_blocking(move || metrics::snapshot(&sources, &audience)).await {
         Ok(values) => json_reply(parts, parameters, &json!(values.named)),
-        Err(error) => failed(&error),
+        Err(error) => unfinished(&error),
     }
 }
 
@@ -72,13 +73,8 @@ pub(super) async fn metrics(
     let sources = Arc::clone(sources);
     match tokio::task::spawn_blocking(move || metrics::by_kind(&sources, &audience)).await {
         Ok(metrics) => prometheus::answer(&parts.headers, &metrics),
-        Err(error) => failed(&error),
+        Err(error) => unfinished(&error),
     }
-}
-
-fn failed(error: &dyn std::error::Error) -> Reply {
-    tracing::error!(%error, "cannot compute metrics");
-    reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 pub(super) fn logging_toggle(api: &OperatorApi, parameters: &Parameters) -> Reply {

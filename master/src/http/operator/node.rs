@@ -11,6 +11,7 @@ use http::StatusCode;
 
 use super::{Context, answer, of_type};
 use crate::acl::Audience;
+use crate::http::answer::unfinished;
 use crate::metrics as gauges;
 
 pub(super) fn health(context: &Context<'_>) -> Reply {
@@ -45,8 +46,9 @@ pub(super) async fn metrics(context: &Context<'_>) -> Reply {
     let sources = Arc::clone(&context.api.metrics);
     let audience = Audience::new(&context.api.acls, context.principal.as_deref());
     let read = move || gauges::snapshot(&sources, &audience);
-    let Ok(values) = tokio::task::spawn_blocking(read).await else {
-        return reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
+    let values = match tokio::task::spawn_blocking(read).await {
+        Ok(values) => values,
+        Err(error) => return unfinished(&error),
     };
     let values = values.named.into_iter();
     let mut metrics = of_type(response::Type::GetMetrics);

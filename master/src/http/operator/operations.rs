@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::response;
-use http::StatusCode;
 
 use super::{Context, of_type};
-use crate::http::answer::mark_state;
+use crate::http::answer::{mark_state, unfinished};
 use crate::reads::{self, Snapshot};
 
 /// Handles GET_OPERATIONS.
@@ -29,8 +28,5 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
         );
         reply
     });
-    built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot build the response to a read");
-        reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-    })
+    built.await.unwrap_or_else(|error| unfinished(&error))
 }

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::{Response, call, response};
-use http::StatusCode;
 
 use super::{Context, OperatorApi, of_type};
-use crate::http::answer::mark_state;
+use crate::http::answer::{mark_state, unfinished};
 use crate::reads::{self, Snapshot};
 
 /// Builds the response from one snapshot, on a separate thread.
@@ -30,10 +29,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         mark_state(&mut reply, snapshot.registry.applied(), published.age_ms());
         reply
     });
-    built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot build the response to a read");
-        reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-    })
+    built.await.unwrap_or_else(|error| unfinished(&error))
 }
 
 fn build(

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use caprock_http::{Reply, reply};
-use http::StatusCode;
 
 use super::OperatorApi;
 use crate::admission::Kind;
-use crate::http::answer::mark_state;
+use crate::http::answer::{mark_state, unfinished};
 use crate::reads::{Question, Snapshot};
 
 /// Responds with the output of `write` for a snapshot, or with its error.
@@ -40,9 +39,6 @@ where
             reply
         }
         Ok(Err(refusal)) => reply::bad_request(refusal.to_string()),
-        Err(error) => {
-            tracing::error!(%error, "cannot build the response to a read");
-            reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-        }
+        Err(error) => unfinished(&error),
     }
 }

@@ -9,11 +9,11 @@ use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{JobId, Spec, Submission};
 use caprock_model::team;
-use http::StatusCode;
 
 use super::{Answered, Request, refused, unmet};
 use crate::acl::owners;
 use crate::acl::selection::check_exists;
+use crate::http::answer::unfinished;
 use crate::job_file::Found;
 use crate::jobs::{limits, networks};
 
@@ -101,10 +101,9 @@ impl Request<'_> {
             AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
             jobs.plan_as(now, principal, specs)
         });
-        let planned = planned.await.map_err(|error| {
-            let text = format!("Cannot compute the plan: {error}");
-            Box::new(reply::text(StatusCode::INTERNAL_SERVER_ERROR, text))
-        })?;
+        let planned = planned
+            .await
+            .map_err(|error| Box::new(unfinished(&error)))?;
         let mut plans = planned.map_err(|refusal| refused(&refusal))?;
         let request = (&**self.master, self.principal.as_deref(), self.parts);
         Box::pin(networks::check(request, &mut plans, &networks)).await;
@@ -199,6 +198,8 @@ fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     #[test]
