@@ -58,7 +58,7 @@ impl Launcher {
 }
 
 /// The socket of the fork server. The server starts with the first container, and again if it has
-/// died. Its death does not affect the running launchers.
+/// been idle or was killed. Its death does not affect the running launchers.
 #[derive(Debug, Default)]
 pub(super) struct ForkServer(Mutex<Option<UnixStream>>);
 
@@ -82,7 +82,7 @@ impl ForkServer {
         if let Some(socket) = &*server {
             match send(&order, socket).await {
                 Err(error) if is_closed(&error) => {
-                    tracing::warn!("the fork server has exited; starting another one");
+                    tracing::debug!("the fork server has exited; starting another one");
                 }
                 sent => return sent.map(|()| launcher),
             }

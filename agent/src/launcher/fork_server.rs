@@ -12,6 +12,7 @@ use std::path::Path;
 use fork::Fork;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use rustix::net::{Shutdown, shutdown};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
 use super::children::has_children;
@@ -23,6 +24,12 @@ use crate::container::order::Order;
 /// How long an exited launcher may remain a zombie. The agent does not wait for this.
 const REAP_INTERVAL: Timespec = Timespec {
     tv_sec: 1,
+    tv_nsec: 0,
+};
+
+/// The server exits after this time without launchers, so that an idle agent has no extra process.
+const IDLE_TIMEOUT: Timespec = Timespec {
+    tv_sec: 5,
     tv_nsec: 0,
 };
 
@@ -50,8 +57,12 @@ pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
 fn next_order() -> io::Result<Option<Order>> {
     let socket = io::stdin();
     loop {
-        let timeout = has_children().then_some(&REAP_INTERVAL);
-        match poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout) {
+        let is_idle = !has_children();
+        let timeout = if is_idle { IDLE_TIMEOUT } else { REAP_INTERVAL };
+        match poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&timeout)) {
+            // An order that is already queued is still received. For a later one, the agent's call
+            // fails, and it starts another server.
+            Ok(0) if is_idle => shutdown(&socket, Shutdown::Read)?,
             Ok(0) | Err(Errno::INTR) => {}
             Ok(_) => return Order::receive(&socket),
             Err(error) => return Err(error.into()),

@@ -101,3 +101,14 @@ async fn killed_fork_server_is_replaced_and_its_tasks_survive() {
     release(&mut world, "t1").await;
     release(&mut world, "t2").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_fork_server_exits_and_the_next_task_starts_another() {
+    let mut world = world().await;
+    let server = parent_of(&start(&mut world, "t1", WAITS).await);
+    release(&mut world, "t1").await;
+    until("the fork server has exited and is reaped", || {
+        !Path::new("/proc").join(&server).exists()
+    });
+    finish(&mut world, "t2", "true").await;
+}
