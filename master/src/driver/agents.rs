@@ -27,8 +27,8 @@ pub struct AgentStream {
     /// Dropped with the stream, which stops the task that reads from the agent.
     #[expect(dead_code, reason = "only its drop matters")]
     pub alive: oneshot::Sender<()>,
-    /// The list of members that the agent was sent last.
-    pub members: Arc<Members>,
+    /// The list of members that this leader sent last, or `None` until it has announced itself.
+    pub members: Option<Arc<Members>>,
 }
 
 /// Identifies the sender of each message to an agent. Agents reject any sender older than the
@@ -100,30 +100,33 @@ impl Agents {
         }
     }
 
-    /// Sends an agent the list of members, unless this stream has carried the same list already.
-    /// If that fails, the next ping tries again.
+    /// Sends the list of members to an agent that knows this leader, unless this stream has carried
+    /// the same list already. If that fails, the next ping tries again.
     pub fn announce_members(
         &mut self,
         session: AgentSessionId,
         stamp: Stamp,
         members: &Arc<Members>,
     ) {
-        let known = self.streams.get(&session).map(|stream| &stream.members);
-        if known.is_none_or(|known| known == members) {
+        let Some(stream) = self.streams.get_mut(&session) else {
+            return;
+        };
+        // The list is empty if a new cluster has elected this leader before it has published one.
+        if stream.members.get_or_insert_default() == members {
             return;
         }
         let message = from_master::Message::Members((**members).clone());
         let reported = self.send(session, stamp, message);
         if let Some(stream) = self.streams.get_mut(&session).filter(|_| reported) {
-            stream.members = Arc::clone(members);
+            stream.members = Some(Arc::clone(members));
         }
     }
 
-    /// Sends a changed list of members to the agents that have received an earlier list. The other
+    /// Sends a changed list of members to the agents that know this leader. The other
     /// agents would ignore it, and receive it when this leader announces itself to them.
     pub fn update_members(&mut self, stamp: Stamp, members: &Arc<Members>) {
         let streams = self.streams.iter();
-        let informed = streams.filter(|(_, stream)| !stream.members.addresses.is_empty());
+        let informed = streams.filter(|(_, stream)| stream.members.is_some());
         let sessions: Vec<AgentSessionId> = informed.map(|(session, _)| *session).collect();
         for session in sessions {
             self.announce_members(session, stamp, members);
@@ -132,9 +135,8 @@ impl Agents {
 
     /// Forgets which lists were sent, because another leader may send different ones.
     pub fn forget_members(&mut self) {
-        let none = Arc::<Members>::default();
         for stream in self.streams.values_mut() {
-            stream.members = Arc::clone(&none);
+            stream.members = None;
         }
     }
 
@@ -161,5 +163,48 @@ impl Agents {
     /// Returns the number of open streams.
     pub fn len(&self) -> usize {
         self.streams.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::agent_queues::AgentBudgets;
+
+    const STAMP: Stamp = Stamp {
+        epoch: 1,
+        term: 1,
+        leader_id: 1,
+    };
+
+    fn open(agents: &mut Agents, session: u64) -> mpsc::Receiver<Box<Queued>> {
+        let (orders, sent) = mpsc::channel(8);
+        let stream = AgentStream {
+            hello: Hello::default(),
+            requester: Requester::current(),
+            orders,
+            budget: AgentBudgets::new(1 << 20).for_stream(),
+            backlog: Backlog::default(),
+            last_read: None,
+            alive: oneshot::channel().0,
+            members: None,
+        };
+        agents.insert(AgentSessionId(session), stream);
+        sent
+    }
+
+    #[tokio::test]
+    async fn agent_that_was_greeted_before_the_first_list_of_members_receives_it() {
+        let mut agents = Agents::default();
+        let (greeted, stranger) = (open(&mut agents, 1), open(&mut agents, 2));
+        agents.announce_members(AgentSessionId(1), STAMP, &Arc::default());
+        assert_eq!(greeted.len(), 0);
+
+        let addresses = vec!["master1:5050".to_owned()];
+        for _ in 0..2 {
+            let addresses = addresses.clone();
+            agents.update_members(STAMP, &Arc::new(Members { addresses }));
+            assert_eq!((greeted.len(), stranger.len()), (1, 0));
+        }
     }
 }

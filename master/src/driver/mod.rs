@@ -247,7 +247,7 @@ impl DriverHandle {
             backlog: Backlog::default(),
             budget: self.agent_budgets.for_stream(),
             alive,
-            members: Arc::default(),
+            members: None,
             requester: Requester::current(),
         };
         self.commands
