@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt, Empty, Full};
+use tokio::task::JoinError;
 
 use crate::{Body, Reply, accept};
 
@@ -65,6 +66,17 @@ pub fn bad_request(message: impl Into<String>) -> Reply {
 pub fn status_line(status: StatusCode) -> Reply {
     let reason = status.canonical_reason().unwrap_or("Unknown");
     text(status, format!("{} {reason}.", status.as_u16()))
+}
+
+/// Builds the response to a request whose task has not finished. A server that is stopping cancels
+/// its tasks, and 503 makes gateways and clients repeat the request at the next leader.
+pub fn unfinished(error: &JoinError) -> Reply {
+    if error.is_cancelled() {
+        let text = "This server is stopping; the request may have been carried out";
+        return retry_later(StatusCode::SERVICE_UNAVAILABLE, text, Duration::ZERO);
+    }
+    tracing::error!(%error, "cannot handle a request");
+    status_line(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// Builds a `405 Method Not Allowed` response with the `Allow` header.
@@ -195,5 +207,15 @@ mod tests {
             body_of(json(&request, Some("cb"), "{}".into())).await,
             "cb({})"
         );
+    }
+
+    #[tokio::test]
+    async fn cancelled_request_may_be_repeated_but_a_panic_is_an_internal_error() {
+        let cancelled = tokio::spawn(std::future::pending::<()>());
+        cancelled.abort();
+        let panicked = tokio::spawn(async { panic!("on purpose") });
+        for (task, status) in [(cancelled, 503), (panicked, 500)] {
+            assert_eq!(unfinished(&task.await.unwrap_err()).status(), status);
+        }
     }
 }

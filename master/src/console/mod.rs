@@ -53,7 +53,6 @@ use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
 use crate::health_facts::HealthSources;
-use crate::http::answer::unfinished;
 use crate::jobs::{JobContext, JobsHandle};
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
@@ -233,7 +232,7 @@ impl Reader {
         });
         built
             .await
-            .unwrap_or_else(|error| Err(Box::new(unfinished(&error))))
+            .unwrap_or_else(|error| Err(Box::new(reply::unfinished(&error))))
     }
 }
 

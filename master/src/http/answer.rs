@@ -1,11 +1,8 @@
 //! Builds HTTP responses from the leader's replies, and marks those that show the state.
 
-use std::time::Duration;
-
 use caprock_http::{Reply, reply};
 use caprock_leader::Reply as LeaderReply;
 use http::{HeaderValue, StatusCode};
-use tokio::task::JoinError;
 
 /// Builds the response to any call but SUBSCRIBE, whose handler opens the stream.
 pub fn reply(from_leader: LeaderReply) -> Reply {
@@ -30,17 +27,6 @@ pub fn reply(from_leader: LeaderReply) -> Reply {
     }
 }
 
-/// Builds the response to a request whose task has not finished. A master that is stopping cancels
-/// its tasks, and 503 makes gateways and clients repeat the request at the next leader.
-pub fn unfinished(error: &JoinError) -> Reply {
-    if error.is_cancelled() {
-        let text = "This master is stopping; the request may have been carried out";
-        return reply::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, Duration::ZERO);
-    }
-    tracing::error!(%error, "cannot handle a request");
-    reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
-}
-
 /// Adds the headers that identify the state that a response shows.
 pub fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
     let headers = reply.headers_mut();
@@ -54,19 +40,4 @@ pub fn mark_current(mut reply: Reply) -> Reply {
         *age = HeaderValue::from(0);
     }
     reply
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn cancelled_request_may_be_repeated_but_a_panic_is_an_internal_error() {
-        let cancelled = tokio::spawn(std::future::pending::<()>());
-        cancelled.abort();
-        let panicked = tokio::spawn(async { panic!("on purpose") });
-        for (task, status) in [(cancelled, 503), (panicked, 500)] {
-            assert_eq!(unfinished(&task.await.unwrap_err()).status(), status);
-        }
-    }
 }

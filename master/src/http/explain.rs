@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acls, Viewer};
 use crate::driver::DriverHandle;
-use crate::http::answer::unfinished;
 use crate::published::Published;
 
 /// The body of `POST /simulate`.
@@ -74,7 +73,7 @@ pub(super) async fn handle(
             Err(refused) => *refused,
         }
     });
-    built.await.unwrap_or_else(|error| unfinished(&error))
+    built.await.unwrap_or_else(|error| reply::unfinished(&error))
 }
 
 type Built = Result<String, Box<Reply>>;

@@ -17,7 +17,6 @@ use crate::acl::Acls;
 use crate::admission::{Admission, Kind};
 use crate::audit::Requester;
 use crate::driver::DriverHandle;
-use crate::http::answer::unfinished;
 use crate::idempotency::Claim;
 use crate::jobs::http::logs;
 use crate::jobs::{self, JobContext};
@@ -99,7 +98,7 @@ async fn answer(
             _ => answer,
         }
     }));
-    Ok(task.await.unwrap_or_else(|error| unfinished(&error)))
+    Ok(task.await.unwrap_or_else(|error| reply::unfinished(&error)))
 }
 
 /// Returns the response to a key that has been used, or `None` if it is new.

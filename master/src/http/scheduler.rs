@@ -270,7 +270,7 @@ fn spawn_reply(
         let reply = is_decided.then(|| answer::reply(verdict));
         direct.finish(parts, body, reply).await
     });
-    let failed = |error| answer::unfinished(&error);
+    let failed = |error| reply::unfinished(&error);
     async move { task.await.unwrap_or_else(failed) }
 }
 

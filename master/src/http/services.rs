@@ -13,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::answer::{mark_state, unfinished};
+use super::answer::mark_state;
 use crate::acl::Acls;
 use crate::discovery::Discovery;
 use crate::published::Published;
@@ -63,7 +63,7 @@ pub async fn handle(
             mark_state(&mut answer, applied, published.age_ms());
             answer
         }
-        Err(error) => unfinished(&error),
+        Err(error) => reply::unfinished(&error),
     }
 }
 

@@ -161,7 +161,7 @@ impl Pipeline {
         // Only the oldest pending outcome of a connection is polled.
         let outcome = async move {
             settled.cancel();
-            let failed = |_| reply::status_line(StatusCode::INTERNAL_SERVER_ERROR);
+            let failed = |error| reply::unfinished(&error);
             task.await.unwrap_or_else(failed)
         };
         self.answer_later(outcome).await

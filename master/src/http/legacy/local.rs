@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
 use crate::acl::Audience;
-use crate::http::answer::unfinished;
 use crate::http::leadership;
 use crate::http::operator::OperatorApi;
 use crate::machine::Leading;
@@ -61,7 +60,7 @@ pub(super) async fn metrics_snapshot(
     let sources = Arc::clone(sources);
     match tokio::task::spawn_blocking(move || metrics::snapshot(&sources, &audience)).await {
         Ok(values) => json_reply(parts, parameters, &json!(values.named)),
-        Err(error) => unfinished(&error),
+        Err(error) => reply::unfinished(&error),
     }
 }
 
@@ -73,7 +72,7 @@ pub(super) async fn metrics(
     let sources = Arc::clone(sources);
     match tokio::task::spawn_blocking(move || metrics::by_kind(&sources, &audience)).await {
         Ok(metrics) => prometheus::answer(&parts.headers, &metrics),
-        Err(error) => unfinished(&error),
+        Err(error) => reply::unfinished(&error),
     }
 }
 

@@ -11,7 +11,6 @@ use http::StatusCode;
 
 use super::{Context, answer, of_type};
 use crate::acl::Audience;
-use crate::http::answer::unfinished;
 use crate::metrics as gauges;
 
 pub(super) fn health(context: &Context<'_>) -> Reply {
@@ -48,7 +47,7 @@ pub(super) async fn metrics(context: &Context<'_>) -> Reply {
     let read = move || gauges::snapshot(&sources, &audience);
     let values = match tokio::task::spawn_blocking(read).await {
         Ok(values) => values,
-        Err(error) => return unfinished(&error),
+        Err(error) => return reply::unfinished(&error),
     };
     let values = values.named.into_iter();
     let mut metrics = of_type(response::Type::GetMetrics);

@@ -6,7 +6,7 @@ use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::response;
 
 use super::{Context, of_type};
-use crate::http::answer::{mark_state, unfinished};
+use crate::http::answer::mark_state;
 use crate::reads::{self, Snapshot};
 
 /// Handles GET_OPERATIONS.
@@ -28,5 +28,5 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
         );
         reply
     });
-    built.await.unwrap_or_else(|error| unfinished(&error))
+    built.await.unwrap_or_else(|error| reply::unfinished(&error))
 }

@@ -6,7 +6,7 @@ use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::{Response, call, response};
 
 use super::{Context, OperatorApi, of_type};
-use crate::http::answer::{mark_state, unfinished};
+use crate::http::answer::mark_state;
 use crate::reads::{self, Snapshot};
 
 /// Builds the response from one snapshot, on a separate thread.
@@ -29,7 +29,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         mark_state(&mut reply, snapshot.registry.applied(), published.age_ms());
         reply
     });
-    built.await.unwrap_or_else(|error| unfinished(&error))
+    built.await.unwrap_or_else(|error| reply::unfinished(&error))
 }
 
 fn build(

@@ -8,7 +8,7 @@ use caprock_http::{Reply, reply};
 
 use super::OperatorApi;
 use crate::admission::Kind;
-use crate::http::answer::{mark_state, unfinished};
+use crate::http::answer::mark_state;
 use crate::reads::{Question, Snapshot};
 
 /// Responds with the output of `write` for a snapshot, or with its error.
@@ -39,6 +39,6 @@ where
             reply
         }
         Ok(Err(refusal)) => reply::bad_request(refusal.to_string()),
-        Err(error) => unfinished(&error),
+        Err(error) => reply::unfinished(&error),
     }
 }

@@ -13,7 +13,6 @@ use caprock_model::team;
 use super::{Answered, Request, refused, unmet};
 use crate::acl::owners;
 use crate::acl::selection::check_exists;
-use crate::http::answer::unfinished;
 use crate::job_file::Found;
 use crate::jobs::{limits, networks};
 
@@ -103,7 +102,7 @@ impl Request<'_> {
         });
         let planned = planned
             .await
-            .map_err(|error| Box::new(unfinished(&error)))?;
+            .map_err(|error| Box::new(reply::unfinished(&error)))?;
         let mut plans = planned.map_err(|refusal| refused(&refusal))?;
         let request = (&**self.master, self.principal.as_deref(), self.parts);
         Box::pin(networks::check(request, &mut plans, &networks)).await;
