@@ -18,8 +18,9 @@ const SUBMISSION_BYTES_MAX: usize = 24 << 20;
 /// A step takes no further requests once it has accepted this much.
 const STEP_BYTES: usize = 2 << 20;
 /// A step launches no further tasks once it has launched this much. The others wait for the next
-/// step.
-const LAUNCH_BYTES: usize = 16 << 20;
+/// step, which begins when these are committed. The writes of all other clients wait behind one
+/// step at most, so it is kept small.
+const LAUNCH_BYTES: usize = 1 << 20;
 /// A larger write is divided. It is above what submissions can add to a step, so they stay atomic.
 const WRITE_BYTES_MAX: usize = 64 << 20;
 /// No valid job launches more than this at once, and no change of one stores more.

@@ -37,8 +37,8 @@ fn of_user(user: &str, spec: Spec) -> Spec {
 #[test]
 fn tasks_of_a_large_job_are_launched_over_several_steps() {
     let mut world = World::new(&[4]);
-    world.submit_all(vec![large("wide", 100)]).unwrap();
-    for started in [69, 100] {
+    world.submit_all(vec![large("wide", 12)]).unwrap();
+    for started in [5, 10, 12] {
         world.step();
         assert_eq!(world.starts("wide"), started);
     }
