@@ -19,6 +19,18 @@ impl Acls {
         known: Option<&FrameworkInfo>,
         info: &mut FrameworkInfo,
     ) -> Result<(), Invalid> {
+        let team = self.admitted_team(principal, known, info)?;
+        team::set_label(&mut info.labels, team.as_deref());
+        Ok(())
+    }
+
+    /// Returns the team of a framework, or why the principal may not use one of its roles.
+    fn admitted_team(
+        &self,
+        principal: Option<&str>,
+        known: Option<&FrameworkInfo>,
+        info: &FrameworkInfo,
+    ) -> Result<Option<String>, Invalid> {
         let acls = self.common();
         let (roles, held) = (roles_of(info), known.map(roles_of).unwrap_or_default());
         let team = match (known, roles.first()) {
@@ -50,14 +62,12 @@ impl Acls {
                 Denied::in_team(principal, action, team).to_string(),
             ));
         }
-        team::set_label(&mut info.labels, team);
-        Ok(())
+        Ok(team.map(str::to_owned))
     }
 
     /// Returns whether this principal could still subscribe the framework.
     pub fn may_keep_framework(&self, principal: Option<&str>, info: &FrameworkInfo) -> bool {
-        let admitted = self.admit_framework(principal, Some(info), &mut info.clone());
-        admitted.is_ok()
+        self.admitted_team(principal, Some(info), info).is_ok()
     }
 
     /// Returns whether this principal may tear down a framework. The job runner holds the tasks of

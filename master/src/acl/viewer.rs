@@ -66,10 +66,10 @@ impl Viewer {
         self.sees_all_roles || role == "*" || self.acls.may_view_role(self.principal(), role)
     }
 
-    /// Removes the roles that the reader may not see from the job runner's description.
-    pub fn conceal_roles(&self, info: &mut FrameworkInfo) {
+    /// Removes the roles that the reader may not see from those of the job runner's framework.
+    pub fn conceal_roles_of(&self, info: &FrameworkInfo, roles: &mut Vec<String>) {
         if team::is_shared(info) {
-            info.roles.retain(|role| self.sees_role(role));
+            roles.retain(|role| self.sees_role(role));
         }
     }
 

@@ -142,16 +142,15 @@ impl DriverHandle {
 
     /// Sends any other scheduler call, and returns its reply.
     pub async fn call(&self, caller: Caller, call: scheduler::Call) -> Answer {
-        self.submit(caller, call).await.await
+        self.submit(caller, Box::new(call)).await.await
     }
 
     /// Queues a scheduler call, and returns a future for its reply.
     pub async fn submit(
         &self,
         caller: Caller,
-        call: scheduler::Call,
+        call: Box<scheduler::Call>,
     ) -> BoxFuture<'static, Answer> {
-        let call = Box::new(call);
         self.enqueue(|answer| Command::Call {
             caller,
             call,

@@ -73,7 +73,9 @@ pub(super) async fn handle(
             Err(refused) => *refused,
         }
     });
-    built.await.unwrap_or_else(|error| reply::unfinished(&error))
+    built
+        .await
+        .unwrap_or_else(|error| reply::unfinished(&error))
 }
 
 type Built = Result<String, Box<Reply>>;

@@ -108,12 +108,13 @@ fn may_be_deferred(call: &Call) -> bool {
 }
 
 /// Reads the call, and the extra data in Caprock's own media types: the offers that a gateway
-/// vouches for, or the scheduler's view. Returns the body too.
+/// vouches for, or the scheduler's view. Returns the body too. The call is boxed because each
+/// future that passes it on would otherwise reserve space for it.
 async fn read<B>(
     headers: &HeaderMap,
     body: B,
     limits: &Limits,
-) -> Result<(Call, Caller, Bytes), Box<Reply>>
+) -> Result<(Box<Call>, Caller, Bytes), Box<Reply>>
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -126,7 +127,7 @@ where
             resumes: subscribe.resumes,
             ..Caller::default()
         };
-        return Ok((subscribe.call, caller, bytes));
+        return Ok((Box::new(subscribe.call), caller, bytes));
     }
     let from_gateway =
         headers.contains_key(FORWARDED_BY) && accept::content_type(headers) == Some(VOUCHED_ACCEPT);
@@ -134,7 +135,7 @@ where
         let media = request_call::media_type(headers)?;
         let bytes = body::read(headers, body, limits).await?;
         let call = request_call::decode(media, &bytes, limits)?;
-        return Ok((call, Caller::default(), bytes));
+        return Ok((Box::new(call), Caller::default(), bytes));
     }
     let bytes = body::read(headers, body, limits).await?;
     let bad = |text: String| Box::new(reply::bad_request(text));
@@ -147,7 +148,7 @@ where
         previous_offers: accept.offers,
         ..Caller::default()
     };
-    Ok((call, caller, bytes))
+    Ok((Box::new(call), caller, bytes))
 }
 
 /// Identifies the caller. Only other members and gateways may name a term.
@@ -176,7 +177,7 @@ async fn pass_to_leader(
     mut caller: Caller,
     parts: Parts,
     body: Bytes,
-    mut call: Call,
+    mut call: Box<Call>,
     (place, arrival): (OpenCall, Arrival),
 ) -> Result<Reply, Box<Reply>> {
     let kind = call.r#type();
@@ -284,12 +285,12 @@ async fn subscribe(
     api: &SchedulerApi,
     mut caller: Caller,
     mut parts: Parts,
-    call: Call,
+    call: Box<Call>,
     media: MediaType,
     slot: impl Send,
 ) -> Reply {
     let kept = acts_as_gateway(api, &caller).then(|| tracked::Subscribe {
-        call: call.clone(),
+        call: Call::clone(&call),
         view: caller.view.as_deref().cloned(),
         resumes: caller.resumes,
     });

@@ -121,13 +121,21 @@ impl Snapshot {
         info
     }
 
+    /// Returns the roles of a framework that the reader may see.
+    pub fn shown_roles(&self, framework: &Framework) -> Vec<String> {
+        let mut roles = framework.info.roles.clone();
+        if let Some(viewer) = &self.viewer {
+            viewer.conceal_roles_of(&framework.info, &mut roles);
+        }
+        roles
+    }
+
     /// Returns a framework's description, without the roles that the reader may not see.
     pub fn shown_framework_info(&self, framework: &Framework) -> FrameworkInfo {
-        let mut info = (*framework.info).clone();
-        if let Some(viewer) = &self.viewer {
-            viewer.conceal_roles(&mut info);
+        FrameworkInfo {
+            roles: self.shown_roles(framework),
+            ..(*framework.info).clone()
         }
-        info
     }
 
     fn sum_up_offers(&mut self) {

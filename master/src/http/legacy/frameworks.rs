@@ -69,7 +69,7 @@ pub fn full(o: &mut Object<'_>, snapshot: &Snapshot, framework: &Framework) {
     );
     o.object("resources", |o| resources::write(o, &(&used + &offered)));
     if framework.capabilities.multi_role {
-        o.field("roles", snapshot.shown_framework_info(framework).roles);
+        o.field("roles", snapshot.shown_roles(framework));
     } else {
         o.field("role", info.role());
     }

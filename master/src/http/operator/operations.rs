@@ -28,5 +28,7 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
         );
         reply
     });
-    built.await.unwrap_or_else(|error| reply::unfinished(&error))
+    built
+        .await
+        .unwrap_or_else(|error| reply::unfinished(&error))
 }

@@ -29,7 +29,9 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         mark_state(&mut reply, snapshot.registry.applied(), published.age_ms());
         reply
     });
-    built.await.unwrap_or_else(|error| reply::unfinished(&error))
+    built
+        .await
+        .unwrap_or_else(|error| reply::unfinished(&error))
 }
 
 fn build(
