@@ -34,6 +34,10 @@ jobs:
         run: apt-get install --yes ./packages/*.deb && caprock version
       - name: Run the demo and open the data of earlier releases with each package
         run: script/test-release packages/*
+      - name: Publish the order of the functions, with which the binary can be built again
+        if: matrix.architecture == 'amd64'
+        run: . script/env && cp "$CARGO_TARGET_DIR/release/caprock.order" packages/caprock-amd64.order
+        shell: bash
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.architecture }}
