@@ -20,7 +20,7 @@ from clusters import (
 
 MEMORY_MB = 1_000_000
 RESOURCES = f"cpus:1000;mem:{MEMORY_MB};disk:1000000;ports:[20000-60000]"
-MESOS_SCRIPTS = Path(__file__).resolve().parent.parent / "mesos"
+MESOS_SCRIPTS = (Path(__file__).resolve().parents[2] / "tests" / "mesos").resolve(strict=True)
 
 
 class MesosApi(Cluster):
