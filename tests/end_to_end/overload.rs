@@ -138,6 +138,25 @@ async fn a_flood_of_calls_is_rejected_and_shown_while_others_are_served() -> Res
 }
 
 #[tokio::test]
+async fn one_framework_runs_only_a_few_revives_at_once() -> Result<()> {
+    let cluster = Cluster::start_with(1, 0, &[]).await?;
+    let address = cluster.addresses();
+    let careless = misbehave::subscribe(&address, 0, true).await?;
+    let mut flood = tokio::task::JoinSet::new();
+    // These calls would all fit into one client's share of the ordinary slots.
+    for kind in [call::Type::Suppress, call::Type::Revive].repeat(16) {
+        flood.spawn(careless.repeat(of_type(kind)));
+    }
+    eventually("a waiting call", async || {
+        let clients = get(&address, "/clients").await?;
+        ensure!(clients[0]["waiting"].as_u64() > Some(0), "{clients}");
+        Ok(())
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn discovery_events_and_the_console_take_turns() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &[]).await?;
     let address = cluster.addresses();

@@ -5,13 +5,15 @@ use caprock_proto::mesos::v1::scheduler::{Call, call::Type};
 use http::Method;
 
 /// The cost of a request whose work grows with the cluster and not with its own size.
-const COSTLY: usize = 8;
+pub(super) const COSTLY: usize = 8;
 
 /// What a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Call,
     CostlyCall,
+    /// It concerns a whole framework, as REVIVE does, so sending many at once gains nothing.
+    FrameworkWide,
     /// It ends work, releases memory or lets an operator intervene, so it has slots of its own.
     Urgent,
     JobChange,
@@ -42,7 +44,7 @@ impl Kind {
             | Type::ReconcileOperations
             | Type::Revive
             | Type::Suppress
-            | Type::UpdateFramework => Self::CostlyCall,
+            | Type::UpdateFramework => Self::FrameworkWide,
             Type::Accept
             | Type::AcceptInverseOffers
             | Type::Decline
@@ -89,7 +91,7 @@ impl Kind {
     pub(super) fn cost(self) -> usize {
         match self {
             Self::Call | Self::Urgent | Self::JobChange => 1,
-            Self::CostlyCall | Self::JobRead | Self::Read => COSTLY,
+            Self::CostlyCall | Self::FrameworkWide | Self::JobRead | Self::Read => COSTLY,
         }
     }
 }

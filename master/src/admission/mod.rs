@@ -39,6 +39,9 @@ pub use report::{ClientLoad, OwnerLoad};
 
 /// A request costs one slot, and one more for each time this many bytes.
 const BYTES_PER_SLOT: usize = 16 << 10;
+/// The slots that one framework may use for calls that concern all of it, which is four calls. The
+/// leader serves running calls in turn, so each further one delays every step of another's launch.
+const FRAMEWORK_WIDE_SLOTS: usize = 4 * kind::COSTLY;
 /// The slots of job requests. They wait for the job runner, so they must not occupy the others.
 const JOB_SLOTS: usize = 128;
 /// The slots of large reads, each of which occupies a thread and builds a whole response.
@@ -55,6 +58,7 @@ type Admitted<T> = Result<T, Box<Reply>>;
 #[derive(Debug)]
 pub struct Admission {
     calls: Lane,
+    framework_wide: Lane,
     urgent: Lane,
     jobs: Lane,
     reads: Lane,
@@ -98,10 +102,13 @@ impl Admission {
         let flags = &config.admission;
         let rates = rate_limits(config)?;
         let waiting = flags.max_queued_calls;
-        let lane = |slots: usize| Lane::new(slots, slots - slots / 4, waiting);
+        let share = |slots: usize| slots - slots / 4;
+        let lane = |slots| Lane::new(slots, share(slots), waiting);
+        let calls = flags.max_concurrent_calls;
         Ok(Self {
-            calls: lane(flags.max_concurrent_calls),
-            urgent: lane(flags.max_concurrent_calls),
+            calls: lane(calls),
+            framework_wide: Lane::new(calls, share(calls).min(FRAMEWORK_WIDE_SLOTS), waiting),
+            urgent: lane(calls),
             jobs: lane(JOB_SLOTS),
             reads: Lane::new(READ_SLOTS, READ_SLOTS / 2, waiting),
             rates: [rates.clone(), rates].map(Rates::new),
@@ -251,6 +258,7 @@ impl Admission {
     ) -> Admitted<Permit> {
         let lane = match kind {
             Kind::Call | Kind::CostlyCall => &self.calls,
+            Kind::FrameworkWide => &self.framework_wide,
             Kind::Urgent => &self.urgent,
             Kind::JobChange | Kind::JobRead => &self.jobs,
             Kind::Read => &self.reads,
@@ -284,8 +292,14 @@ impl Admission {
         Box::new(reply::retry_later(status, text, after))
     }
 
-    fn lanes(&self) -> [&Lane; 4] {
-        [&self.calls, &self.urgent, &self.jobs, &self.reads]
+    fn lanes(&self) -> [&Lane; 5] {
+        [
+            &self.calls,
+            &self.framework_wide,
+            &self.urgent,
+            &self.jobs,
+            &self.reads,
+        ]
     }
 }
 
