@@ -61,8 +61,14 @@ fn run_with(
     change(&mut text);
     fs::write(&spec, text.to_string()).unwrap();
     let (orders, server) = Order::channel().unwrap();
-    let server = Command::new(env!("CARGO_BIN_EXE_agent-under-test"))
-        .args(["launch", FORK_SERVER])
+    // The server ignores the same signals as under `nohup caprock agent &`.
+    let server = Command::new("sh")
+        .args(["-c", r#"trap '' HUP INT QUIT; exec "$@""#, "sh"])
+        .args([
+            env!("CARGO_BIN_EXE_agent-under-test"),
+            "launch",
+            FORK_SERVER,
+        ])
         .stdin(server)
         .spawn()
         .unwrap();
@@ -311,5 +317,17 @@ fn another_user_starts_in_a_sandbox_below_a_private_directory() {
         run.wait();
         let output = fs::read_to_string(run.dir.path().join("stdout")).unwrap();
         assert_eq!(output, "65534\n", "{}", run.answer);
+    }
+}
+
+#[test]
+fn command_does_not_inherit_ignored_signals() {
+    for (name, signal) in [
+        ("HUP", Signal::HUP),
+        ("INT", Signal::INT),
+        ("QUIT", Signal::QUIT),
+    ] {
+        let mut run = run(&format!("ulimit -c 0; kill -{name} $$"));
+        assert_eq!(run.status() & 0x7f, signal.as_raw(), "{name}");
     }
 }
