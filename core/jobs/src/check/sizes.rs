@@ -36,8 +36,12 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     let json = serde_json::json!(spec);
     let fields = schema::field_names::<Spec>().iter().copied();
     let largest = fields.max_by_key(|name| json[name].to_string().len());
+    let scope = match limit < SPEC_BYTES_MAX {
+        true => format!(" for a gang of {} tasks", spec.count),
+        false => String::new(),
+    };
     let text = format!(
-        "the job has {size} bytes, more than {limit}, and this is its largest field: \
+        "the job has {size} bytes, more than {limit}{scope}, and this is its largest field: \
          {REMEDY}"
     );
     problem(largest.unwrap_or("command"), text)
@@ -52,4 +56,25 @@ fn check_string(field: &'static str, subject: &str, bytes: usize) -> Result<(), 
          process: {REMEDY}"
     );
     problem(field, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lower_limit_of_a_gang_is_explained() {
+        let check_job = |gang: bool| {
+            let command = "x".repeat(100_000);
+            let job =
+                serde_json::json!({"name": "a", "command": command, "count": 64, "gang": gang});
+            check(&serde_json::from_value(job).unwrap())
+        };
+        assert!(check_job(false).is_ok());
+        let problem = format!("{:?}", check_job(true).unwrap_err());
+        assert!(
+            problem.contains("65536 for a gang of 64 tasks"),
+            "{problem}"
+        );
+    }
 }
