@@ -34,9 +34,12 @@ jobs:
         run: apt-get install --yes ./packages/*.deb && caprock version
       - name: Run the demo and open the data of earlier releases with each package
         run: script/test-release packages/*
-      - name: Publish the order of the functions, with which the binary can be built again
-        if: matrix.architecture == 'amd64'
-        run: . script/env && cp "$CARGO_TARGET_DIR/release/caprock.order" packages/caprock-amd64.order
+      - name: Publish the profile and the order of the functions, with which the binary can be built again
+        run: |
+          . script/env
+          for file in "$CARGO_TARGET_DIR"/packaged/caprock.*; do
+            cp "$file" "packages/caprock-${{ matrix.architecture }}.${file##*.}"
+          done
         shell: bash
       - uses: actions/upload-artifact@v4
         with:
