@@ -19,6 +19,7 @@ mod inside;
 mod meter;
 mod output;
 mod pod_init;
+mod signals;
 mod supervision;
 mod terminal;
 
@@ -43,11 +44,11 @@ pub(crate) const FETCH: &str = "--fetch";
 
 /// The first argument of a process that runs a session's command, with stdin as its controlling
 /// terminal if that is a terminal.
-pub(crate) const SESSION: &str = "--session";
+pub const SESSION: &str = "--session";
 
 /// The argument of a process that becomes the check of a plain container. It reads the check from
 /// stdin, so that checks also work while the disk is full.
-pub(crate) const CHECK: &str = "--check";
+pub const CHECK: &str = "--check";
 
 /// The first argument of a process that creates a network namespace and mounts it on a file.
 pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
@@ -70,6 +71,13 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             eprintln!("caprock launch: cannot restore the limit of open files: {error}");
         }
         arguments.drain(..2);
+    }
+    // All other processes that run a user's command descend from these.
+    let starts_commands = |word: &OsString| word == FORK_SERVER || word == CHECK || word == SESSION;
+    if arguments.first().is_some_and(starts_commands)
+        && let Err(error) = signals::catch_ignored()
+    {
+        eprintln!("caprock launch: cannot reset the ignored signals: {error}");
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),

@@ -160,7 +160,8 @@ pub fn ignores(pid: u32, signal: i32) -> bool {
     status.is_some_and(|status| is_in_mask(status.sigign, signal))
 }
 
-fn is_in_mask(mask: u64, signal: i32) -> bool {
+/// Returns whether a signal mask from `/proc` has this signal.
+pub fn is_in_mask(mask: u64, signal: i32) -> bool {
     mask >> (signal - 1) & 1 == 1
 }
 

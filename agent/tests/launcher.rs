@@ -8,11 +8,12 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use caprock_agent::launcher::{FORK_SERVER, Order};
+use caprock_agent::launcher::{CHECK, FORK_SERVER, Order, SESSION};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process};
 use serde_json::json;
 use tempfile::TempDir;
@@ -27,6 +28,14 @@ struct Run {
     reply: BufReader<UnixStream>,
     /// The launcher's reply to the agent.
     answer: String,
+}
+
+/// Returns `caprock launch` with ignored signals, as under `nohup caprock agent &`.
+fn launch(mode: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"trap '' HUP INT QUIT ALRM; exec "$@""#, "sh"]);
+    command.args([env!("CARGO_BIN_EXE_agent-under-test"), "launch", mode]);
+    command
 }
 
 /// Runs a shell command under a launcher.
@@ -61,17 +70,7 @@ fn run_with(
     change(&mut text);
     fs::write(&spec, text.to_string()).unwrap();
     let (orders, server) = Order::channel().unwrap();
-    // The server ignores the same signals as under `nohup caprock agent &`.
-    let server = Command::new("sh")
-        .args(["-c", r#"trap '' HUP INT QUIT; exec "$@""#, "sh"])
-        .args([
-            env!("CARGO_BIN_EXE_agent-under-test"),
-            "launch",
-            FORK_SERVER,
-        ])
-        .stdin(server)
-        .spawn()
-        .unwrap();
+    let server = launch(FORK_SERVER).stdin(server).spawn().unwrap();
     let (reply, theirs) = UnixStream::pair().unwrap();
     let output = fs::File::create(dir.path().join("stdout")).unwrap();
     let order = Order {
@@ -326,8 +325,19 @@ fn command_does_not_inherit_ignored_signals() {
         ("HUP", Signal::HUP),
         ("INT", Signal::INT),
         ("QUIT", Signal::QUIT),
+        ("ALRM", Signal::ALARM),
     ] {
         let mut run = run(&format!("ulimit -c 0; kill -{name} $$"));
         assert_eq!(run.status() & 0x7f, signal.as_raw(), "{name}");
     }
+}
+
+#[test]
+fn checks_and_sessions_do_not_inherit_ignored_signals() {
+    let run = run("kill -HUP $$");
+    let spec = run.path("spec.json");
+    let check = launch(CHECK).stdin(fs::File::open(&spec).unwrap()).status();
+    let session = launch(SESSION).arg(&spec).stdin(Stdio::null()).status();
+    let signals = [check, session].map(|status| status.unwrap().signal());
+    assert_eq!(signals, [Some(Signal::HUP.as_raw()); 2]);
 }

@@ -8,21 +8,18 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 use fork::Fork;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
 use super::children::has_children;
 use super::error::Error;
 use super::group;
 use super::supervision::{self, Agent};
 use crate::container::order::Order;
-use crate::processes;
 
 /// How long an exited launcher may remain a zombie. The agent does not wait for this.
 const REAP_INTERVAL: Timespec = Timespec {
@@ -40,7 +37,6 @@ const IDLE_TIMEOUT: Timespec = Timespec {
 /// `launchers` is the cgroup for this process and its launchers.
 pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
     let server = rustix::process::getpid();
-    catch_ignored_signals().map_err(|error| Error::io("reset the ignored signals", error))?;
     while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
         let agent = Agent::new(&order.reply, server);
         // The move is tried for each order until it succeeds, so that the agent receives the cause.
@@ -52,18 +48,6 @@ pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
             Ok(Fork::Parent(_)) => {}
             Ok(Fork::Child) => launch(&order, &agent),
             Err(error) => agent.report_failure(&error),
-        }
-    }
-    Ok(())
-}
-
-/// An agent inherits ignored signals from `nohup` or from a shell's `&`, and a task could then
-/// neither trap them nor be stopped by them. Unlike an ignored signal, a caught one gets its
-/// default action back when a command is executed.
-fn catch_ignored_signals() -> io::Result<()> {
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2] {
-        if processes::ignores(std::process::id(), signal) {
-            signal_hook::flag::register(signal, Arc::default())?;
         }
     }
     Ok(())
