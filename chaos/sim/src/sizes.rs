@@ -57,6 +57,8 @@ impl Sizing {
             state,
             ..config.sizes
         };
+        // Every launch waits for the previous one, and other entries pass it.
+        config.bulk_bytes = 0;
         config.history.bytes = 2 * TASK_BYTES as u64;
         config
     }

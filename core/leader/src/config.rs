@@ -85,6 +85,8 @@ pub struct Config {
     pub excluded_from_shares: BTreeSet<String>,
     /// The limits in bytes.
     pub sizes: SizeLimits,
+    /// The size of the large launches that may be on their way through the log at the same time.
+    pub bulk_bytes: usize,
     /// The limits of the history, which this member writes to the log when it is the leader.
     pub history: HistoryLimits,
 }
@@ -136,6 +138,7 @@ impl Default for Config {
             placement: Placement::Random,
             excluded_from_shares: BTreeSet::new(),
             sizes: SizeLimits::default(),
+            bulk_bytes: 256 << 10,
             history: caprock_registry::DEFAULT_HISTORY,
         }
     }

@@ -19,6 +19,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | `limits` | size limits, the quota of the state, and the queue towards the log |
+//! | `bulk` | the pace of large launches, which small entries may pass |
 //! | `agents` | attaching (Mesos: registration), draining, liveness and removal of agents |
 //! | `frameworks` | subscription, disconnection, update, suppression and removal of frameworks |
 //! | `offers` | making, declining, rescinding and accepting (`offers/accept`) offers |
@@ -36,6 +37,7 @@
 
 mod agents;
 mod allocate;
+mod bulk;
 mod call;
 mod claims;
 pub mod config;

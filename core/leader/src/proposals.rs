@@ -11,8 +11,9 @@ use prost::bytes::Bytes;
 use crate::agents::adoption::PendingAdoption;
 use crate::agents::attach::{PendingAdmission, PendingAttach};
 use crate::agents::removal::PendingAgentRemoval;
+use crate::bulk::Bulk;
 use crate::context::StepContext;
-use crate::effect::{Effect, Reply};
+use crate::effect::Reply;
 use crate::frameworks::removal::PendingFrameworkRemoval;
 use crate::frameworks::subscribe::{IdClaim, PendingSubscription};
 use crate::input::{Applied, ProposalFailure, ProposalId, RequestId, Term};
@@ -171,6 +172,7 @@ pub(crate) struct Proposals {
     /// The sizes of the entries in `pending`, and their sum.
     sizes: BTreeMap<ProposalId, usize>,
     queued_bytes: usize,
+    bulk: Bulk,
     pub in_flight: InFlight,
     pub log_age: LogAge,
 }
@@ -207,6 +209,7 @@ impl Proposals {
             operator_keys: BTreeMap::new(),
             sizes: BTreeMap::new(),
             queued_bytes: 0,
+            bulk: Bulk::default(),
             in_flight: InFlight::default(),
             log_age: LogAge::default(),
         }
@@ -349,8 +352,7 @@ impl Proposals {
         if let Some(command) = &entry.command {
             self.in_flight.add(cx.registry, proposal, command, size);
         }
-        let entry = Box::new(entry);
-        cx.out.push(Effect::Propose { proposal, entry });
+        self.bulk.submit(cx, proposal, Box::new(entry), size);
         proposal
     }
 
@@ -403,6 +405,7 @@ impl LeaderState {
             );
         }
         self.proposals.in_flight.remove(proposal);
+        self.proposals.bulk.ended(cx, proposal);
         let size = self.proposals.sizes.remove(&proposal);
         self.proposals.queued_bytes -= size.expect("a proposal is stored with its size");
         assert!(
@@ -505,7 +508,7 @@ impl LeaderState {
     }
 
     /// Resolves earlier proposals with an unknown outcome. The log is ordered, so the registry
-    /// reflects them once a later proposal is applied.
+    /// reflects them once a proposal is applied whose result arrives after theirs.
     fn resolve_doubts(&mut self, cx: &mut StepContext<'_>, applied: ProposalId) {
         while let Some((proposal, doubt)) = self.proposals.pop_doubt_before(applied) {
             match doubt {

@@ -5,6 +5,7 @@
 mod agent_life;
 mod agent_removal_limit;
 mod allocation;
+mod bulk;
 mod calls;
 mod catch_up;
 mod claims;

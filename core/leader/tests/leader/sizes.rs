@@ -217,7 +217,7 @@ fn large_launch_is_divided_and_a_retry_repeats_no_part() {
     assert_eq!(reply, Some(Reply::Accepted));
     let sizes = entries(&setup.harness).into_iter();
     let sizes: Vec<usize> = sizes.map(|entry| entry.encoded_len() / MB).collect();
-    assert_eq!(sizes, [4, 4, 2]);
+    assert_eq!(sizes, [1; 10]);
     assert_eq!(setup.harness.orders(setup.agent).len(), 10);
 
     setup.harness.elect();

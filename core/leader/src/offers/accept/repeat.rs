@@ -80,7 +80,7 @@ impl CallKey {
         registry: &'a Registry,
         accept: &Accept,
     ) -> impl Iterator<Item = &'a Remembered> + use<'a> {
-        let parts = (0..runs::bound(accept)).map(|run| self.part(run));
+        let parts = runs::numbers(accept).map(|run| self.part(run));
         let receipts = std::iter::once(self.whole()).chain(parts);
         receipts.filter_map(|receipt| registry.remembered(&receipt.key).map(|it| &**it))
     }
@@ -115,12 +115,13 @@ impl Todo {
         for piece in runs::divide(operations) {
             let (operation, run) = (piece.operation, piece.run);
             let part = |run| key.and_then(|key| logged(key.part(run)));
-            // Older leaders wrote consecutive launches as one entry, whatever their size.
-            let undivided = || {
-                let first = part(piece.first).filter(|_| piece.first != run)?;
-                has_launched(framework, &operation, first).then_some(first)
+            // Older leaders wrote a whole block, or all consecutive launches, as one entry.
+            let within = |larger| {
+                let larger = part(larger).filter(|_| larger != run)?;
+                has_launched(framework, &operation, larger).then_some(larger)
             };
-            let known = whole.or_else(|| part(run)).or_else(undivided);
+            let known = whole.or_else(|| part(run));
+            let known = known.or_else(|| [piece.block, piece.first].into_iter().find_map(within));
             if let Some(remembered) = known {
                 todo.repeated = true;
                 rejected.extend(repeated_outcome(cx, framework, &operation, remembered));
