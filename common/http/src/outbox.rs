@@ -73,7 +73,19 @@ impl Outbox {
     /// # Errors
     /// After an error, the caller must drop the outbox.
     pub fn send(&self, record: &[u8]) -> Result<(), Undelivered> {
-        let chunk = self.account.charge(stream::frame(record));
+        self.send_chunk(stream::frame(record))
+    }
+
+    /// Queues a record without copying it.
+    ///
+    /// # Errors
+    /// Fails like [`Self::send`].
+    pub fn send_large(&self, record: Vec<u8>) -> Result<(), Undelivered> {
+        self.send_chunk(stream::frame_in_place(record))
+    }
+
+    fn send_chunk(&self, chunk: Bytes) -> Result<(), Undelivered> {
+        let chunk = self.account.charge(chunk);
         if self.account.is_evicted() {
             return Err(Undelivered::TooSlow);
         }

@@ -38,6 +38,14 @@ pub fn frame(record: &[u8]) -> Bytes {
     framed.freeze()
 }
 
+/// Frames a record like [`frame`], but in its own buffer, which saves the memory of a copy.
+pub(crate) fn frame_in_place(mut record: Vec<u8>) -> Bytes {
+    let length = format!("{}\n", record.len());
+    record.reserve_exact(length.len());
+    record.splice(0..0, length.into_bytes());
+    record.into()
+}
+
 /// Returns the record in one chunk of a stream.
 pub fn unframe(chunk: &Bytes) -> Bytes {
     let start = chunk.iter().position(|byte| *byte == b'\n');
@@ -81,6 +89,15 @@ mod tests {
             frames,
             [Bytes::from("2\n{}"), Bytes::from("11\nhello world")]
         );
+    }
+
+    #[test]
+    fn record_with_spare_capacity_is_framed_without_another_buffer() {
+        let mut record = Vec::with_capacity(14);
+        record.extend(b"hello world");
+        let buffer = record.as_ptr();
+        let framed = frame_in_place(record);
+        assert_eq!((framed.as_ptr(), framed), (buffer, frame(b"hello world")));
     }
 
     #[tokio::test]

@@ -8,6 +8,7 @@ use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::master::{Event, event};
+use prost::Message;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -20,6 +21,8 @@ use crate::reads::{self, Snapshot};
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The number of events buffered for a slow reader before its stream is closed.
 const EVENT_BUFFER: usize = 8_192;
+/// The usual size of a state in JSON is at most this multiple of its size in protobuf.
+const JSON_GROWTH: usize = 3;
 
 /// Opens a stream.
 pub(super) async fn open(context: &Context<'_>) -> Reply {
@@ -62,19 +65,16 @@ impl ToReader {
     fn send(&self, event: &Event) -> Option<()> {
         let mut record = Vec::new();
         caprock_proto::encode(self.media, event, &mut record);
-        self.send_record(&record)
+        delivered(self.outbox.send(&record))
     }
+}
 
-    fn send_record(&self, record: &[u8]) -> Option<()> {
-        match self.outbox.send(record) {
-            Ok(()) => Some(()),
-            Err(Undelivered::Gone) => None,
-            Err(Undelivered::TooSlow) => {
-                tracing::warn!("operator is not reading its events; closing the stream");
-                None
-            }
-        }
+/// Returns `None` if the stream has to end.
+fn delivered(sent: Result<(), Undelivered>) -> Option<()> {
+    if sent == Err(Undelivered::TooSlow) {
+        tracing::warn!("operator is not reading its events; closing the stream");
     }
+    sent.ok()
 }
 
 /// Runs until the reader disconnects or is too slow, or this member loses leadership.
@@ -135,32 +135,27 @@ async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit
     );
     let built = tokio::task::spawn_blocking(move || {
         let snapshot = Snapshot::take(&api.published).seen_by(viewer);
-        (
-            snapshot.registry.applied(),
-            subscribed_record(&snapshot, media),
-            permit,
-        )
+        let record = subscribed_record(&snapshot, media);
+        (snapshot.registry.applied(), record, permit)
     });
     let (index, record, _permit) = built.await.ok()?;
-    to_reader.send_record(&record)?;
+    delivered(to_reader.outbox.send_large(record))?;
     Some(index)
 }
 
 fn subscribed_record(snapshot: &Snapshot, media: MediaType) -> Vec<u8> {
     let state = reads::state(snapshot);
+    // Unused capacity takes no memory, while a buffer that doubles needs a copy of itself.
+    let mut record = Vec::with_capacity(state.encoded_len() * JSON_GROWTH);
     let seconds = HEARTBEAT.as_secs_f64();
     match media {
-        MediaType::Json => {
-            let mut record = Vec::new();
-            reads::json::append(&mut record, |o| {
-                o.field("type", "SUBSCRIBED");
-                o.object("subscribed", |o| {
-                    o.object("get_state", |o| reads::write_state(o, &state));
-                    o.field("heartbeat_interval_seconds", seconds);
-                });
+        MediaType::Json => reads::json::append(&mut record, |o| {
+            o.field("type", "SUBSCRIBED");
+            o.object("subscribed", |o| {
+                o.object("get_state", |o| reads::write_state(o, &state));
+                o.field("heartbeat_interval_seconds", seconds);
             });
-            record
-        }
+        }),
         MediaType::Protobuf => {
             let event = Event {
                 r#type: Some(event::Type::Subscribed as i32),
@@ -170,9 +165,8 @@ fn subscribed_record(snapshot: &Snapshot, media: MediaType) -> Vec<u8> {
                 }),
                 ..Event::default()
             };
-            let mut record = Vec::new();
             caprock_proto::encode(media, &event, &mut record);
-            record
         }
     }
+    record
 }
