@@ -144,6 +144,8 @@ impl StateMachine for RegistryMachine {
         let bytes = batch.iter().map(|committed| committed.command.len()).sum();
         let is_large = threads::is_large(bytes);
         let mut outcomes = Vec::with_capacity(batch.len());
+        let published = Arc::clone(&self.published);
+        let _applying = published.begin_batch();
         threads::compute(is_large, || self.apply_all(batch, &mut outcomes, is_large))?;
         Ok(outcomes)
     }
@@ -294,6 +296,30 @@ mod tests {
         let mut whole = pieces.iter().cloned().map(Ok);
         restored.restore(&mut whole).unwrap();
         assert!(snapshot(&restored) == pieces, "the registries differ");
+    }
+
+    #[test]
+    fn watcher_that_begins_during_a_batch_misses_no_change() {
+        let mut machine = machine();
+        let published = Arc::clone(&machine.published);
+        let nothing = entry::Command::RecordUpdates(Default::default());
+        let nothing = caprock_registry::entry(clock::now(), nothing).encode_to_vec();
+        let first = machine.first_command("cluster").unwrap();
+        let commands = std::iter::once(first).chain(std::iter::repeat_n(nothing.into(), 5_000));
+        let batch = (1..).zip(commands).map(|(index, command)| Committed {
+            index: caprock_raft_store::LogIndex(index),
+            term: 1,
+            command,
+        });
+        let batch: Vec<Committed> = batch.collect();
+        let mut early = published.watch_changes();
+        std::thread::scope(|scope| {
+            scope.spawn(|| machine.apply(&batch).unwrap());
+            // A watcher that begins now does not receive this change, so its registry must have it.
+            let announced = early.blocking_recv().unwrap().index;
+            published.wait_for_batch();
+            assert!(published.registry().applied() >= announced);
+        });
     }
 
     #[test]

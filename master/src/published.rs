@@ -4,7 +4,7 @@
 mod superseded;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
@@ -76,6 +76,8 @@ pub struct Published {
     view: ArcSwap<LeaderView>,
     pki: watch::Sender<Arc<PkiState>>,
     changes: broadcast::Sender<Arc<Change>>,
+    /// Held from the first change of a batch until the registry has them all.
+    applying: Mutex<()>,
     /// When the registry was last known to be current, by the steady clock; 0 if that is unknown.
     current_at_ms: AtomicI64,
     /// The registry after the last checkpoint entry, until its digest has been requested.
@@ -110,6 +112,7 @@ impl Published {
             view: ArcSwap::default(),
             pki: watch::Sender::default(),
             changes: broadcast::Sender::new(CHANGE_BUFFER),
+            applying: Mutex::default(),
             current_at_ms: AtomicI64::new(0),
             checkpoint: watch::Sender::default(),
             snapshot_bytes: AtomicU64::new(0),
@@ -194,6 +197,15 @@ impl Published {
     /// Subscribes to future changes of the registry.
     pub fn watch_changes(&self) -> broadcast::Receiver<Arc<Change>> {
         self.changes.subscribe()
+    }
+
+    /// Blocks until the registry has all changes that were announced before this call.
+    pub(crate) fn wait_for_batch(&self) {
+        drop(self.begin_batch());
+    }
+
+    pub(crate) fn begin_batch(&self) -> MutexGuard<'_, ()> {
+        self.applying.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of subscribers to changes.

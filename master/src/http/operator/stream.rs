@@ -134,6 +134,7 @@ async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit
         api.acls.viewer(to_reader.principal.as_deref()),
     );
     let built = tokio::task::spawn_blocking(move || {
+        api.published.wait_for_batch();
         let snapshot = Snapshot::take(&api.published).seen_by(viewer);
         let record = subscribed_record(&snapshot, media);
         (snapshot.registry.applied(), record, permit)
