@@ -1,23 +1,20 @@
 //! Agents as GET_AGENTS shows them.
 
-use caprock_proto::mesos::v1::master::response::{GetAgents, get_agents};
+use caprock_proto::mesos::v1::master::response::get_agents;
 use caprock_registry::Agent;
 
 use super::Snapshot;
+use super::fields::Fields;
 
-/// Lists all reachable agents. Those that have not reregistered since the election are also listed
+/// Writes all reachable agents. Those that have not reregistered since the election are also listed
 /// as recovered. Unlike Mesos, Caprock has their full state in the log.
-pub fn agents(snapshot: &Snapshot) -> GetAgents {
-    GetAgents {
-        agents: snapshot
-            .reachable_agents()
-            .map(|a| agent(snapshot, a))
-            .collect(),
-        recovered_agents: snapshot
-            .awaited_agents()
-            .map(|agent| snapshot.shown_agent_info(agent))
-            .collect(),
-    }
+pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
+    let (all, awaited) = (snapshot.reachable_agents(), snapshot.awaited_agents());
+    out.list(("agents", 1), all.map(|it| agent(snapshot, it)));
+    out.list(
+        ("recovered_agents", 2),
+        awaited.map(|it| snapshot.shown_agent_info(it)),
+    );
 }
 
 /// Converts one agent to its GET_AGENTS form.

@@ -113,7 +113,10 @@ impl Answers {
 
     /// Fills a buffer that fits the previous response of this kind. A buffer that doubled instead
     /// would need up to three times the memory of a large response while it is copied.
-    fn fill<E>(
+    ///
+    /// # Errors
+    /// Returns the errors of `write`.
+    pub fn fill<E>(
         &self,
         kind: &str,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,

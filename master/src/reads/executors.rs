@@ -1,28 +1,29 @@
 //! Executors as GET_EXECUTORS shows them.
 
 use caprock_model::secrets::redacted;
-use caprock_proto::mesos::v1::master::response::{GetExecutors, get_executors};
+use caprock_proto::mesos::v1::master::response::get_executors;
+use caprock_registry::{Agent, Executor};
 
 use super::Snapshot;
+use super::fields::Fields;
 
-/// Lists the custom and default executors of all agents.
-pub fn executors(snapshot: &Snapshot) -> GetExecutors {
-    let mut executors = Vec::new();
-    for agent in snapshot.registry.agents() {
+/// Writes the custom and default executors of all agents.
+pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
+    let executors = snapshot.registry.agents().flat_map(|agent| {
         let all = agent.executors.values();
-        for executor in all.filter(|executor| snapshot.shows_executor(executor)) {
-            let mut info = redacted(&*executor.info);
-            info.framework_id
-                .get_or_insert_with(|| executor.framework_id.to_proto());
-            info.resources = executor.resources.to_protos_for_endpoints();
-            executors.push(get_executors::Executor {
-                executor_info: info,
-                agent_id: agent.id.to_proto(),
-            });
-        }
-    }
-    GetExecutors {
-        executors,
-        ..GetExecutors::default()
+        let shown = all.filter(|it| snapshot.shows_executor(it));
+        shown.map(|it| executor(agent, it))
+    });
+    out.list(("executors", 1), executors);
+}
+
+fn executor(agent: &Agent, executor: &Executor) -> get_executors::Executor {
+    let mut info = redacted(&*executor.info);
+    info.framework_id
+        .get_or_insert_with(|| executor.framework_id.to_proto());
+    info.resources = executor.resources.to_protos_for_endpoints();
+    get_executors::Executor {
+        executor_info: info,
+        agent_id: agent.id.to_proto(),
     }
 }

@@ -1,23 +1,19 @@
 //! Frameworks as GET_FRAMEWORKS shows them.
 
-use caprock_proto::mesos::v1::master::response::{GetFrameworks, get_frameworks};
+use caprock_proto::mesos::v1::master::response::get_frameworks;
 use caprock_registry::Framework;
 
 use super::Snapshot;
+use super::fields::Fields;
 
-/// Lists all active and recently removed frameworks.
-pub fn frameworks(snapshot: &Snapshot) -> GetFrameworks {
-    GetFrameworks {
-        frameworks: snapshot
-            .frameworks()
-            .map(|f| framework(snapshot, f))
-            .collect(),
-        completed_frameworks: snapshot
-            .completed_frameworks()
-            .map(|f| framework(snapshot, f))
-            .collect(),
-        ..GetFrameworks::default()
-    }
+/// Writes all active and recently removed frameworks.
+pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
+    let (active, removed) = (snapshot.frameworks(), snapshot.completed_frameworks());
+    out.list(("frameworks", 1), active.map(|it| framework(snapshot, it)));
+    out.list(
+        ("completed_frameworks", 2),
+        removed.map(|it| framework(snapshot, it)),
+    );
 }
 
 /// Converts one framework to its GET_FRAMEWORKS form.

@@ -71,7 +71,7 @@ impl Object<'_> {
     }
 
     /// Writes a field whose value is a list of API messages.
-    pub fn messages(&mut self, name: &str, messages: &[impl MesosMessage]) {
+    pub fn messages(&mut self, name: &str, messages: impl Iterator<Item: MesosMessage>) {
         self.array(name, messages, |out, message| message.write_json(out));
     }
 

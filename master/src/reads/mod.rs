@@ -5,36 +5,24 @@
 mod agents;
 mod answers;
 mod executors;
+mod fields;
 mod frameworks;
 pub(crate) mod json;
-mod lists;
 mod maintenance;
 mod operations;
 mod quota;
+mod responses;
 mod roles;
 mod snapshot;
 mod tasks;
 
-pub use agents::{agent, agents, pid};
+pub use agents::{agent, pid};
 pub use answers::{Answers, Question};
-pub use executors::executors;
-pub use frameworks::{framework, frameworks, is_recovered};
-pub use lists::{append_response, state as write_state, write_response};
+pub use frameworks::{framework, is_recovered};
 pub use maintenance::{maintenance_schedule, maintenance_status};
 pub use operations::operations;
 pub use quota::{quota_status, weight_infos};
+pub use responses::{Part, append_part, append_subscribed, write_response};
 pub use roles::{RoleUse, role_uses, roles};
 pub use snapshot::Snapshot;
-pub use tasks::{completed_tasks, live_tasks, shown_state, task, tasks, unreachable_tasks};
-
-use caprock_proto::mesos::v1::master::response;
-
-/// Builds the GET_STATE response.
-pub fn state(snapshot: &Snapshot) -> response::GetState {
-    response::GetState {
-        get_tasks: Some(tasks(snapshot)),
-        get_executors: Some(executors(snapshot)),
-        get_frameworks: Some(frameworks(snapshot)),
-        get_agents: Some(agents(snapshot)),
-    }
-}
+pub use tasks::{completed_tasks, live_tasks, shown_state, task, unreachable_tasks};

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use caprock_model::secrets::redacted;
-use caprock_proto::mesos::v1::master::response::GetTasks;
 use caprock_proto::mesos::v1::{self, TaskState};
 use caprock_registry::{Framework, PackedStatus, Task};
 
 use super::Snapshot;
+use super::fields::Fields;
 
-/// Lists the tasks of all frameworks, including removed ones.
-pub fn tasks(snapshot: &Snapshot) -> GetTasks {
-    let protos = |tasks: &mut dyn Iterator<Item = &Arc<Task>>| tasks.map(|t| task(t)).collect();
-    GetTasks {
-        tasks: protos(&mut live_tasks(snapshot)),
-        unreachable_tasks: protos(&mut unreachable_tasks(snapshot)),
-        completed_tasks: protos(&mut completed_tasks(snapshot)),
-        ..GetTasks::default()
-    }
+/// Writes the tasks of all frameworks, including removed ones.
+pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
+    let shown = |it: &Arc<Task>| task(it);
+    out.list(("tasks", 2), live_tasks(snapshot).map(shown));
+    out.list(
+        ("unreachable_tasks", 5),
+        unreachable_tasks(snapshot).map(shown),
+    );
+    out.list(("completed_tasks", 3), completed_tasks(snapshot).map(shown));
 }
 
 fn all_frameworks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Framework>> {

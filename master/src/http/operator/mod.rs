@@ -34,7 +34,7 @@ use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::metrics::MetricSources;
 use crate::published::Published;
-use crate::reads::{self, Answers};
+use crate::reads::{self, Answers, Part};
 use crate::subscribers::Subscribers;
 use asker::Asker;
 
@@ -120,11 +120,11 @@ async fn dispatch(context: &Context<'_>, mut call: Box<Call>) -> Reply {
         call::Type::ReadLog => node::read_log(context, call.read_log.unwrap_or_default()),
         // A master serves no files.
         call::Type::ListFiles | call::Type::ReadFile => reply::status_line(StatusCode::NOT_FOUND),
-        call::Type::GetState
-        | call::Type::GetAgents
-        | call::Type::GetFrameworks
-        | call::Type::GetExecutors
-        | call::Type::GetTasks => state::read(context, call.r#type()).await,
+        call::Type::GetState => state::read(context, Part::State).await,
+        call::Type::GetAgents => state::read(context, Part::Agents).await,
+        call::Type::GetFrameworks => state::read(context, Part::Frameworks).await,
+        call::Type::GetExecutors => state::read(context, Part::Executors).await,
+        call::Type::GetTasks => state::read(context, Part::Tasks).await,
         call::Type::GetRoles | call::Type::GetWeights | call::Type::GetQuota => {
             roles::read(context, call.r#type()).await
         }

@@ -1,6 +1,7 @@
 //! The operator event stream (SUBSCRIBE). It begins with the state at one log index and continues
 //! with the entries after it, so no change is missed or repeated.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::master::{Event, event};
-use prost::Message;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -21,8 +21,6 @@ use crate::reads::{self, Snapshot};
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The number of events buffered for a slow reader before its stream is closed.
 const EVENT_BUFFER: usize = 8_192;
-/// The usual size of a state in JSON is at most this multiple of its size in protobuf.
-const JSON_GROWTH: usize = 3;
 
 /// Opens a stream.
 pub(super) async fn open(context: &Context<'_>) -> Reply {
@@ -136,38 +134,13 @@ async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit
     let built = tokio::task::spawn_blocking(move || {
         api.published.wait_for_batch();
         let snapshot = Snapshot::take(&api.published).seen_by(viewer);
-        let record = subscribed_record(&snapshot, media);
+        let Ok(record) = api.answers.fill(&format!("Subscribed {media:?}"), |out| {
+            reads::append_subscribed(media, &snapshot, HEARTBEAT.as_secs_f64(), out);
+            Ok::<_, Infallible>(())
+        });
         (snapshot.registry.applied(), record, permit)
     });
     let (index, record, _permit) = built.await.ok()?;
     delivered(to_reader.outbox.send_large(record))?;
     Some(index)
-}
-
-fn subscribed_record(snapshot: &Snapshot, media: MediaType) -> Vec<u8> {
-    let state = reads::state(snapshot);
-    // Unused capacity takes no memory, while a buffer that doubles needs a copy of itself.
-    let mut record = Vec::with_capacity(state.encoded_len() * JSON_GROWTH);
-    let seconds = HEARTBEAT.as_secs_f64();
-    match media {
-        MediaType::Json => reads::json::append(&mut record, |o| {
-            o.field("type", "SUBSCRIBED");
-            o.object("subscribed", |o| {
-                o.object("get_state", |o| reads::write_state(o, &state));
-                o.field("heartbeat_interval_seconds", seconds);
-            });
-        }),
-        MediaType::Protobuf => {
-            let event = Event {
-                r#type: Some(event::Type::Subscribed as i32),
-                subscribed: Some(event::Subscribed {
-                    get_state: Some(state),
-                    heartbeat_interval_seconds: Some(seconds),
-                }),
-                ..Event::default()
-            };
-            caprock_proto::encode(media, &event, &mut record);
-        }
-    }
-    record
 }
