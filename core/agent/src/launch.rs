@@ -214,7 +214,8 @@ impl Agent {
     }
 
     /// Reports a task that was abandoned in an agent restart, because its framework does not
-    /// checkpoint or its checkpoint was corrupt. It is not run again.
+    /// checkpoint or its checkpoint was corrupt. It is not run again. It may have started, so it is
+    /// not reported as TASK_DROPPED.
     fn report_lost_in_restart(
         &mut self,
         framework: &FrameworkId,
@@ -223,7 +224,7 @@ impl Agent {
     ) {
         let executor = ExecutorId::from(task.as_str());
         let state = if Capabilities::from(info).partition_aware {
-            TaskState::TaskDropped
+            TaskState::TaskGone
         } else {
             TaskState::TaskLost
         };

@@ -302,7 +302,7 @@ fn launch_with_a_corrupt_record_does_not_run_twice() {
         let effects = rig.order(order(1));
         assert!(launches(&effects).is_empty(), "{damaged:?}");
         let reported = rig.acknowledge_all(&effects);
-        assert_eq!(states(&reported), [TaskState::TaskDropped], "{damaged:?}");
+        assert_eq!(states(&reported), [TaskState::TaskGone], "{damaged:?}");
         // No unusable record remains for the next start, and the ID can be reused.
         rig.restart(dead);
         let metrics = rig.agent.view().metrics;
