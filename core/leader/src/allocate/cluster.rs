@@ -79,8 +79,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns an agent's offerable resources, or `None` if it may not be offered.
-    pub fn supply(&self, id: &AgentId) -> Option<Offerable> {
-        let agent = self.registry.agent(id)?;
+    pub fn supply(&self, agent: &Agent) -> Option<Offerable> {
         if !self.condition(agent).may_be_offered() {
             return None;
         }
@@ -201,7 +200,7 @@ impl<'a> Cluster<'a> {
             if agent.is_reachable() {
                 whole.total += &agent.total.quantities();
             }
-            if let Some((supply, capacity)) = self.supply(&agent.id) {
+            if let Some((supply, capacity)) = self.supply(agent) {
                 if !capacity.is_empty() {
                     let capacities = &mut whole.surroundings.capacities;
                     capacities.insert(agent.id.clone(), capacity);
@@ -320,8 +319,10 @@ fn min_allocatable(framework: &Framework, role: &Role) -> Option<Vec<Quantities>
 /// The parts of the leader's in-memory state that changed since the last run.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Touched {
-    /// Agents whose streams, launches or offers have changed.
+    /// Agents whose offers have changed.
     pub agents: BTreeSet<AgentId>,
+    /// Agents whose streams or launches have changed.
+    pub peers: BTreeSet<AgentId>,
     /// Frameworks that connected or disconnected, or whose offers changed.
     pub frameworks: BTreeSet<FrameworkId>,
     /// The roles of the changed offers.
@@ -330,8 +331,8 @@ pub(crate) struct Touched {
 
 impl Touched {
     /// Adds more agents and frameworks.
-    pub fn and(mut self, agents: BTreeSet<AgentId>, frameworks: BTreeSet<FrameworkId>) -> Self {
-        self.agents.extend(agents);
+    pub fn and(mut self, peers: BTreeSet<AgentId>, frameworks: BTreeSet<FrameworkId>) -> Self {
+        self.peers.extend(peers);
         self.frameworks.extend(frameworks);
         self
     }

@@ -109,7 +109,7 @@ impl Mirror {
         match changes {
             Some(changes) => {
                 rules_changed = changes.rules;
-                touched.agents.extend(changes.agents);
+                touched.peers.extend(changes.agents);
                 touched.frameworks.extend(changes.frameworks);
             }
             None => {
@@ -118,7 +118,7 @@ impl Mirror {
                 (supply.serial, supply.revision) = (before.serial + 1, before.revision + 1);
                 let registry = cluster.registry;
                 touched
-                    .agents
+                    .peers
                     .extend(registry.agents().map(|agent| agent.id.clone()));
                 let frameworks = registry.frameworks();
                 touched
@@ -132,8 +132,12 @@ impl Mirror {
         self.mark = cluster.registry.journal_mark();
         self.changed_roles = touched.roles;
         let total = self.total.clone();
-        for id in &touched.agents {
-            self.refresh_agent(cluster, id);
+        for id in touched.agents.union(&touched.peers) {
+            self.refresh_supply(cluster, id);
+        }
+        // An offer changes none of these sums, and most changes are offers.
+        for id in &touched.peers {
+            self.refresh_sums(cluster, id);
         }
         if self.total != total {
             self.allocator.set_total(&self.total);
@@ -147,7 +151,7 @@ impl Mirror {
         for role in std::mem::take(&mut self.changed_roles) {
             self.refresh_role(cluster, &role);
         }
-        if !touched.agents.is_empty() {
+        if !(touched.agents.is_empty() && touched.peers.is_empty()) {
             let free = self.allocator.free();
             if (&self.supply.total, &self.supply.free) != (&self.total, &free) {
                 let supply = Arc::make_mut(&mut self.supply);
@@ -179,10 +183,12 @@ impl Mirror {
         }
     }
 
-    fn refresh_agent(&mut self, cluster: &Cluster<'_>, id: &AgentId) {
-        let offerable = cluster.supply(id);
+    /// Tells the allocator and the job runner what is free on an agent.
+    fn refresh_supply(&mut self, cluster: &Cluster<'_>, id: &AgentId) {
+        let agent = cluster.registry.agent(id);
+        let offerable = agent.and_then(|agent| cluster.supply(agent));
         let old = self.supply.agents.get(id);
-        let stock = cluster.registry.agent(id).map(|agent| Stock {
+        let stock = agent.map(|agent| Stock {
             turn: old.and_then(|old| old.turn.clone()),
             ..cluster.stock(agent, offerable.as_ref().map(|(it, _)| &it.available))
         });
@@ -193,6 +199,10 @@ impl Mirror {
             Some((supply, capacity)) => self.allocator.set_agent(supply, capacity),
             None => self.allocator.remove_agent(id),
         }
+    }
+
+    /// Updates an agent's part of the cluster's total, and of what the roles reserve and hold.
+    fn refresh_sums(&mut self, cluster: &Cluster<'_>, id: &AgentId) {
         let known = cluster
             .registry
             .agent(id)

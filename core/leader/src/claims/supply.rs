@@ -41,6 +41,9 @@ pub enum AgentState {
 /// One agent of the supply.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stock {
+    // Comparisons begin with the first field, so the ones that change most often come first.
+    pub offers: Vec<Offered>,
+    pub vacancy: Vacancy,
     pub info: Arc<AgentInfo>,
     /// Its address as `host:port`.
     pub address: Arc<str>,
@@ -51,8 +54,6 @@ pub struct Stock {
     pub conditions: Vec<String>,
     /// Whether it may be offered or claimed now.
     pub is_offerable: bool,
-    pub vacancy: Vacancy,
-    pub offers: Vec<Offered>,
     pub freed_ports: FreedPorts,
     /// What the tasks of jobs use, in allocated form.
     pub used_by_jobs: Resources,
@@ -110,7 +111,7 @@ impl Stock {
         self.state != old.state
             || self.conditions != old.conditions
             || self.total != old.total
-            || self.info != old.info
+            || !(Arc::ptr_eq(&self.info, &old.info) || self.info == old.info)
             || (self.state == AgentState::Draining && self.is_shared != old.is_shared)
     }
 }
