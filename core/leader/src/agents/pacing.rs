@@ -15,9 +15,11 @@ use crate::state::LeaderState;
 const MICROS_PER_SECOND: i64 = 1_000_000;
 /// Agents whose turns to attach fall within this interval are asked in one batch.
 const SLICE: DurationMs = DurationMs(10);
-/// How long unused attachment turns accumulate. A leader that is running late skips older turns,
-/// because catching up would delay it further.
-const KEPT: DurationMs = DurationMs(2 * SLICE.0);
+/// The first batch has the turns of this much time. It is small because it delays the first offers.
+const FIRST: DurationMs = DurationMs(2 * SLICE.0);
+/// How long unused turns accumulate after that. It is about as long as a busy leader takes between
+/// two batches. A leader that is later skips older turns, since catching up would delay it further.
+const KEPT: DurationMs = DurationMs(3 * SLICE.0);
 /// A follower also receives the notices that are meant for another new leader. After this time
 /// without a notice, it assumes that those updates were delivered.
 const PREFERENCE: DurationMs = DurationMs::from_secs(60);
@@ -32,6 +34,8 @@ pub(crate) struct Pace {
     preferred_at: Millis,
     /// The time of the next turn, in microseconds because the rate may exceed one per millisecond.
     next_us: i64,
+    /// Whether other streams were waiting at the last turn.
+    is_under_way: bool,
 }
 
 impl Pace {
@@ -61,7 +65,8 @@ impl Pace {
         let session = *self.preferred.first().or(self.waiting.first())?;
         self.remove(session);
         let gap = MICROS_PER_SECOND.checked_div(i64::from(per_second));
-        let earliest = micros(now - KEPT);
+        let earliest = micros(now - if self.is_under_way { KEPT } else { FIRST });
+        self.is_under_way = !self.waiting.is_empty();
         self.next_us = self.next_us.max(earliest).saturating_add(gap.unwrap_or(0));
         Some(session)
     }
@@ -126,7 +131,15 @@ mod tests {
     fn late_leader_does_not_catch_up_on_missed_turns() {
         let mut pace = crowd(1_000);
         turns(&mut pace, 5_000, 2_000);
-        assert_eq!(turns(&mut pace, 5_300, 2_000), 41);
+        assert_eq!(turns(&mut pace, 5_300, 2_000), 61);
+    }
+
+    #[test]
+    fn busy_leader_keeps_the_rate() {
+        let mut pace = crowd(3_000);
+        turns(&mut pace, 5_000, 2_000);
+        let batches = (1..=20).map(|batch| turns(&mut pace, 5_000 + 30 * batch, 2_000));
+        assert_eq!(batches.sum::<usize>(), 1_200);
     }
 
     #[test]
