@@ -21,6 +21,7 @@ mod flag_effects_test;
 mod hints;
 mod json_lines;
 mod logging;
+mod memory;
 mod operator;
 mod output;
 #[cfg(test)]
@@ -43,11 +44,6 @@ use crate::cli::{Cli, Command, Kind};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
-
-/// The allocator is mimalloc, because a new leader builds its view of the whole cluster on several
-/// threads at once, which took twice as long with the system allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // A helper starts for every check and a watchdog for every leader, so both skip the cost of

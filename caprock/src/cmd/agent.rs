@@ -6,6 +6,7 @@ use caprock_agent::Signals;
 
 use super::resource_names::{meant_by, names_in};
 use crate::cli::{AgentFlags, AgentVerb, Kind};
+use crate::memory::release_after_start;
 
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
@@ -28,6 +29,7 @@ fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     }
     crate::logging::start(&flags.log)?;
     let runtime = caprock_process::threads::runtime()?;
-    runtime.block_on(async { caprock_agent::run(config, Signals::listen()?).await })?;
+    let agent = Box::pin(async { caprock_agent::run(config, Signals::listen()?).await });
+    runtime.block_on(release_after_start(agent))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use crate::cli::GatewayFlags;
+use crate::memory::release_after_start;
 use crate::stop::server_stop_signal;
 
 /// Serves until SIGTERM or Ctrl-C.
@@ -11,6 +12,7 @@ pub fn run(flags: &GatewayFlags) -> anyhow::Result<ExitCode> {
     let runtime = caprock_process::threads::runtime()?;
     let on_reload = || tracing::info!("received SIGHUP; a gateway has no files to reload");
     let stop = || server_stop_signal(on_reload);
-    runtime.block_on(async { caprock_gateway::run(flags.to_config(), stop()?).await })?;
+    let gateway = Box::pin(async { caprock_gateway::run(flags.to_config(), stop()?).await });
+    runtime.block_on(release_after_start(gateway))?;
     Ok(ExitCode::SUCCESS)
 }

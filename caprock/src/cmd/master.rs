@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use crate::cli::MasterFlags;
+use crate::memory::release_after_start;
 use crate::stop::server_stop_signal;
 
 /// The exit status after which the packaged systemd unit does not restart a master. An invalid flag
@@ -16,7 +17,8 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let runtime = caprock_process::threads::runtime()?;
     // The master reloads its files itself.
     let stop = || server_stop_signal(|| {});
-    match runtime.block_on(async { caprock_master::run(config, stop()?).await }) {
+    let master = Box::pin(async { caprock_master::run(config, stop()?).await });
+    match runtime.block_on(release_after_start(master)) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if caprock_master::is_permanent(&error) => {
             crate::failure(&error);
