@@ -7,15 +7,18 @@ use caprock_client::{Admin, Masters, Operator};
 use caprock_proto::mesos::v1::WeightInfo;
 use caprock_proto::mesos::v1::master::{Call, call};
 
-/// The shortest time for which writes are sampled in each condition.
+/// The shortest time for which writes are sampled during snapshots.
 const SPAN: Duration = Duration::from_secs(3);
+/// The time for which writes are sampled otherwise. Pings and keepalives come in waves, which a
+/// sample hits or misses by chance unless it covers a whole interval between two pings.
+const QUIET_SPAN: Duration = Duration::from_secs(15);
 const WRITE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Returns the p99 latency in milliseconds outside a snapshot and during one.
 pub async fn p99_ms(leader: &str, admin: &Admin, timeout: Duration) -> Result<[f64; 2]> {
     let operator = Operator::new(leader.parse::<Masters>()?, timeout);
     let quiet = async {
-        tokio::time::sleep(SPAN).await;
+        tokio::time::sleep(QUIET_SPAN).await;
         Ok(())
     };
     let snapshots = async {
