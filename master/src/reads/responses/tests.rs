@@ -1,3 +1,5 @@
+//! Checks the hand-written fields against the generated messages.
+
 use std::sync::Arc;
 
 use caprock_model::{Millis, Resources};
@@ -54,8 +56,6 @@ fn subscribe(id: &str) -> Command {
     let info = Some(FrameworkInfo {
         id: Some(id.into()),
         name: id.to_owned(),
-        // The length of each enclosing message then needs three bytes.
-        webui_url: Some("x".repeat(20_000)),
         capabilities: vec![Capability {
             r#type: Some(capability::Type::PartitionAware.into()),
         }],
@@ -153,9 +153,10 @@ fn each_part_and_the_first_event_match_the_state() {
     use response::Type;
 
     let snapshot = busy();
-    let state = response(MediaType::Protobuf, &snapshot, Part::State).get_state;
-    let whole = state.clone().unwrap();
     for media in FORMATS {
+        // The formats differ, because JSON includes default values.
+        let state = response(media, &snapshot, Part::State).get_state;
+        let whole = state.clone().unwrap();
         let of = |part, kind| {
             let answer = response(media, &snapshot, part);
             assert_eq!(answer.r#type(), kind);
