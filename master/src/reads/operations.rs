@@ -2,7 +2,7 @@
 
 use caprock_model::operation::conversion;
 use caprock_proto::mesos::v1::master::response::GetOperations;
-use caprock_proto::mesos::v1::{self, OperationState, OperationStatus};
+use caprock_proto::mesos::v1::{self, OperationState, OperationStatus, offer};
 use caprock_registry::Operation;
 
 use super::Snapshot;
@@ -11,19 +11,19 @@ use super::Snapshot;
 pub fn operations(snapshot: &Snapshot, may_view: impl Fn(&str) -> bool) -> GetOperations {
     let agents = snapshot.reachable_agents();
     let all = agents.flat_map(|agent| agent.operations.values());
-    let seen = all.filter(|one| is_seen(one, &may_view));
+    let seen = all.filter(|one| is_seen(&one.info, &may_view));
     GetOperations {
         operations: seen.map(|one| operation(one)).collect(),
     }
 }
 
-fn is_seen(operation: &Operation, may_view: impl Fn(&str) -> bool) -> bool {
-    let Ok(conversion) = conversion(&operation.info) else {
+/// Mesos checks only the consumed resources, so it shows every reservation that is being made.
+fn is_seen(operation: &offer::Operation, may_view: impl Fn(&str) -> bool) -> bool {
+    let Ok(conversion) = conversion(operation) else {
         return true;
     };
-    conversion
-        .consumed
-        .iter()
+    (conversion.consumed.iter())
+        .chain(conversion.converted.iter())
         .filter_map(|entry| entry.reservation_role())
         .all(|role| may_view(role))
 }
@@ -44,5 +44,29 @@ fn operation(operation: &Operation) -> v1::Operation {
         uuid: v1::Uuid {
             value: operation.uuid.to_bytes(),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::MesosMessage;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn reservation_is_seen_only_by_those_who_see_its_role() {
+        let resources = json!({"resources": [{
+            "name": "cpus", "type": "SCALAR", "scalar": {"value": 1},
+            "reservations": [{"type": "DYNAMIC", "role": "ml"}],
+        }]});
+        for operation in [
+            json!({"type": "RESERVE", "reserve": resources}),
+            json!({"type": "UNRESERVE", "unreserve": resources}),
+        ] {
+            let operation = offer::Operation::from_json(operation.to_string().as_bytes()).unwrap();
+            assert!(is_seen(&operation, |role| role == "ml"));
+            assert!(!is_seen(&operation, |role| role == "web"));
+        }
     }
 }
