@@ -72,6 +72,14 @@ pub struct Process {
     pub zombie: bool,
 }
 
+impl Process {
+    /// Returns whether no thread runs any more. `/proc` shows a process as a zombie as soon as its
+    /// main thread has exited.
+    pub fn has_exited(&self) -> bool {
+        self.zombie && self.threads <= 1
+    }
+}
+
 /// Returns every visible process, by PID.
 pub fn all() -> BTreeMap<u32, Process> {
     // A process may exit at any point, so errors are skipped.

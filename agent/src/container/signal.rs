@@ -38,9 +38,10 @@ pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
 pub fn send(container: Processes, signal: Signal) -> bool {
     let all = processes::all();
     let below = processes::descendants(&all, container.launcher);
-    // A PID 1 without a handler would discard the signal. If it is the only process, it has nothing
+    // A PID 1 without a handler would discard the signal. If no other process runs, it has nothing
     // to clean up, so it is killed.
-    let is_alone = below.len() == 1 && below[0].pid == container.command;
+    let running = below.iter().filter(|process| !process.has_exited());
+    let is_alone = running.map(|process| process.pid).eq([container.command]);
     let ends = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP].contains(&signal);
     if is_alone && ends && processes::discards_signal(container.command, signal.as_raw()) {
         return with_pid(container.command, |pid| kill_process(pid, Signal::KILL));

@@ -6,7 +6,7 @@ use std::fs;
 use caprock_proto::mesos::v1::{CheckInfo, HealthCheck, TaskState, check_info, health_check};
 use serde_json::{Value, json};
 
-use super::super::{get_json, open_session, output_of, request, send, text_of};
+use super::super::{get_json, has_exited, open_session, output_of, request, send, text_of};
 use super::support::RUNTIMES;
 use super::{DOCKER, MESOS, World, command, is_clean, sandbox, task, until, world, world_and};
 
@@ -254,17 +254,21 @@ async fn nested_containers_with_an_image_share_the_network() {
 }
 
 /// PID 1 discards a SIGTERM that it does not handle, whereas the same command would exit in a plain
-/// container.
+/// container. A child that has exited makes no difference, although `sleep` never reaps it.
 #[tokio::test(flavor = "multi_thread")]
 async fn command_without_an_image_that_cannot_handle_sigterm_is_killed_immediately() {
     let container = r#"{"type":"MESOS","hostname":"web"}"#;
-    let Some((mut world, _images, _)) = running(container, "exec sleep 1000").await else {
+    let script = "until grep -qx sleep /proc/1/comm; do :; done & exec sleep 1000";
+    let Some((mut world, _images, _)) = running(container, script).await else {
         return;
     };
     let pid = get_json(&world.agent.url("/containers"))[0]["status"]["executor_pid"].clone();
     until("the command sleeps", || {
         fs::read_to_string(format!("/proc/{pid}/wchan")).is_ok_and(|at| at.contains("sleep"))
     });
+    let child = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
+    assert!(!child.is_empty(), "the command has no child");
+    until("the child has exited", || has_exited(child.trim()));
     super::support::kill(&world, "t1", 3600);
     world
         .master
