@@ -87,14 +87,20 @@ async fn sample(freshness: &Freshness, stored: Option<Mark>) {
 async fn store(freshness: &Freshness, path: PathBuf) {
     loop {
         let recent = known_age_ms(freshness).filter(|ms| *ms < STORE_INTERVAL.as_millis() as i64);
-        let Some(age_ms) = recent else {
+        let index = {
+            let registry = freshness.published.registry();
+            registry.cluster_id().map(|_| registry.applied())
+        };
+        let (Some(age_ms), Some(index)) = (recent, index) else {
             tokio::time::sleep(SAMPLE_INTERVAL).await;
             continue;
         };
-        let mark = Mark {
-            wall: Millis(clock::wall().0 - age_ms),
-            index: freshness.published.registry().applied(),
-        };
+        let wall = Millis(clock::wall().0 - age_ms);
+        let mark = Mark { wall, index };
+        // The previous mark stays until a restart would reach the state of this one.
+        while freshness.store.recoverable_index().0 < index {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+        }
         let path = path.clone();
         let written = tokio::task::spawn_blocking(move || mark.write(&path)).await;
         if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {

@@ -131,6 +131,14 @@ impl<S> Store<S> {
         self.node.current_as_of()
     }
 
+    /// Returns the index up to which this member would apply the log after a crash of its process,
+    /// without a leader. It can lag behind the applied index, because no caller waits for a commit
+    /// index to be written.
+    pub fn recoverable_index(&self) -> LogIndex {
+        let written = self.node.storage.log.written_committed();
+        LogIndex(written.map_or(0, |id| id.index()))
+    }
+
     /// Returns the members that have recently stored the end of the log, and whose state is not
     /// known to differ. Empty on followers.
     pub fn usable_members(&self) -> BTreeSet<MemberId> {

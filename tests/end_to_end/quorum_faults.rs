@@ -229,6 +229,7 @@ async fn damaged_snapshot_is_written_again_and_reported() -> Result<()> {
 
 #[tokio::test]
 async fn restarted_master_counts_its_downtime_and_denies_no_name() -> Result<()> {
+    let started = Instant::now();
     let mut cluster = Cluster::start(3, 0).await?;
     let (place, dns) = (cluster.follower().await, free_ports(1)?[0].to_string());
     let mark = format!("master-{}/last-current", place + 1);
@@ -245,6 +246,7 @@ async fn restarted_master_counts_its_downtime_and_denies_no_name() -> Result<()>
         let age = answer.header("caprock-age-ms").context(answer.text())?;
         let age = Duration::from_millis(age.parse()?);
         assert!(age >= down, "{age:?} after {down:?}");
+        assert!(age <= started.elapsed(), "the age {age:?} is unknown");
         anyhow::Ok(age)
     })
     .await;

@@ -51,6 +51,12 @@ impl LogView {
             committed: tail.committed,
         }
     }
+
+    /// Returns the last entry that a restart would know to be committed.
+    pub(crate) fn written_committed(&self) -> Option<LogId> {
+        let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.written_committed.max(tail.purged)
+    }
 }
 
 /// The queue of the writer thread. Dropping the last handle waits for the thread, so that it no
@@ -196,6 +202,7 @@ fn load(db: &Db) -> anyhow::Result<Tail> {
         last,
         vote,
         committed,
+        written_committed: committed,
         ..Tail::default()
     })
 }

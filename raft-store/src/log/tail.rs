@@ -20,6 +20,8 @@ pub(super) struct Tail {
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
+    /// The committed entry that is written, which may lag behind `committed`.
+    pub(super) written_committed: Option<LogId>,
     /// The end of the log by index: all unwritten entries and some earlier ones. Each has a
     /// sequence number that distinguishes it from a previous entry at the same index.
     pub(super) newest: BTreeMap<u64, (u64, Entry)>,

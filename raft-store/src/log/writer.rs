@@ -79,6 +79,7 @@ struct Group {
     /// The number that `Tail` gave the last entry.
     written: Option<u64>,
     vote: Option<Vote>,
+    committed: Option<LogId>,
     /// Whether the batch deletes entries. Deletions are always synced, or a power failure could
     /// leave the next write on disk without them.
     deletes: bool,
@@ -154,6 +155,7 @@ impl Writer {
             Operation::Committed(Some(id)) => {
                 let bytes = log_id_to_proto(&id).encode_to_vec();
                 group.batch.put_cf(meta, key::COMMITTED, bytes);
+                group.committed = Some(id);
             }
             Operation::Committed(None) => group.batch.delete_cf(meta, key::COMMITTED),
             Operation::Truncate { .. } if faults::is(Fault::TruncateForgotten) => {}
@@ -208,6 +210,7 @@ impl Writer {
             if let Some(vote) = group.vote {
                 tail.vote = Some(vote);
             }
+            tail.written_committed = group.committed.or(tail.written_committed);
         }
         for waiter in group.waiters {
             let result = match &self.failure {
