@@ -5,11 +5,14 @@
 
 use caprock_proto::caprock::raft as pb;
 
+use crate::blocking::blocking;
 use crate::node::Node;
 use crate::{MemberId, OpenError};
 
-/// Returns the reason why this member must stop, if a peer of its cluster reports one.
-pub(crate) fn out_of_date(
+/// Returns the reason why this member must stop, if a peer of its cluster reports one. A removal
+/// is also stored, because the peers cannot report it again once they reject this member's
+/// certificate.
+pub(crate) async fn out_of_date(
     node: &Node,
     peers: &[(MemberId, pb::IdentifyResponse)],
 ) -> Option<OpenError> {
@@ -29,7 +32,14 @@ pub(crate) fn out_of_date(
             peers: newest.epoch,
         });
     }
-    (newest.epoch == found && newest.removed).then(|| OpenError::Removed {
+    if newest.epoch < found || !newest.removed {
+        return None;
+    }
+    let identity = node.identity.clone();
+    if let Err(error) = blocking(move || identity.set_removed()).await {
+        tracing::error!(%error, "cannot store that this member was removed");
+    }
+    Some(OpenError::Removed {
         member_id: node.id(),
     })
 }

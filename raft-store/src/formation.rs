@@ -35,7 +35,7 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
     let mine = node.identity.cluster_id();
     let peers = peers::query_all(node).await;
-    if let Some(error) = epoch::out_of_date(node, &peers) {
+    if let Some(error) = epoch::out_of_date(node, &peers).await {
         return Err(error);
     }
     if let Some(cluster_id) = cluster_that_knows_another_disk(node, &peers) {

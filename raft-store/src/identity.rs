@@ -18,6 +18,9 @@ pub(crate) const FORMAT: u32 = 1;
 /// The epoch of a cluster that was just formed, and of one that an older version wrote.
 pub(crate) const FIRST_EPOCH: u64 = 1;
 const KEY: &[u8] = b"identity";
+/// Holds the epoch in which this member was removed. A recovery starts a new epoch, which ends the
+/// removal.
+const REMOVED: &[u8] = b"removed";
 
 /// The evidence of lost data that makes a member stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,10 @@ impl MemberIdentity {
         }
         if let Some(loss) = Loss::marked_in(&value) {
             return Err(loss.error(path));
+        }
+        let removed_in = db.get(META, REMOVED).map_err(unusable)?;
+        if removed_in.is_some_and(|epoch| epoch == epoch_of(&value).to_be_bytes()) {
+            return Err(OpenError::Removed { member_id });
         }
         Ok(Self::of(db, value))
     }
@@ -176,6 +183,16 @@ impl MemberIdentity {
     /// Marks this directory, so that it is rejected at the next start.
     pub(crate) fn set_loss(&self, loss: Loss) -> anyhow::Result<()> {
         self.change(|value| loss.mark_in(value))
+    }
+
+    /// Stores that this member was removed, so that it does not start again.
+    pub(crate) fn set_removed(&self) -> anyhow::Result<()> {
+        let epoch = self.epoch();
+        let db = self.db.lock().unwrap_or_else(PoisonError::into_inner);
+        let db = db.as_ref().context("the store is closed")?;
+        let mut batch = WriteBatch::default();
+        batch.put_cf(db.family(META), REMOVED, epoch.to_be_bytes());
+        db.write(batch, true)
     }
 
     fn get(&self) -> StoreIdentity {
@@ -307,6 +324,19 @@ mod tests {
             ),
             "{error}"
         );
+    }
+
+    #[test]
+    fn removal_lasts_until_the_next_epoch() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path());
+        let identity = MemberIdentity::open(db.clone(), 1).unwrap();
+        identity.set_cluster("c1", 1).unwrap();
+        identity.set_removed().unwrap();
+        let error = MemberIdentity::open(db.clone(), 1).unwrap_err();
+        assert!(matches!(error, OpenError::Removed { .. }), "{error}");
+        identity.set_cluster("c1", 2).unwrap();
+        assert_eq!(MemberIdentity::open(db, 1).unwrap().epoch(), 2);
     }
 
     #[test]

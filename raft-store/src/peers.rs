@@ -90,7 +90,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         let pause = if has_leader { PAUSE } else { PAUSE_LEADERLESS };
         tokio::time::sleep(pause).await;
         let peers = query_all(&node).await;
-        if let Some(error) = epoch::out_of_date(&node, &peers) {
+        if let Some(error) = epoch::out_of_date(&node, &peers).await {
             return node.refuse(error.into()).await;
         }
         if has_leader {

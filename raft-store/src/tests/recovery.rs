@@ -255,6 +255,11 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
     cluster.stop(alive).await;
     cluster.propose("alone").await;
     cluster.stop_all().await;
+    // No peer is left to report the removal again.
+    for id in [dead, alive] {
+        let removed = refusal(&cluster.options(id)).await;
+        assert!(matches!(removed, OpenError::Removed { .. }), "{removed}");
+    }
 }
 
 #[test]
