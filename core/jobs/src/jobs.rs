@@ -151,7 +151,7 @@ pub struct Jobs {
     /// Pairs of a schedule and an unfinished job that it started.
     children: BTreeSet<(JobId, JobId)>,
     history: history::History,
-    unfinished_runs: usize,
+    occupancy: room::Occupancy,
     /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
     /// The next start of each schedule.
@@ -354,7 +354,7 @@ impl Jobs {
             self.updatable.insert(name, id);
         }
         if !job.phase.is_finished() {
-            self.unfinished_runs += job.runs.len();
+            self.occupancy.note(&job);
             self.evictions.note(&job);
             self.services
                 .unfinished

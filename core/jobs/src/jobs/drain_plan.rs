@@ -155,7 +155,7 @@ impl Jobs {
     }
 
     fn finish_drain(&mut self, now: Millis, ids: &[JobId]) {
-        let size = self.hosts.supply.agents.size() + self.unfinished_runs + 1;
+        let size = self.hosts.supply.agents.size() + self.occupancy.runs() + 1;
         for _ in 0..(WORK_MAX / size).max(STEPS_MIN) {
             if !self.step(now, ids, &mut Tally::new(), &mut Tally::new()) {
                 break;

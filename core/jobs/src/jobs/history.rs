@@ -42,11 +42,6 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Returns the number of finished jobs.
-    pub fn jobs(&self) -> usize {
-        self.total[0]
-    }
-
     pub fn add(&mut self, now: Millis, job: &Job) {
         let runs = job.runs.iter().map(|run| run.encode().len());
         let versions = job.history.values().map(|version| version.encode().len());

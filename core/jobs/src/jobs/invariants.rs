@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Jobs;
+use super::room::Occupancy;
 use crate::job::{Index, Job, JobId, Phase};
 
 impl Jobs {
@@ -70,10 +71,10 @@ impl Jobs {
             let text = || format!("the index of {name} has {indexed:?}, not {expected:?}");
             expect(indexed == *expected, &text);
         }
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
-        let runs: usize = unfinished.map(|job| job.runs.len()).sum();
-        let text = || format!("{runs} runs are unfinished, not {}", self.unfinished_runs);
-        expect(runs == self.unfinished_runs, &text);
+        let mut counted = Occupancy::default();
+        self.jobs.values().for_each(|job| counted.note(job));
+        let text = || format!("the queue holds {counted:?}, not {:?}", self.occupancy);
+        expect(counted == self.occupancy, &text);
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 }

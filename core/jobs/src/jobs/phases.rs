@@ -61,7 +61,7 @@ impl Jobs {
         self.services.unfinished.remove(&id);
         self.evictions.forget(job);
         self.history.add(now, job);
-        self.unfinished_runs -= job.runs.len();
+        self.occupancy.note(job);
         if let Some(parent) = job.started_by {
             self.scheduled_run_finished(parent, id);
         }

@@ -61,7 +61,7 @@ impl Jobs {
             eviction.for_job = None;
         }
         let (mut starts, mut stops) = (Tally::new(), Tally::new());
-        let size = self.hosts.supply.agents.size() + self.unfinished_runs + 1;
+        let size = self.hosts.supply.agents.size() + self.occupancy.runs() + 1;
         let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
         let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
         let mut evicted = self.evicted_by_job();

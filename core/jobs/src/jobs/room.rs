@@ -1,12 +1,13 @@
 //! Divides the limits of the queue among owners, so that one cannot keep the others out.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use caprock_model::account::{self, Share, Work};
 
 use super::Jobs;
 use crate::Refusal;
-use crate::job::Job;
+use crate::job::{Job, JobId};
 
 /// The number of unfinished jobs, and of their tasks, that the queue accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,42 @@ impl Default for QueueLimits {
         Self {
             jobs: 10_000,
             tasks: 100_000,
+        }
+    }
+}
+
+/// What the unfinished jobs take of the limits. It is kept up to date, so that the cost of a
+/// refusal does not grow with the queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Occupancy {
+    /// The owner and the number of runs with which each job is counted.
+    counted: BTreeMap<JobId, (String, usize)>,
+    /// The numbers of jobs and of runs by owner.
+    owners: BTreeMap<String, (usize, usize)>,
+    runs: usize,
+}
+
+impl Occupancy {
+    /// Returns the number of runs of all unfinished jobs.
+    pub fn runs(&self) -> usize {
+        self.runs
+    }
+
+    /// Counts a job again. Call it when a job is added or finishes, and when its owner or the
+    /// number of its runs may have changed.
+    pub fn note(&mut self, job: &Job) {
+        if let Some((owner, runs)) = self.counted.remove(&job.id) {
+            self.runs -= runs;
+            if let Some((jobs, all)) = self.owners.remove(&owner).filter(|(jobs, _)| *jobs > 1) {
+                self.owners.insert(owner, (jobs - 1, all - runs));
+            }
+        }
+        if !job.phase.is_finished() {
+            let (owner, runs) = (job.owner().into_owned(), job.runs.len());
+            let own = self.owners.entry(owner.clone()).or_default();
+            *own = (own.0 + 1, own.1 + runs);
+            self.runs += runs;
+            self.counted.insert(job.id, (owner, runs));
         }
     }
 }
@@ -46,21 +83,14 @@ impl Jobs {
         if more_jobs > 0 {
             self.history.admit(owner)?;
         }
-        let (jobs, runs) = (self.jobs.len() - self.history.jobs(), self.unfinished_runs);
+        let (jobs, runs) = (self.occupancy.counted.len(), self.occupancy.runs);
+        let own = self.occupancy.owners.get(owner);
+        let (own_jobs, own_runs) = own.copied().unwrap_or_default();
         let limits = self.limits;
         let fits = |own, used, limit, more| Share { own, used, limit }.fits(more, Work::New);
-        let has_space = |own_jobs, own_runs| {
-            fits(own_jobs, jobs, limits.jobs, more_jobs)
-                && fits(own_runs, runs, limits.tasks, more_runs)
-        };
-        // Counting is unnecessary while the request would fit even if the owner had everything.
-        if has_space(jobs, runs) {
-            return Ok(());
-        }
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
-        let own = unfinished.filter(|job| job.owner() == owner);
-        let (own_jobs, own_runs) = own.fold((0, 0), |(n, runs), it| (n + 1, runs + it.runs.len()));
-        if has_space(own_jobs, own_runs) {
+        if fits(own_jobs, jobs, limits.jobs, more_jobs)
+            && fits(own_runs, runs, limits.tasks, more_runs)
+        {
             return Ok(());
         }
         Err(Refusal::Full {

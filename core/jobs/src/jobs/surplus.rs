@@ -39,7 +39,7 @@ impl Jobs {
             ..Run::default()
         };
         job.runs.resize(length, fresh);
-        self.unfinished_runs += length - before;
+        self.occupancy.note(job);
         let added = self.indexes(id).skip(before);
         self.changed.extend(added.map(|index| Key::Run(id, index)));
     }
@@ -59,9 +59,9 @@ impl Jobs {
             if !job.is_surplus(index) || job.runs.pop_if(|it| it.tasks().count() == 0).is_none() {
                 break;
             }
-            self.unfinished_runs -= 1;
             self.changed.insert(Key::Run(id, index));
         }
+        self.occupancy.note(job);
     }
 
     pub(super) fn stop_surplus(&mut self, id: JobId) {

@@ -42,6 +42,9 @@ impl Jobs {
         } else {
             self.update_service(now, id, new.spec);
         }
+        if let Some(job) = self.jobs.get(&id) {
+            self.occupancy.note(job);
+        }
     }
 
     /// Changes a running service. Instances are replaced only if their tasks would differ.

@@ -246,3 +246,29 @@ fn stored_service_with_an_oversized_variable_is_restored_and_can_be_scaled() {
     assert_eq!(world.detail(id).spec.env["A"].text().len(), 200_000);
     world.act(id, Action::Scale(0)).unwrap();
 }
+
+#[test]
+fn updated_job_counts_against_its_new_owner() {
+    let of = |user: &str, count| {
+        let mut web = spec("web", "ok 1");
+        service(&mut web);
+        (web.user, web.count) = (user.to_owned(), count);
+        web
+    };
+    let own = |world: &mut World, user: &str| {
+        let mut wide = spec("wide", "ok 1");
+        (wide.user, wide.count) = (user.to_owned(), 101);
+        match world.submit_all(vec![wide]) {
+            Err(Refusal::Full { own, .. }) => own,
+            other => panic!("{other:?}"),
+        }
+    };
+    let mut world = World::new(&[]);
+    let (jobs, tasks) = (100, 100);
+    world.jobs.set_queue_limits(QueueLimits { jobs, tasks });
+    world.submit_all(vec![of("one", 3)]).unwrap();
+    assert_eq!(own(&mut world, "one"), (1, 3));
+    world.submit_all(vec![of("two", 5)]).unwrap();
+    assert_eq!(own(&mut world, "one"), (0, 0));
+    assert_eq!(own(&mut world, "two"), (1, 5));
+}
