@@ -87,7 +87,7 @@ spec:
             matchLabels: {app: caprock-master}
       containers:
         - name: master
-          image: caprock:0.5.0
+          image: caprock:0.6.0
           args:
             - master
             - --data-dir=/var/lib/caprock/master
@@ -170,7 +170,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: agent
-          image: caprock:0.5.0
+          image: caprock:0.6.0
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
