@@ -105,7 +105,7 @@ pub type LogIndex = u64;
 pub const FORMAT: u32 = 1;
 
 /// The revision of the entry format, which increases with each addition; see [`to_revision`].
-pub const REVISION: u32 = 7;
+pub const REVISION: u32 = 8;
 
 /// The first revision that supports teams. They must not be written earlier.
 pub const TEAMS_REVISION: u32 = 7;
