@@ -1,5 +1,7 @@
 //! `caprock snapshot`: save, inspect, restore.
 
+mod restore;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -9,13 +11,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use caprock_client::Admin;
-use caprock_master::offline::{self, Contents, RestoreTarget, SnapshotFile};
-use caprock_master::pki::restore::{self, Ca, Keys};
+use caprock_master::offline::{self, Contents, SnapshotFile};
+use caprock_master::pki::restore::{key_file_of, save_key as add_key};
 use caprock_pki::UnlockKey;
 use caprock_proto::caprock::identity::SnapshotKeyRequest;
 use serde::Serialize;
 
-use crate::cli::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
+use crate::cli::{SaveFlags, SnapshotCommand, SnapshotFlags};
 use crate::cmd::retry::with_retries;
 use crate::output::{self, Fact, Format};
 use crate::{block_on, operator};
@@ -56,7 +58,7 @@ pub fn run(flags: &SnapshotFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         SnapshotCommand::Save(flags) => save(flags)?,
         SnapshotCommand::Inspect(flags) => inspect(&flags.file, flags.output)?,
-        SnapshotCommand::Restore(flags) => restore(flags)?,
+        SnapshotCommand::Restore(flags) => restore::run(flags)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -112,9 +114,9 @@ fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<Pat
             let keys = answer.secret_keys.iter().chain([&answer.key]);
             let keys: Vec<UnlockKey> = keys.filter_map(|it| UnlockKey::from_bytes(it)).collect();
             let path = flags.key_file.clone();
-            let path = path.unwrap_or_else(|| restore::key_file_of(&flags.file));
+            let path = path.unwrap_or_else(|| key_file_of(&flags.file));
             for key in &keys {
-                restore::save_key(key.clone(), &path)?;
+                add_key(key.clone(), &path)?;
             }
             if contents.is_opened_by(&keys) {
                 return Ok(Some(path));
@@ -157,7 +159,7 @@ fn inspect(path: &Path, format: Format) -> anyhow::Result<()> {
     let file = SnapshotFile::read(path)?;
     let contents = offline::contents(&file)
         .with_context(|| format!("the snapshot {} cannot be used", path.display()))?;
-    let beside = restore::key_file_of(path);
+    let beside = key_file_of(path);
     // An unreadable key file is reported like a missing one: the snapshot itself is intact.
     let keys = UnlockKey::load(&beside).unwrap_or_default();
     let key_file = (contents.needs_keys() && contents.is_opened_by(&keys)).then_some(beside);
@@ -241,123 +243,4 @@ fn facts(shown: &Inspection) -> Vec<Fact> {
             .map(|(noun, count)| Fact::new(noun, count)),
     );
     facts
-}
-
-/// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
-fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
-    let own = flags.quorum.as_ref().and_then(|it| it.get(&flags.id));
-    let Some((own, listen)) = own.zip(flags.listen) else {
-        return Ok(());
-    };
-    let agrees = match own.parse::<std::net::SocketAddr>() {
-        Ok(own) if !listen.ip().is_unspecified() => own == listen,
-        _ => own.ends_with(&format!(":{}", listen.port())),
-    };
-    ensure!(
-        agrees,
-        "--listen {listen} contradicts --quorum, in which member {} is {own}: remove --listen, or \
-         correct --id",
-        flags.id
-    );
-    Ok(())
-}
-
-fn restore(flags: &RestoreFlags) -> anyhow::Result<()> {
-    check_listen(flags)?;
-    let file = SnapshotFile::read(&flags.file)?;
-    let members = match (&flags.quorum, flags.listen) {
-        (Some(quorum), _) => quorum.clone(),
-        (None, Some(listen)) => BTreeMap::from([(flags.id, listen.to_string())]),
-        (None, None) => anyhow::bail!("give --listen or --quorum"),
-    };
-    let now_s = u64::try_from(output::now_ms() / 1000).unwrap_or_default();
-    let epoch = flags
-        .epoch
-        .unwrap_or_else(|| offline::next_epoch(file.info.epoch, now_s));
-    let target = RestoreTarget {
-        data_dir: flags.data_dir.clone(),
-        member_id: flags.id,
-        members,
-        epoch,
-    };
-    let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
-    let (index, ca) = offline::restore(file, &target, &keys(flags)?)
-        .with_context(|| format!("cannot restore {}", flags.file.display()))?;
-    let (ca, advice) = describe_ca(ca);
-    let (dir, id) = (flags.data_dir.display(), flags.id);
-    if matches!(flags.output, Format::Json) {
-        output::print_one(&serde_json::json!({
-            "cluster_id": cluster_id,
-            "member_id": id,
-            "epoch": epoch,
-            "snapshot_index": snapshot_index,
-            "index": index.0,
-            "ca": ca,
-        }))?;
-        return Ok(());
-    }
-    println!(
-        "restored index {snapshot_index} of cluster {cluster_id} into {dir}: member {id}, epoch \
-         {epoch}, continuing at index {index}"
-    );
-    println!("{advice}");
-    for other in target.members.keys().filter(|other| **other != id) {
-        println!("for member {other}: the same command with --id {other} --epoch {epoch}");
-    }
-    println!("stop every master of the old cluster, then start this one with --id {id}");
-    if target.members.len() == 1 {
-        println!("then add members with `caprock quorum add ID=HOST:PORT`");
-    }
-    Ok(())
-}
-
-fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
-    let saved = match &flags.key_file {
-        Some(path) => {
-            ensure!(
-                path.exists(),
-                "--key-file: {} does not exist",
-                path.display()
-            );
-            UnlockKey::load(path).context("--key-file")?
-        }
-        // With `--new-ca`, tolerate a damaged key file. An intact one is still needed to decrypt
-        // the secrets.
-        None if flags.new_ca => {
-            UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
-        }
-        None => UnlockKey::load(&restore::key_file_of(&flags.file))?,
-    };
-    let external = flags.unlock_key_file.as_deref().map(UnlockKey::from_file);
-    Ok(Keys {
-        saved,
-        external: external.transpose().context("--unlock-key-file")?,
-        new_ca: flags.new_ca,
-        without_secrets: flags.without_secrets,
-    })
-}
-
-/// Returns the value for JSON output and the line for text output.
-fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
-    match ca {
-        Ca::Absent => ("absent", "the snapshot has no CA"),
-        Ca::Restored => (
-            "restored",
-            "restored the CA: existing certificates stay valid",
-        ),
-        Ca::RestoredWithExternalKey => (
-            "restored",
-            "restored the CA: start every master with the same --unlock-key-file",
-        ),
-        Ca::Replaced => (
-            "new",
-            "created a new CA: log in with `caprock login --data-dir`, and restart agents and \
-             gateways that had a certificate with a new join token",
-        ),
-        Ca::Locked => (
-            "locked",
-            "the CA's key is missing: start the masters with --tls allow, then run `caprock cert \
-             rotate-ca` on the leader",
-        ),
-    }
 }

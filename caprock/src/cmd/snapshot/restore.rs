@@ -1,0 +1,130 @@
+//! `caprock snapshot restore`: creates a master's data directory from a snapshot file.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use caprock_master::offline::{self, RestoreTarget, SnapshotFile};
+use caprock_master::pki::restore::{self, Ca, Keys};
+use caprock_pki::UnlockKey;
+
+use crate::cli::RestoreFlags;
+use crate::output::{self, Format};
+
+/// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
+fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
+    let own = flags.quorum.as_ref().and_then(|it| it.get(&flags.id));
+    let Some((own, listen)) = own.zip(flags.listen) else {
+        return Ok(());
+    };
+    let agrees = match own.parse::<std::net::SocketAddr>() {
+        Ok(own) if !listen.ip().is_unspecified() => own == listen,
+        _ => own.ends_with(&format!(":{}", listen.port())),
+    };
+    ensure!(
+        agrees,
+        "--listen {listen} contradicts --quorum, in which member {} is {own}: remove --listen, or \
+         correct --id",
+        flags.id
+    );
+    Ok(())
+}
+
+pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
+    check_listen(flags)?;
+    let file = SnapshotFile::read(&flags.file)?;
+    let members = match (&flags.quorum, flags.listen) {
+        (Some(quorum), _) => quorum.clone(),
+        (None, Some(listen)) => BTreeMap::from([(flags.id, listen.to_string())]),
+        (None, None) => anyhow::bail!("give --listen or --quorum"),
+    };
+    let now_s = u64::try_from(output::now_ms() / 1000).unwrap_or_default();
+    let epoch = flags
+        .epoch
+        .unwrap_or_else(|| offline::next_epoch(file.info.epoch, now_s));
+    let target = RestoreTarget {
+        data_dir: flags.data_dir.clone(),
+        member_id: flags.id,
+        members,
+        epoch,
+    };
+    let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
+    let (index, ca) = offline::restore(file, &target, &keys(flags)?)
+        .with_context(|| format!("cannot restore {}", flags.file.display()))?;
+    let (ca, advice) = describe_ca(ca);
+    let (dir, id) = (flags.data_dir.display(), flags.id);
+    if matches!(flags.output, Format::Json) {
+        output::print_one(&serde_json::json!({
+            "cluster_id": cluster_id,
+            "member_id": id,
+            "epoch": epoch,
+            "snapshot_index": snapshot_index,
+            "index": index.0,
+            "ca": ca,
+        }))?;
+        return Ok(());
+    }
+    println!(
+        "restored index {snapshot_index} of cluster {cluster_id} into {dir}: member {id}, epoch \
+         {epoch}, continuing at index {index}"
+    );
+    println!("{advice}");
+    for other in target.members.keys().filter(|other| **other != id) {
+        println!("for member {other}: the same command with --id {other} --epoch {epoch}");
+    }
+    println!("stop every master of the old cluster, then start this one with --id {id}");
+    if target.members.len() == 1 {
+        println!("then add members with `caprock quorum add ID=HOST:PORT`");
+    }
+    Ok(())
+}
+
+fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
+    let saved = match &flags.key_file {
+        Some(path) => {
+            ensure!(
+                path.exists(),
+                "--key-file: {} does not exist",
+                path.display()
+            );
+            UnlockKey::load(path).context("--key-file")?
+        }
+        // With `--new-ca`, tolerate a damaged key file. An intact one is still needed to decrypt
+        // the secrets.
+        None if flags.new_ca => {
+            UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
+        }
+        None => UnlockKey::load(&restore::key_file_of(&flags.file))?,
+    };
+    let external = flags.unlock_key_file.as_deref().map(UnlockKey::from_file);
+    Ok(Keys {
+        saved,
+        external: external.transpose().context("--unlock-key-file")?,
+        new_ca: flags.new_ca,
+        without_secrets: flags.without_secrets,
+    })
+}
+
+/// Returns the value for JSON output and the line for text output.
+fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
+    match ca {
+        Ca::Absent => ("absent", "the snapshot has no CA"),
+        Ca::Restored => (
+            "restored",
+            "restored the CA: existing certificates stay valid",
+        ),
+        Ca::RestoredWithExternalKey => (
+            "restored",
+            "restored the CA: start every master with the same --unlock-key-file",
+        ),
+        Ca::Replaced => (
+            "new",
+            "created a new CA: log in with `caprock login --data-dir`, and restart agents and \
+             gateways that had a certificate with a new join token",
+        ),
+        Ca::Locked => (
+            "locked",
+            "the CA's key is missing: start the masters with --tls allow, then run `caprock cert \
+             rotate-ca` on the leader",
+        ),
+    }
+}
