@@ -192,10 +192,10 @@ fn only_the_raft_store_uses_openraft() {
     );
 }
 
-/// Returns the rows of the two tables in docs/reference/specification.md: the guarantees, and the
+/// Returns the rows of the two tables in docs/internals/specification.md: the guarantees, and the
 /// deliberate faults that were shown to violate each.
 fn specification() -> (Vec<String>, Vec<String>) {
-    let path = root().join("docs/reference/specification.md");
+    let path = root().join("docs/internals/specification.md");
     let text = std::fs::read_to_string(path).expect("the specification");
     let title = "## How each was seen to fail";
     let (promises, failures) = text.split_once(title).expect("both tables");

@@ -152,7 +152,7 @@ groups:
           description: >-
             Agents and frameworks that use ZooKeeper have left this cluster. They return once the
             Mesos masters are stopped.
-          runbook: docs/operating/migrating.md#if-an-old-master-comes-back
+          runbook: docs/mesos/migrating.md#if-an-old-master-comes-back
 
       - alert: CaprockManyAgentsMissing
         expr: sum by (cluster) (caprock_health_problems{kind="agents_missing"})
@@ -189,13 +189,14 @@ groups:
           description: >-
             `caprock agent list` names each condition, such as a full disk. Their tasks keep
             running, and they are offered again once the cause is gone.
-          runbook: docs/guides/containers.md#when-an-agent-cannot-start-tasks
+          runbook: docs/mesos/containers.md#when-an-agent-cannot-start-tasks
 
       - alert: CaprockNeedsAttention
         # The cluster's problems that have no alert of their own.
         expr: >-
           sum by (cluster, kind) (
-          caprock_health_problems{kind=~"member_stalled|snapshot_damaged|secrets_unreadable"}
+          caprock_health_problems{
+            kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue"}
           or caprock_health_problems{kind="mesos_masters_running"})
         for: 15m

@@ -1,5 +1,5 @@
 //! Determines what a container needs, and rejects what this agent cannot provide. The tables in
-//! docs/guides/containers.md list the rules.
+//! docs/mesos/containers.md list the rules.
 
 use std::collections::BTreeMap;
 use std::path::Path;

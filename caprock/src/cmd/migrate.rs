@@ -49,7 +49,7 @@ async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
     }
     if from.starts_with("https://") {
         let text = "for agents that use TLS, the masters need --tls-cert, --tls-key and --tls-ca \
-                    from the same PKI; see docs/operating/migrating.md";
+                    from the same PKI; see docs/mesos/migrating.md";
         assessment.note(Level::Warning, "agents", text);
     }
     match format {

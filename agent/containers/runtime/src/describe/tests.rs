@@ -182,12 +182,12 @@ fn no_option_is_ignored() {
 
 #[test]
 fn documented_option_table_matches_the_code() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/guides/containers.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/mesos/containers.md");
     let page = std::fs::read_to_string(page).unwrap();
     let table = table();
     assert!(
         page.contains(&table),
-        "docs/guides/containers.md must contain:\n{table}"
+        "docs/mesos/containers.md must contain:\n{table}"
     );
 }
 

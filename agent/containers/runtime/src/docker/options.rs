@@ -1,4 +1,4 @@
-//! Every option of `docker run`, and how it is handled. The table in docs/guides/containers.md is
+//! Every option of `docker run`, and how it is handled. The table in docs/mesos/containers.md is
 //! generated from this list.
 
 use Handling::{Network, OnlyOff, Refused, Supported, Volume};
