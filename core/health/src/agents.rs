@@ -46,14 +46,14 @@ impl Agents {
             ));
         }
         let mut check = Check::new("agents", Ok, parts.join(", "));
-        for (state, status) in [
-            ("unreachable", Warning),
-            ("disconnected", Warning),
-            ("draining", Ok),
+        for (kind, state, status) in [
+            ("agents_unreachable", "unreachable", Warning),
+            ("agents_disconnected", "disconnected", Warning),
+            ("agents_draining", "draining", Ok),
         ] {
             if let count @ 1.. = count(state) {
                 let message = format!("{} {state}", counted(count, "agent is", "agents are"));
-                check.add(Problem::new(&format!("agents_{state}"), status, message).times(count));
+                check.add(Problem::new(kind, status, message).times(count));
             }
         }
         if count("active") == 0 {

@@ -1,5 +1,8 @@
 //! Each test changes the facts of a healthy cluster.
 
+mod kinds;
+mod reference;
+
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Counts, State, Summary};
 use caprock_model::Millis;

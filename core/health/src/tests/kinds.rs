@@ -1,0 +1,227 @@
+//! Every kind of problem, as `docs/reference/problems.md` explains it. Links are relative to that
+//! page.
+
+/// One row of the page.
+pub struct Kind {
+    pub name: &'static str,
+    pub meaning: &'static str,
+    pub remedy: &'static str,
+}
+
+const fn kind(name: &'static str, meaning: &'static str, remedy: &'static str) -> Kind {
+    Kind {
+        name,
+        meaning,
+        remedy,
+    }
+}
+
+pub const CRITICAL: &[Kind] = &[
+    kind(
+        "no_leader",
+        "A majority of the masters is down, or they cannot reach each other. Running tasks \
+         continue, but nothing new starts.",
+        "Start the masters that `caprock quorum status` cannot reach. If their disks are lost, \
+         [recover the cluster](../operating/backup.md).",
+    ),
+    kind(
+        "other_epoch",
+        "Some masters or agents follow another [epoch](../operating/quorum.md#epochs). The \
+         cluster was restored or recovered while other masters still ran.",
+        "Stop the masters of the epoch that should end. If agents reject the remaining ones, run \
+         `caprock quorum recover`.",
+    ),
+    kind(
+        "state_differs",
+        "A master has computed a different state from the same log, because of faulty hardware, \
+         a changed data directory or a bug.",
+        "Keep a copy of its data directory for a bug report, and \
+         [replace it](../operating/members.md#replacing-a-master).",
+    ),
+    kind(
+        "state_full",
+        "The replicated state has reached 90% of its [quota](limits.md#the-quota-of-the-state). \
+         New work of its largest owners may be refused.",
+        "`caprock client list` shows the owners. Kill tasks, cancel jobs, or raise \
+         `--max-state-size` if the masters have enough memory.",
+    ),
+    kind(
+        "agents_missing",
+        "So many agents went missing at the same time that a network failure is likely. No agent \
+         is marked unreachable meanwhile.",
+        "Repair the network between masters and agents. Run `caprock agent gone` for agents that \
+         will not return.",
+    ),
+    kind(
+        "job_runner_down",
+        "The part of the leader that runs jobs has crashed. Running tasks continue, but no job \
+         starts and no failed instance is replaced.",
+        "Read the leader's log, and \
+         [cancel the offending job](../operating/troubleshooting.md#the-job-runner-has-crashed).",
+    ),
+    kind(
+        "mesos_master_leads",
+        "After a migration, an old Mesos master has taken over in ZooKeeper. Agents and \
+         frameworks that use ZooKeeper follow it.",
+        "[Stop and disable](../mesos/migrating.md#if-an-old-master-comes-back) the Mesos masters.",
+    ),
+];
+
+pub const WARNINGS: &[Kind] = &[
+    kind(
+        "member_down",
+        "A voting master has not answered the leader for 5 seconds.",
+        "Read the last lines of its log, and start it again. If its disk is full, free some \
+         space.",
+    ),
+    kind(
+        "no_failure_tolerance",
+        "The cluster stops if one more master fails. While all masters answer, this is only a \
+         remark.",
+        "Start or replace the masters that are down or behind. Do not restart another one until \
+         then.",
+    ),
+    kind(
+        "member_not_ready",
+        "The master that answered has no contact with the leader, or has not caught up.",
+        "Read the reason at its `/ready`. Check that the leader can resolve and reach its address.",
+    ),
+    kind(
+        "member_stalled",
+        "A master is behind and has made no progress for 10 seconds, or a master that is being \
+         added does not respond.",
+        "The message has the reason. Check that master's disk, and its link to the leader.",
+    ),
+    kind(
+        "member_lacks_key",
+        "A master lacks a key that it would need as the leader, to issue certificates or to read \
+         secrets.",
+        "Restart it with the same `--unlock-key-file` as the other masters.",
+    ),
+    kind(
+        "ca_locked",
+        "No running master has the unlock key of the CA, so certificates cannot be issued or \
+         renewed.",
+        "Start the masters with the right `--unlock-key-file`. If the key is lost, run \
+         `caprock cert rotate-ca`.",
+    ),
+    kind(
+        "secrets_unreadable",
+        "The leader lacks the key of some secrets.",
+        "If `--unlock-key-file` has changed, give the masters the old key in \
+         `--previous-unlock-key-file`. Otherwise set these secrets again.",
+    ),
+    kind(
+        "certificates_overdue",
+        "A process has not renewed its certificate, and less than a quarter of the lifetime is \
+         left.",
+        "Start the process, or read in its log why the renewal fails. Revoke the certificate of a \
+         machine that is gone.",
+    ),
+    kind(
+        "slow_disk",
+        "An fsync on a master takes longer than `--leader-max-fsync`. On the leader, every change \
+         waits for it.",
+        "Find what else writes to that disk.",
+    ),
+    kind(
+        "snapshot_damaged",
+        "Within the last hour, a master found its stored snapshot damaged and wrote a new one.",
+        "Check that master's disk.",
+    ),
+    kind(
+        "snapshots_overdue",
+        "A master has written no scheduled snapshot for two intervals.",
+        "Search its log for `scheduled snapshot failed`. Check the permissions and the free space \
+         of `--snapshot-dir`.",
+    ),
+    kind(
+        "state_half_full",
+        "The replicated state has reached half of its [quota](limits.md#the-quota-of-the-state). \
+         This is an early warning.",
+        "`caprock client list` shows the largest owners. Reduce their work, or raise \
+         `--max-state-size`.",
+    ),
+    kind(
+        "restore_held",
+        "After a restore or a recovery, the cluster holds back kills and repeated work until an \
+         administrator decides.",
+        "Review `caprock restore status`, and \
+         [resolve each item](../operating/backup.md#after-a-restore).",
+    ),
+    kind(
+        "no_active_agent",
+        "No agent is active, so no task can start.",
+        "Start an agent, or reactivate one that `caprock agent list` shows as drained.",
+    ),
+    kind(
+        "agents_disconnected",
+        "Some agents have lost their connection to the leader. Their tasks may still run.",
+        "Start them again with the same command line, and they recover their tasks.",
+    ),
+    kind(
+        "agents_unreachable",
+        "Some agents have been away for so long that their tasks are reported as unreachable.",
+        "Start them again. Run `caprock agent gone` for agents that will not return.",
+    ),
+    kind(
+        "agents_unhealthy",
+        "Some agents have a [condition](../operating/agents.md#when-an-agent-cannot-start-tasks) \
+         such as a full disk, and receive no new tasks.",
+        "Remove the cause that `caprock agent list` names. No restart is needed.",
+    ),
+    kind(
+        "volumes_unusable",
+        "A persistent volume is missing, or cannot be created or deleted. Its disk may not be \
+         mounted.",
+        "`caprock volume list` shows the state of the volume, and what to do.",
+    ),
+    kind(
+        "service_degraded",
+        "Some instances of a service are waiting or unhealthy.",
+        "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
+    ),
+    kind(
+        "job_failed",
+        "A job has failed within the last hour.",
+        "Read `caprock job status NAME` and `caprock job logs NAME`.",
+    ),
+    kind(
+        "mesos_masters_running",
+        "Old Mesos masters still run after a migration, and could take over.",
+        "Stop and disable them.",
+    ),
+    kind(
+        "import_pending",
+        "The masters wait for the state of a Mesos cluster, and accept no Mesos agent until then.",
+        "Run [`caprock migrate import`](../mesos/migrating.md#3-import).",
+    ),
+];
+
+pub const REMARKS: &[Kind] = &[
+    kind(
+        "member_behind",
+        "A master is catching up with the log.",
+        "Wait. `caprock quorum status` shows its progress.",
+    ),
+    kind(
+        "agents_draining",
+        "Some agents are being drained.",
+        "Wait, or see what still runs with `caprock agent status AGENT`.",
+    ),
+    kind(
+        "volumes_unclaimed",
+        "An agent keeps persistent volumes that the cluster does not know.",
+        "`caprock volume list` shows them, and what to do.",
+    ),
+    kind(
+        "tasks_failed",
+        "Tasks have failed or were lost within the last hour. They may have been retried.",
+        "`caprock cluster events --kind task` lists them.",
+    ),
+    kind(
+        "frameworks_disconnected",
+        "The schedulers of some Mesos frameworks are not connected.",
+        "Start them before their `failover_timeout` expires, or their tasks are killed.",
+    ),
+];
