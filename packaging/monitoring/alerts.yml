@@ -189,7 +189,7 @@ groups:
           description: >-
             `caprock agent list` names each condition, such as a full disk. Their tasks keep
             running, and they are offered again once the cause is gone.
-          runbook: docs/mesos/containers.md#when-an-agent-cannot-start-tasks
+          runbook: docs/operating/agents.md#when-an-agent-cannot-start-tasks
 
       - alert: CaprockNeedsAttention
         # The cluster's problems that have no alert of their own.
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: 'The cluster has a problem: {{ $labels.kind }}'
           description: '`caprock status` describes it.'
-          runbook: docs/operating/monitoring.md#the-verdict
+          runbook: docs/reference/problems.md#problems-of-the-health-verdict
 
       - alert: CaprockFrameworkWithoutOffers
         # The framework is connected and wants offers, but has received none for half an hour.
@@ -222,7 +222,7 @@ groups:
           description: >-
             `caprock framework explain {{ $labels.framework_id }}` shows the cause and the fix: a
             quota, a full cluster, offers that it holds, or its own filters.
-          runbook: docs/operating/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
+          runbook: docs/mesos/frameworks.md#:~:text=Who%20gets%20what%2C%20and%20why.
 
       - alert: CaprockJobRunnerDown
         expr: >-
@@ -236,7 +236,7 @@ groups:
           description: >-
             Running tasks continue, but while the runner is down no job starts and no failed service
             instance is replaced. The leader's log has the error.
-          runbook: docs/guides/jobs.md#if-the-job-runner-crashes
+          runbook: docs/operating/troubleshooting.md#the-job-runner-has-crashed
 
       - alert: CaprockSandboxDiskFull
         # The retention time of finished tasks' sandboxes is 0 while the disk is near

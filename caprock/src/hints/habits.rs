@@ -18,7 +18,7 @@ const START: &str = "'caprock dev' starts a cluster on this machine; 'caprock ma
 const DETACH: &str = "'caprock job submit --command ...' returns immediately";
 const PORTS: &str = "ports are assigned: pass --ports 1 to 'caprock job submit', listen on $PORT0, \
                      and find it with 'caprock service resolve NAME'";
-const VOLUMES: &str = "volumes are a field of job files: see docs/guides/jobs.md";
+const VOLUMES: &str = "volumes are a field of job files: see docs/guides/containers.md";
 const PLAN: &str = "use 'caprock job plan FILE' or 'caprock job submit --dry-run FILE'";
 const EXEC: &str = "use 'caprock task exec -it TASK'; a job's name finds its only task";
 
