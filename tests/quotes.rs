@@ -1,5 +1,5 @@
 //! Every message that the manual quotes for troubleshooting exists in the code, so that a user who
-//! searches the manual for an error finds it.
+//! searches the manual for an error finds it. Every figure that the README quotes was measured.
 
 use std::path::{Path, PathBuf};
 
@@ -98,4 +98,35 @@ fn outdated_message_is_detected() {
     assert_eq!(messages, ["plugin '...': it hangs"]);
     let code = "plugin '{name}': timed out";
     assert_eq!(missing_parts(messages[0], code), ["it hangs"]);
+}
+
+/// The README's figures: the words around each, and its row and column in performance.md.
+const FIGURES: [(&str, &str, usize); 8] = [
+    ("resume {} ms after the leader crashes", "`kill -9`", 1),
+    ("{} ms after it falls silent", "silent leader", 1),
+    ("launches {} tasks per second", "launches, 64 tasks", 1),
+    ("Mesos launches {}.", "launches, 64 tasks", 2),
+    ("runs {} tasks per second", "a job of 100", 1),
+    ("Nomad runs {}.", "a job of 100", 2),
+    ("leader needs {} MB", "memory of the idle leader", 1),
+    ("etcd needs {},", "memory of the idle leader", 3),
+];
+
+#[test]
+fn readme_figures_are_the_measured_ones() {
+    let read = |page| std::fs::read_to_string(root().join(page)).expect("a readable page");
+    let measurements = read("docs/reference/performance.md");
+    let mut readme = Vec::from_iter(read("README.md").split_whitespace()).join(" ");
+    for (words, row, column) in FIGURES {
+        let mut rows = measurements.lines().filter_map(|it| it.strip_prefix("| "));
+        let row = rows.find(|it| it.starts_with(row)).expect(row);
+        let cell = row.split('|').nth(column).expect("the column");
+        let number = cell.split_whitespace().next().expect("a figure");
+        let claim = words.replace("{}", number.trim_end_matches(".0"));
+        assert!(readme.contains(&claim), "the README lacks '{claim}'");
+        readme = readme.replace(&claim, "");
+    }
+    for unit in [" ms ", " ms,", " ms.", " MB", " per second", " times as "] {
+        assert!(!readme.contains(unit), "FIGURES lacks a figure in '{unit}'");
+    }
 }

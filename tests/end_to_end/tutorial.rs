@@ -103,6 +103,8 @@ fn readme_commands_succeed() -> Result<()> {
         let mut desk = Desk::new()?;
         let home = desk.home.path().to_owned();
         let blocks = blocks("README.md")?;
+        let job = blocks.iter().find(|(language, _)| language == "yaml");
+        std::fs::write(home.join("web.yaml"), &job.context("no job file")?.1)?;
         let is_dev = |line: &&str| line.starts_with("caprock dev");
         let mut blocks = blocks.iter().map(|(_, text)| text);
         let dev = blocks.find_map(|text| text.lines().find(is_dev));
