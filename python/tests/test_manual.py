@@ -1,4 +1,4 @@
-"""Runs the programs of docs/guides/python.md as written, except for addresses and users."""
+"""Runs the programs of the manual's Python pages as written, except for addresses and users."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from cluster import Cluster
 
 from caprock import Operator
 
-MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "python.md"
+DOCS = Path(__file__).parents[2] / "docs"
+MANUAL = "".join((DOCS / part / "python.md").read_text() for part in ("guides", "mesos"))
 
 
 def program(beginning: str, **replacements: str) -> list[str]:
     """Returns the command that runs the example which starts with this text."""
-    programs = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    programs = re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL)
     (text,) = (each for each in programs if each.startswith(beginning))
     for old, new in replacements.items():
         assert old in text
