@@ -29,7 +29,7 @@ jobs:
           - script/broken-promises
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
-          - script/rolling-upgrade 86320e8c
+          - script/rolling-upgrade adfa61a7
           - script/test-cgroup2
           - script/test-power-failure
           - script/test-spark
