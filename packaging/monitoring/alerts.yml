@@ -58,7 +58,7 @@ groups:
           description: >-
             `caprock quorum status` names the member. Save its state for a bug report, and replace
             it before it becomes the leader.
-          runbook: docs/operating/members.md#a-master-whose-state-differs
+          runbook: docs/operating/troubleshooting.md#:~:text=The%20state%20of%20a%20master%20differs.
 
       - alert: CaprockMasterNotReady
         # Without a leader no master is ready, and CaprockNoLeader reports that.
