@@ -80,6 +80,10 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::DeleteSecret(delete) => secrets::delete(registry, delete),
         Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
         Command::ChangeTeam(change) => teams::change(registry, change),
+        Command::DiscardHeld(discard) => {
+            registry.discard_held(&discard.items);
+            Ok(Outcome::Applied)
+        }
     };
     Outcome::from(result)
 }

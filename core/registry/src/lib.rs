@@ -40,6 +40,7 @@ mod faults;
 mod framework;
 mod freed_ports;
 mod history;
+pub mod hold;
 mod idempotency;
 mod invariants;
 mod jobs;
@@ -106,6 +107,9 @@ pub const FORMAT: u32 = 1;
 
 /// The revision of the entry format, which increases with each addition; see [`to_revision`].
 pub const REVISION: u32 = 8;
+
+/// The first revision that supports the hold after a restore or a recovery.
+pub const HOLD_REVISION: u32 = 8;
 
 /// The first revision that supports teams. They must not be written earlier.
 pub const TEAMS_REVISION: u32 = 7;

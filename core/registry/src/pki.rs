@@ -228,17 +228,15 @@ impl Registry {
         });
     }
 
-    /// Drops a removed member's revoked certificates, which would keep it from getting a new one,
-    /// and returns whether there were any. An offline restore uses this when it reuses the member's
-    /// ID.
-    pub fn reinstate_member(&mut self, id: &str) -> bool {
+    /// Drops a removed member's revoked certificates, which would keep it from getting a new one.
+    /// An offline restore uses this when it reuses the member's ID.
+    pub fn reinstate_member(&mut self, id: &str) {
         let own = self.pki.certificates_of(IdentityRole::Master, id);
         let own: Vec<_> = own.cloned().collect();
         let is_revoked = !own.is_empty() && own.iter().all(|it| it.revoked_ms.is_some());
         if is_revoked {
             Arc::make_mut(&mut self.pki).forget_certificates(own);
         }
-        is_revoked
     }
 
     /// Revokes a gone agent's certificates, so that its machine cannot return with them.

@@ -10,6 +10,7 @@ use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord};
 use crate::Maintenance;
 use crate::audit::AuditTrail;
 use crate::faults::{self, Fault};
+use crate::hold::Hold;
 use crate::idempotency::{Idempotency, Remembered};
 use crate::jobs::JobRecords;
 use crate::journal::Journal;
@@ -37,6 +38,7 @@ pub struct Registry {
     pub(crate) removed_agents: RemovedAgents,
     pub(crate) maintenance: Maintenance,
     pub(crate) migration: Arc<MigrationRecord>,
+    pub(crate) hold: Option<Arc<Hold>>,
     pub(crate) frameworks: Map<FrameworkId, Arc<Framework>>,
     pub(crate) completed_frameworks: History<Arc<Framework>>,
     pub(crate) idempotency: Idempotency,
@@ -75,6 +77,7 @@ impl Registry {
             removed_agents: RemovedAgents::new(),
             maintenance: Maintenance::default(),
             migration: Arc::default(),
+            hold: None,
             frameworks: Map::new_sync(),
             completed_frameworks: History::default(),
             idempotency: Idempotency::new(),
@@ -101,6 +104,7 @@ impl Registry {
             failure_time_ms: entry.failure_time_ms,
         };
         self.applied = at;
+        self.review_hold(at);
         if faults::every(37, Fault::SkipEntries) {
             return Ok(Outcome::Applied);
         }

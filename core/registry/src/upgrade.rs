@@ -49,6 +49,7 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 6 | `receipts` |
 /// | 6 | `checkpoint` |
 /// | 7 | teams; not proposed before |
+/// | 8 | `discard_held`; not proposed before |
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
@@ -100,6 +101,7 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         }
         Some(Command::Import(_) | Command::FinishMigration(_)) => crate::MIGRATION_REVISION,
         Some(Command::ChangeTeam(_)) => crate::TEAMS_REVISION,
+        Some(Command::DiscardHeld(_)) => crate::HOLD_REVISION,
         Some(Command::Launch(it)) if it.borrows => crate::LENDING_REVISION,
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => crate::LENDING_REVISION,
         _ => 0,

@@ -9,7 +9,7 @@ use caprock_registry::{
     CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
     RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
 };
-use caprock_registry::{needed_revision, to_revision};
+use caprock_registry::{HOLD_REVISION, needed_revision, to_revision};
 use prost::{Message, encoding};
 
 const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");

@@ -112,6 +112,10 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
         Command::Import(it) => import(it),
         Command::FinishMigration(_) => (Kind::Migration, "finished".to_owned()),
+        Command::DiscardHeld(it) => {
+            let discarded = |item| (Kind::Restore, format!("discarded {item}"));
+            return it.items.iter().map(discarded).collect();
+        }
         Command::CreateCluster(_)
         | Command::AttachAgent(_)
         | Command::FinishDrain(_)

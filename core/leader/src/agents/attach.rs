@@ -237,7 +237,8 @@ impl LeaderState {
         }
         self.agents.assign(session, agent);
         if !is_mesos(&attach) {
-            cover_reservations(known.map(AsRef::as_ref), &mut attach);
+            let current = known.filter(|_| !cx.registry.awaits_report(agent));
+            cover_reservations(current.map(AsRef::as_ref), &mut attach);
         }
         let limit = self.launch_limit(cx);
         let comparison = compare(cx.registry, agent, &attach, limit);
@@ -450,7 +451,7 @@ fn compare(
         && command.lost_executors.is_empty()
         && (command.unknown_frameworks.is_empty() || !is_mesos(attach));
     Comparison {
-        agrees: as_known && nothing_new,
+        agrees: as_known && nothing_new && !registry.awaits_report(agent),
         command,
     }
 }
@@ -464,7 +465,7 @@ pub(crate) fn adoption(registry: &Registry, agent: &AgentId, attach: &Attach) ->
         unknown_frameworks: unknown_frameworks(registry, attach),
         lost_executors: Vec::new(),
         checkpointed_resources: attach.checkpointed_resources.clone(),
-        applied_operations: match is_mesos(attach) {
+        applied_operations: match is_mesos(attach) || registry.awaits_report(agent) {
             true => attach.applied_operations.clone(),
             false => Vec::new(),
         },

@@ -80,7 +80,7 @@ impl LeaderState {
     fn agree(&self, cx: &StepContext<'_>, agent: &AgentId, digest: &[u8]) -> Option<Unseen> {
         let registry = cx.registry;
         let known = registry.agent(agent).filter(|known| known.is_reachable())?;
-        if known.is_mesos() {
+        if known.is_mesos() || registry.awaits_report(agent) {
             return None;
         }
         let hostname = &known.info.hostname;

@@ -89,10 +89,10 @@ impl LeaderState {
     /// Starts the deadline for a framework that is known only from agent reports. If its scheduler
     /// does not subscribe in time, the framework and its tasks are removed. The deadline is not
     /// replicated, so it restarts under the next leader. During a migration from Mesos there is no
-    /// deadline.
+    /// deadline, and after a restore an operator decides.
     pub(crate) fn await_scheduler(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let id = &framework.id;
-        if cx.registry.is_migrating() {
+        if cx.registry.is_migrating() || cx.registry.keeps_framework(framework) {
             self.awaited.remove(id);
             return;
         }

@@ -34,6 +34,8 @@ use crate::tasks::stop_delay;
 pub(crate) struct LaunchLimit {
     pub election: Election,
     oldest: Millis,
+    /// A restored launch may have run and finished since the snapshot.
+    restored_index: u64,
 }
 
 /// Returns whether a task that is unknown to its agent was never delivered and is recent enough to
@@ -41,7 +43,7 @@ pub(crate) struct LaunchLimit {
 pub(crate) fn awaits_launch(task: &Task, limit: LaunchLimit) -> bool {
     task.latest_state == TaskState::TaskStaging
         && task.statuses.is_empty()
-        && task.launch_index > 0
+        && task.launch_index > limit.restored_index
         && limit.election.launched_at(task) >= limit.oldest
 }
 
@@ -89,6 +91,7 @@ impl LeaderState {
         LaunchLimit {
             election: self.proposals.log_age.election(),
             oldest: cx.timestamp() - cx.config.relaunch_limit,
+            restored_index: cx.registry.hold().map_or(0, |hold| hold.restored_index),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_model::operation::conversion;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::registry::{
@@ -74,6 +75,7 @@ fn describe(
         if agent.is_mesos() && !agent.is_imported() {
             migration::note_switch(registry);
         }
+        registry.note_report(None, &agent);
         registry.add_agent(agent);
         return Ok(None);
     };
@@ -81,6 +83,10 @@ fn describe(
     after.describe(description)?;
     if after.is_mesos() && !attach.checkpointed_resources.is_empty() {
         after.total = migration::reported_total(&after, attach)?;
+    }
+    if registry.awaits_report(id) {
+        adopt_resources(&mut after, description, attach)?;
+        registry.note_report(Some(&before), &after);
     }
     after.reachability = Reachability::Reachable;
     after.reregistered_at = Some(now);
@@ -92,6 +98,30 @@ fn describe(
         migration::note_switch(registry);
     }
     Ok(before.unreachable_since())
+}
+
+/// Replaces an agent's reservations and volumes with the reported ones, because the log has lost
+/// the operations since its snapshot. Pending operations are kept if they still fit.
+fn adopt_resources(
+    agent: &mut Agent,
+    description: &AgentDescription,
+    attach: &AttachAgent,
+) -> Result<(), Rejection> {
+    agent.total = Agent::new(description, agent.registered_at)?.total;
+    agent.restore_total(&attach.checkpointed_resources)?;
+    for operation in agent.operations.clone().values() {
+        let uuid = operation.uuid.to_bytes();
+        if attach.applied_operations.contains(&uuid) {
+            continue;
+        }
+        let pending = conversion(&operation.info).ok();
+        let pending = pending.filter(|_| operation.is_pending());
+        match pending.and_then(|it| it.unallocated().apply(&agent.total)) {
+            Some(total) => agent.total = total,
+            None => drop(agent.operations.remove_mut(&operation.uuid)),
+        }
+    }
+    Ok(())
 }
 
 fn reports_by_id(records: &[TaskRecord]) -> Reports<'_> {

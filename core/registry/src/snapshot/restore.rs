@@ -105,6 +105,9 @@ impl Restorer {
                 self.registry.maintenance = Maintenance::from_record(record);
             }
             Chunk::Migration(record) => self.registry.migration = Arc::new(record.clone()),
+            Chunk::Hold(record) => {
+                self.registry.hold = Some(Arc::new(crate::hold::Hold::from_record(record)));
+            }
             Chunk::RemovedAgent(record) => self.add_removed_agent(record)?,
             Chunk::Agent(record) => self.registry.add_agent(Agent::from_record(record)?),
             Chunk::Framework(record) => {

@@ -1,0 +1,218 @@
+//! What a restored or recovered cluster remembers about the entries that it has lost, and the
+//! actions that it holds back until an operator agrees.
+//!
+//! A held action is removed from the state that would trigger it, and kept here. The leader thus
+//! needs no rule for it, and an operator carries it out with the ordinary call. The job runner
+//! keeps its own held work in job records.
+
+mod begin;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use caprock_model::task::is_job_runner;
+use caprock_model::{AgentId, FrameworkId, Resource, TaskId};
+use caprock_proto::caprock::registry::held_action::Action;
+use caprock_proto::caprock::registry::{FoundVolume, HeldAction, HoldRecord, LogGap};
+
+use crate::{Agent, Framework, LogIndex, Map, Registry, Set, Task};
+
+pub use begin::Restart;
+
+/// The prefix of the item that stands for an awaited agent.
+pub const AGENT_ITEM: &str = "agent/";
+/// The prefix of the item that stands for a framework whose removal is held.
+pub const FRAMEWORK_ITEM: &str = "framework/";
+
+/// The state of a cluster that was restored or recovered. It stays for the life of the cluster,
+/// because an agent may return at any time.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Hold {
+    /// Whether anything waits for an operator. Otherwise only the agents' state is adopted.
+    pub is_enabled: bool,
+    /// The volumes that agents have reported and that the log lacked, in the order of the reports.
+    pub found_volumes: rpds::VectorSync<FoundVolume>,
+    /// The launches up to this index may have run already, and are not sent again.
+    pub restored_index: LogIndex,
+    gaps: Vec<LogGap>,
+    /// The agents whose reservations and volumes in the log may be out of date.
+    unreported: Set<AgentId>,
+    /// The part of `unreported` that new volumes wait for.
+    awaited: Set<AgentId>,
+    actions: Map<String, HeldAction>,
+    spared_frameworks: Set<FrameworkId>,
+}
+
+impl Hold {
+    /// Returns whether a task was launched by an entry that this cluster has lost.
+    pub fn has_lost_launch(&self, task: &Task) -> bool {
+        let at = task.launch_index;
+        let is_inside = |gap: &LogGap| gap.after < at && (at < gap.before || gap.before == 0);
+        // A Mesos agent does not report the index.
+        at == 0 || self.gaps.iter().any(is_inside)
+    }
+
+    /// Returns whether an agent of the restored state has not reported yet.
+    pub fn is_unreported(&self, agent: &AgentId) -> bool {
+        self.unreported.contains(agent)
+    }
+
+    pub(crate) fn to_record(&self) -> HoldRecord {
+        let names = |set: &Set<AgentId>| set.iter().map(AgentId::to_string).collect();
+        let spared = self.spared_frameworks.iter();
+        HoldRecord {
+            enabled: self.is_enabled,
+            gaps: self.gaps.clone(),
+            unreported_agents: names(&self.unreported),
+            awaited_agents: names(&self.awaited),
+            actions: self.actions.values().cloned().collect(),
+            spared_frameworks: spared.map(FrameworkId::to_string).collect(),
+            found_volumes: self.found_volumes.iter().cloned().collect(),
+            restored_index: self.restored_index,
+        }
+    }
+
+    pub(crate) fn from_record(record: &HoldRecord) -> Self {
+        let ids = |names: &[String]| names.iter().map(|it| it.as_str().into()).collect();
+        let (actions, spared) = (record.actions.iter(), record.spared_frameworks.iter());
+        Self {
+            is_enabled: record.enabled,
+            found_volumes: record.found_volumes.iter().cloned().collect(),
+            restored_index: record.restored_index,
+            gaps: record.gaps.clone(),
+            unreported: ids(&record.unreported_agents),
+            awaited: ids(&record.awaited_agents),
+            actions: actions.map(|it| (it.item.clone(), it.clone())).collect(),
+            spared_frameworks: spared.map(|it| it.as_str().into()).collect(),
+        }
+    }
+}
+
+impl Registry {
+    /// Returns the hold, if the cluster was ever restored or recovered. The pointer changes only
+    /// when the hold does.
+    pub fn hold(&self) -> Option<&Arc<Hold>> {
+        self.hold.as_ref()
+    }
+
+    /// Returns whether the next report of an agent replaces its reservations and volumes.
+    pub fn awaits_report(&self, agent: &AgentId) -> bool {
+        self.hold().is_some_and(|hold| hold.is_unreported(agent))
+    }
+
+    /// Returns the agents that may have volumes and tasks that the log lacks. If no operator is
+    /// asked, the wait for an agent ends when it becomes unreachable.
+    pub fn awaited_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        self.hold().into_iter().flat_map(|hold| {
+            let agents = hold.awaited.iter().filter_map(|id| self.agent(id));
+            agents.filter(|agent| hold.is_enabled || agent.is_reachable())
+        })
+    }
+
+    /// Returns whether a framework without a scheduler is kept although its time is up, because its
+    /// removal would kill tasks.
+    pub fn keeps_framework(&self, framework: &Framework) -> bool {
+        let has_tasks = !framework.tasks.is_empty() || !framework.unreachable_tasks.is_empty();
+        self.hold().is_some_and(|hold| hold.is_enabled)
+            && !framework.subscribed
+            && framework.deadline.is_none()
+            && !is_job_runner(framework.id.as_str())
+            && (has_tasks || self.awaited_agents().next().is_some())
+    }
+
+    /// Returns the frameworks that are kept, and about which no operator has decided.
+    pub fn held_frameworks(&self) -> impl Iterator<Item = &Arc<Framework>> {
+        self.hold().into_iter().flat_map(|hold| {
+            let kept = self.frameworks().filter(|it| self.keeps_framework(it));
+            kept.filter(|it| !hold.spared_frameworks.contains(&it.id))
+        })
+    }
+
+    /// Returns the held actions that could be carried out now.
+    pub fn held_actions(&self) -> impl Iterator<Item = &HeldAction> {
+        let actions = self.hold().into_iter().flat_map(|it| it.actions.values());
+        actions.filter(|held| self.would_have_effect(held))
+    }
+
+    /// Returns whether an action has been neither carried out nor overtaken by another change.
+    fn would_have_effect(&self, held: &HeldAction) -> bool {
+        let agent = |id: &str| self.agent(&AgentId::from(id));
+        match &held.action {
+            Some(Action::Kill(kill)) => {
+                let framework = FrameworkId::from(kill.framework_id.as_str());
+                let task = self.task(&framework, &TaskId::from(kill.task_id.as_str()));
+                task.is_some_and(|task| task.kill.is_none() && !task.has_ended())
+            }
+            Some(Action::Drain(drain)) => {
+                agent(&drain.agent_id).is_some_and(|it| it.deactivated && it.drain.is_none())
+            }
+            Some(Action::TakeDown(machine)) => {
+                let machines = std::slice::from_ref(machine);
+                self.maintenance.check_start(machines).is_ok()
+            }
+            Some(Action::Destroy(destroy)) => agent(&destroy.agent_id).is_some_and(|agent| {
+                let volume = destroy.volume.as_ref().map(Resource::from_proto);
+                let volume = volume.and_then(Result::ok);
+                self.awaits_report(&agent.id) || volume.is_some_and(|it| has_volume(agent, &it))
+            }),
+            None => false,
+        }
+    }
+
+    /// Updates the hold before the entry at this index is applied. An action that has lost its
+    /// effect is dropped, so that it cannot apply to a later task, drain or volume of that name.
+    pub(crate) fn review_hold(&mut self, at: LogIndex) {
+        let Some(hold) = self.hold() else { return };
+        let is_open = hold.gaps.last().is_some_and(|gap| gap.before == 0);
+        let moot = hold.actions.values();
+        let moot = moot.filter(|held| !self.would_have_effect(held));
+        let moot: Vec<String> = moot.map(|held| held.item.clone()).collect();
+        if is_open && let Some(gap) = self.hold_mut().and_then(|it| it.gaps.last_mut()) {
+            gap.before = at;
+        }
+        self.discard_held(&moot);
+    }
+
+    /// Drops held actions, stops waiting for agents, and spares frameworks. Unknown items are
+    /// ignored, so that this can be repeated.
+    pub(crate) fn discard_held(&mut self, items: &[String]) {
+        for item in items {
+            let Some(hold) = self.hold_mut() else { return };
+            if let Some(agent) = item.strip_prefix(AGENT_ITEM) {
+                hold.awaited.remove_mut(&AgentId::from(agent));
+            } else if let Some(framework) = item.strip_prefix(FRAMEWORK_ITEM) {
+                hold.spared_frameworks.insert_mut(framework.into());
+            } else {
+                hold.actions.remove_mut(item);
+            }
+        }
+    }
+
+    /// Records the report of an agent that the log did not have, or had only from before the hold.
+    pub(crate) fn note_report(&mut self, before: Option<&Agent>, after: &Agent) {
+        let Some(hold) = self.hold_mut() else { return };
+        hold.unreported.remove_mut(&after.id);
+        hold.awaited.remove_mut(&after.id);
+        for volume in after.total.iter() {
+            let is_new = before.is_none_or(|before| !has_volume(before, volume));
+            if let Some(id) = volume.persistence_id().filter(|_| is_new) {
+                hold.found_volumes.push_back_mut(FoundVolume {
+                    agent_id: after.id.to_string(),
+                    id: id.to_owned(),
+                });
+            }
+        }
+    }
+
+    fn hold_mut(&mut self) -> Option<&mut Hold> {
+        self.hold.as_mut().map(Arc::make_mut)
+    }
+}
+
+fn has_volume(agent: &Agent, volume: &Resource) -> bool {
+    agent.total.iter().any(|it| {
+        it.persistence_id() == volume.persistence_id()
+            && it.reservation_role() == volume.reservation_role()
+    })
+}

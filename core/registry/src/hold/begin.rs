@@ -1,0 +1,140 @@
+//! Turns a restored or recovered state into the first state of a new epoch. This happens offline,
+//! before a snapshot is written, and gives the same result on every member.
+
+use std::sync::Arc;
+
+use caprock_model::task::is_job_runner;
+use caprock_model::{AgentId, FrameworkId, TaskId};
+use caprock_proto::caprock::registry::held_action::Action;
+use caprock_proto::caprock::registry::{
+    DrainAgent, HeldAction, HeldDestroy, JobRecord, LogGap, RequestKill,
+};
+use caprock_proto::mesos::v1::offer::operation::Type;
+
+use super::Hold;
+use crate::{Machine, Registry, Set};
+
+/// How a cluster starts again after it has lost its quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// From a snapshot of any age. Nothing is killed or repeated until an operator agrees.
+    Restore,
+    /// From a snapshot, without asking an operator.
+    RestoreWithoutHold,
+    /// From the log of a member. Kills are held, but pending work continues.
+    Recovery,
+}
+
+impl Registry {
+    /// Starts the hold, and writes the job runner's part of it. Actions that an earlier restore
+    /// has held stay held.
+    pub fn begin_hold(&mut self, restart: Restart, job_records: &[JobRecord]) {
+        let mut hold = self.hold.as_deref().cloned().unwrap_or_default();
+        hold.is_enabled = restart != Restart::RestoreWithoutHold;
+        hold.gaps.retain(|gap| gap.before != 0);
+        let (after, before) = (self.applied, 0);
+        hold.gaps.push(LogGap { after, before });
+        hold.spared_frameworks = Set::default();
+        if restart == Restart::Restore {
+            hold.restored_index = self.applied;
+        }
+        // The log always adopts the resources of a Mesos agent.
+        for agent in self.agents().filter(|agent| !agent.is_mesos()) {
+            hold.unreported.insert_mut(agent.id.clone());
+            if agent.is_reachable() {
+                hold.awaited.insert_mut(agent.id.clone());
+            }
+        }
+        if hold.is_enabled {
+            self.hold_frameworks(&mut hold);
+            self.hold_agents(&mut hold, restart);
+            self.hold_machines(&mut hold);
+        }
+        for record in job_records {
+            self.put_job_record(record);
+        }
+        self.hold = Some(Arc::new(hold));
+        self.ledger = self.measure_all();
+    }
+
+    /// Stops the failover timeouts, and holds the requested kills. The job runner's kills continue:
+    /// its task IDs are unique, and nothing revokes its decision to stop a task.
+    fn hold_frameworks(&mut self, hold: &mut Hold) {
+        let ids = self.frameworks.keys();
+        let ids = ids.filter(|id| !is_job_runner(id.as_str()));
+        for id in ids.cloned().collect::<Vec<FrameworkId>>() {
+            let Some(framework) = self.framework_mut(&id) else {
+                continue;
+            };
+            (framework.subscribed, framework.deadline) = (false, None);
+            let killed = framework.tasks.values();
+            let killed = killed.filter(|task| task.kill.is_some() && !task.has_ended());
+            for task_id in killed.map(|it| it.id.clone()).collect::<Vec<TaskId>>() {
+                let task = framework.tasks.get_mut(&task_id).map(Arc::make_mut);
+                let kill = RequestKill {
+                    framework_id: id.to_string(),
+                    task_id: task_id.to_string(),
+                    kill_policy: task.and_then(|task| task.kill.take()?.policy),
+                };
+                hold.add(format!("kill/{id}/{task_id}"), Action::Kill(kill));
+            }
+        }
+    }
+
+    /// Holds drains, also finished ones, because the agent may have been reactivated and used
+    /// since. Removes the pending operations that may have been performed and then undone.
+    fn hold_agents(&mut self, hold: &mut Hold, restart: Restart) {
+        let ids = self.irregular_agents().map(|agent| agent.id.clone());
+        for id in ids.collect::<Vec<AgentId>>() {
+            let Some(agent) = self.agent_mut(&id) else {
+                continue;
+            };
+            if let Some(drain) = agent.drain.take() {
+                let drain = DrainAgent {
+                    agent_id: id.to_string(),
+                    config: Some(drain.config),
+                };
+                hold.add(format!("drain/{id}"), Action::Drain(drain));
+            }
+            let operations = agent.operations.clone();
+            for operation in operations.values().filter(|it| it.is_pending()) {
+                let destroys =
+                    matches!(operation.info.r#type(), Type::Destroy | Type::ShrinkVolume);
+                if agent.is_mesos() || (restart == Restart::Recovery && !destroys) {
+                    continue;
+                }
+                agent.operations.remove_mut(&operation.uuid);
+                for volume in operation.info.destroy.iter().flat_map(|it| &it.volumes) {
+                    let persistence = volume.disk.as_ref().and_then(|it| it.persistence.as_ref());
+                    let name = persistence.map_or("", |it| &it.id);
+                    let mut volume = volume.clone();
+                    volume.allocation_info = None;
+                    let destroy = HeldDestroy {
+                        agent_id: id.to_string(),
+                        volume: Some(volume),
+                    };
+                    hold.add(format!("volume/{id}/{name}"), Action::Destroy(destroy));
+                }
+            }
+        }
+    }
+
+    /// Brings machines up, because an agent on a machine that is down has to kill its tasks.
+    fn hold_machines(&mut self, hold: &mut Hold) {
+        let machines = self.maintenance.machines().map(|(id, _)| id);
+        let down = machines.filter(|id| self.maintenance.is_down(id));
+        for id in down.cloned().collect::<Vec<_>>() {
+            self.maintenance.down.remove_mut(&Machine::from(&id));
+            let names = [id.hostname(), id.ip()].into_iter();
+            let name = Vec::from_iter(names.filter(|it| !it.is_empty())).join("/");
+            hold.add(format!("machine/{name}"), Action::TakeDown(id));
+        }
+    }
+}
+
+impl Hold {
+    fn add(&mut self, item: String, action: Action) {
+        let action = Some(action);
+        (self.actions).insert_mut(item.clone(), HeldAction { item, action });
+    }
+}
