@@ -13,6 +13,7 @@ mod eviction;
 mod explain;
 mod fairness;
 mod gangs;
+mod held;
 mod history;
 mod invariants;
 mod lanes;
@@ -135,6 +136,7 @@ pub struct Jobs {
     queue: ready::Queue,
     services: Services,
     evictions: eviction::Evictions,
+    hold: held::Hold,
     roles: roles::Roles,
     sizes: sizes::Sizes,
     limits: QueueLimits,
@@ -238,6 +240,7 @@ impl Jobs {
         self.tick_without_launches(now);
         if self.disabled.is_none() {
             self.place_queue(now);
+            self.replace_strays();
         }
     }
 
@@ -254,6 +257,7 @@ impl Jobs {
             self.make_ready(id, index);
             self.wake_service(id);
         }
+        self.review_hold(now);
         self.start_scheduled(now);
         let is_lost = self.hosts.next_lost.is_some_and(|at| at <= now);
         if self.hosts.are_known && (self.hosts.have_changed || is_lost) {
@@ -307,6 +311,8 @@ impl Jobs {
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
             Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
+            Key::Held(subject, id) => self.hold.records.get(&(*subject, *id)).map(Stored::encode),
+            Key::ClaimedVolumes => Some(self.hold.claimed_volumes.to_string().into_bytes()),
         };
         Record {
             key: key.text(),

@@ -30,6 +30,7 @@ mod contact;
 mod cron;
 mod faults;
 mod fields;
+pub mod hold;
 pub mod identity;
 mod ids;
 pub mod job;

@@ -9,11 +9,13 @@
 //! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
 //! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
 //! | 2, log revision 7 | Adds optional fields, `silent/AGENT` and `totals/DAY/TEAM/USER` |
+//! | 2, log revision 8 | Adds optional fields, `held/SUBJECT/ID` and `claimed-volumes` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
 //! default. Jobs that need a new field are rejected until all masters are upgraded.
 
+pub(crate) mod held;
 mod routes;
 mod spec;
 mod totals;
@@ -32,6 +34,7 @@ use crate::job::{
 use crate::jobs::{Average, Claim, Common, Learnt};
 use crate::queue::{Order, Rules};
 use crate::usage::{Payer, Slot};
+use held::{HELD_PREFIX, Subject};
 use spec::SpecRecord;
 
 const SCHEMA: u32 = 2;
@@ -50,6 +53,8 @@ pub(crate) enum Key {
     Usage(String),
     Silent(String),
     Totals(Slot),
+    Held(Subject, JobId),
+    ClaimedVolumes,
 }
 
 impl Key {
@@ -65,6 +70,8 @@ impl Key {
             Self::Usage(owner) => format!("usage/{owner}"),
             Self::Totals((day, Payer { team, user })) => format!("totals/{day}/{team}/{user}"),
             Self::Claim(name, index) => format!("claim/{name}/{index}"),
+            Self::Held(subject, id) => format!("{HELD_PREFIX}{}/{id}", subject.name()),
+            Self::ClaimedVolumes => "claimed-volumes".to_owned(),
         }
     }
 
@@ -85,6 +92,8 @@ impl Key {
                 Self::Totals((day.parse().ok()?, Payer { team, user }))
             }
             ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
+            ["held", subject, id] => Self::Held(Subject::parse(subject)?, id.parse().ok()?),
+            ["claimed-volumes"] => Self::ClaimedVolumes,
             _ => return None,
         })
     }

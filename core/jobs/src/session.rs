@@ -166,6 +166,7 @@ impl Session {
         } else {
             self.jobs.set_common_revision(cluster.common_revision());
             self.jobs.set_supply(Arc::clone(&cluster.view().supply));
+            self.jobs.follow_hold(&cluster.registry());
         }
         let mut results = Vec::new();
         for request in requests {
@@ -174,14 +175,19 @@ impl Session {
                 break;
             }
         }
-        let mut count = 0;
-        for event in events {
-            self.event(now, cluster, &event);
-            count += 1;
+        let events: Vec<Arc<Event>> = events.into_iter().collect();
+        if self.is_subscribed && self.mention_lost_launch(cluster, &events) {
+            self.reconcile(now, cluster);
         }
-        match count < EVENTS_PER_STEP {
+        for event in &events {
+            self.event(now, cluster, event);
+        }
+        match events.len() < EVENTS_PER_STEP {
             true => self.jobs.tick(now),
             false => self.jobs.tick_without_launches(now),
+        }
+        if self.jobs.take_reconciliation_request() {
+            self.reconcile_at = now;
         }
         results
     }
@@ -269,12 +275,28 @@ impl Session {
         }
     }
 
+    /// Returns whether an event is about a task whose launch a restore has lost, and that the
+    /// runner has not seen. It would kill that task as one that it has replaced.
+    fn mention_lost_launch(&self, cluster: &impl Cluster, events: &[Arc<Event>]) -> bool {
+        let registry = cluster.registry();
+        let Some(hold) = registry.hold() else {
+            return false;
+        };
+        let framework = FrameworkId::from(self.jobs.framework_id());
+        let updates = events.iter().filter_map(|event| event.update.as_ref());
+        let ids = updates.map(|update| &update.status.task_id);
+        ids.filter(|id| !self.jobs.knows_task(&id.value))
+            .filter_map(|id| registry.task(&framework, &TaskId::from(id)))
+            .any(|task| hold.has_lost_launch(task) && task.kill.is_none())
+    }
+
     /// Notifies the jobs of the supply, the silent agents, and the releases of the other masters.
     fn refresh(&mut self, now: Millis, cluster: &impl Cluster) {
         self.refresh_at = now + self.intervals.agents;
         self.jobs.set_common_revision(cluster.common_revision());
-        let (registry, view) = (cluster.registry(), cluster.view());
+        let (view, registry) = (cluster.view(), cluster.registry());
         self.agents.refresh(&mut self.jobs, (&registry, &view), now);
+        self.jobs.follow_hold(&registry);
         self.pings = self.watch.round(&mut self.jobs, &view, now);
     }
 
@@ -283,6 +305,7 @@ impl Session {
         self.refresh(now, cluster);
         let registry = cluster.registry();
         let framework = FrameworkId::from(self.jobs.framework_id());
+        self.jobs.follow_hold(&registry);
         if let Some(known) = registry.framework(&framework) {
             self.jobs.set_held_roles(known.info.roles.iter().cloned());
         }

@@ -353,7 +353,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     if job.phase.is_finished() {
         return job.reason.clone();
     }
-    if let Some(trouble) = explainer.trouble() {
+    if let Some(trouble) = explainer.trouble().or_else(|| explainer.why_held(job)) {
         return trouble;
     }
     let blockers = || {

@@ -8,6 +8,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use caprock_agent_core::{self as agent, Signal};
+use caprock_jobs::hold::{self, Item, Restart};
 use caprock_jobs::session::{self, Intervals, Session};
 use caprock_jobs::{JobId, Jobs, Spec, Submission};
 use caprock_leader::{
@@ -15,6 +16,8 @@ use caprock_leader::{
 };
 use caprock_model::lending::Lending;
 use caprock_model::{ContainerId, DurationMs, Millis, Quantities, Resources};
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 use caprock_proto::caprock::session::{from_agent, from_master};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::Event;
@@ -22,7 +25,7 @@ use caprock_proto::mesos::v1::{master, value};
 use caprock_registry::{REVISION, Registry};
 
 use crate::agent::{LINK, standing};
-use crate::leader::caller;
+use crate::leader::{caller, first_entry};
 use crate::{AgentRig, LeaderRig};
 
 /// No ping is due within a run, so that the clock can skip the quiet periods.
@@ -55,6 +58,9 @@ pub struct ClusterRig {
     pub changed_at: Millis,
     /// The agents that do not receive pings.
     pub deaf: BTreeSet<usize>,
+    /// The agents that do not connect to a new leader until [`ClusterRig::rejoin`].
+    pub late: BTreeSet<usize>,
+    epoch: u64,
     term: u64,
     stream: Option<SessionId>,
     records: BTreeMap<String, Vec<u8>>,
@@ -78,7 +84,14 @@ impl session::Cluster for LeaderRig {
     }
 
     fn is_restored(&self) -> bool {
-        false
+        self.registry.hold().is_some()
+    }
+}
+
+fn config() -> Config {
+    Config {
+        agent_ping_timeout: NEVER,
+        ..Config::default()
     }
 }
 
@@ -92,10 +105,7 @@ fn runner(now: Millis, records: &BTreeMap<String, Vec<u8>>) -> Session {
 impl ClusterRig {
     /// Creates a cluster with one agent for each list of resources.
     pub fn new(agents: &[&str], lending: &Lending) -> Self {
-        let leader = LeaderRig::with(Config {
-            agent_ping_timeout: NEVER,
-            ..Config::default()
-        });
+        let leader = LeaderRig::with(config());
         let agents = (1..).zip(agents).map(|(number, resources)| {
             let mut config = crate::agent::config();
             config.info.hostname = format!("host{number}");
@@ -112,6 +122,8 @@ impl ClusterRig {
             processes: Vec::new(),
             events: Vec::new(),
             deaf: BTreeSet::new(),
+            late: BTreeSet::new(),
+            epoch: 1,
             term: 1,
             stream: None,
             records: BTreeMap::new(),
@@ -132,17 +144,65 @@ impl ClusterRig {
         self.leader.elect();
         (self.term, self.stream) = (self.term + 1, None);
         self.runner = runner(self.now(), &self.records);
+        self.runner.jobs.begin_epoch(self.epoch);
         self.connect();
     }
 
     fn connect(&mut self) {
-        let term = self.term;
         for agent in 0..self.agents.len() {
             self.on_agent(agent, |it| it.step(agent::Input::LinkDown(LINK)));
-            self.on_agent(agent, |it| it.step(agent::Input::LinkUp(LINK)));
-            self.on_agent(agent, |it| it.master(LINK, term, standing(true)));
+            if !self.late.contains(&agent) {
+                self.rejoin(agent);
+            }
         }
         self.run(0.1);
+    }
+
+    /// Connects an agent to the leader.
+    pub fn rejoin(&mut self, agent: usize) {
+        let term = self.term;
+        self.late.remove(&agent);
+        self.on_agent(agent, |it| it.step(agent::Input::LinkUp(LINK)));
+        self.on_agent(agent, |it| it.master(LINK, term, standing(true)));
+    }
+
+    /// Returns the replicated state, with the records of the job runner.
+    pub fn snapshot(&self) -> Registry {
+        let mut registry = self.leader.registry.clone();
+        let record = |(key, value): (&String, &Vec<u8>)| JobRecord {
+            key: key.clone(),
+            value: value.clone().into(),
+        };
+        let records = self.records.iter().map(record).collect();
+        let entry = caprock_registry::entry(self.now(), Command::WriteJobs(WriteJobs { records }));
+        registry.apply(registry.applied(), &entry).unwrap();
+        registry
+    }
+
+    /// Replaces the leader by one that starts from a snapshot.
+    pub fn restore(&mut self, snapshot: &Registry, restart: Restart) {
+        let (mut registry, lost_to) = (snapshot.clone(), self.leader.registry.applied());
+        hold::begin(&mut registry, restart);
+        let mut registry = Registry::restore(registry.chunks()).unwrap();
+        registry.apply(lost_to + 1, &first_entry()).unwrap();
+        let records = registry.job_records();
+        self.records = records.map(|(key, it)| (key.into(), it.to_vec())).collect();
+        self.leader.restart(registry, config());
+        self.epoch += 1;
+        self.fail_over();
+    }
+
+    /// Returns what waits for an operator.
+    pub fn held(&self) -> Vec<Item> {
+        hold::list(&self.snapshot())
+    }
+
+    /// Makes a request to the job runner.
+    pub fn request<T>(&mut self, request: impl FnOnce(&mut Jobs, Millis) -> T) -> T {
+        let mut results = (self.runner).step(self.leader.now, &self.leader, [request], []);
+        self.apply_runner_effects();
+        self.deliver();
+        results.remove(0)
     }
 
     /// Sets the guarantee of a role, such as `cpus:2`.
@@ -180,13 +240,7 @@ impl ClusterRig {
             specs: vec![spec],
             ..Submission::default()
         };
-        let request = |jobs: &mut Jobs, now| jobs.submit(now, submission).unwrap()[0];
-        let id = self
-            .runner
-            .step(self.leader.now, &self.leader, [request], [])[0];
-        self.apply_runner_effects();
-        self.deliver();
-        id
+        self.request(|jobs, now| jobs.submit(now, submission).unwrap()[0])
     }
 
     /// Returns the keys of the job runner's stored records.

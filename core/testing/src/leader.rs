@@ -135,6 +135,12 @@ impl LeaderRig {
         self.step(Input::Elected { term, master });
     }
 
+    /// Replaces the process and its state. It leads from the next election on.
+    pub fn restart(&mut self, registry: Registry, config: Config) {
+        (self.leader, self.registry) = (Leader::new(config), registry);
+        self.effects.clear();
+    }
+
     /// Returns a unique number for IDs.
     pub fn fresh(&mut self) -> u64 {
         self.next += 1;

@@ -73,6 +73,8 @@ impl Jobs {
     }
 
     fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
+        // Nothing could replace the task, and after a restore its agent may only be late.
+        let is_kept = self.awaits_operator(id);
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
@@ -92,7 +94,8 @@ impl Jobs {
             task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
             task.is_withdrawn = self.services.silent.contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
-            let deadline = task.lost_since().map(|since| since + timeout + self.paused);
+            let since = task.lost_since().filter(|_| !is_kept);
+            let deadline = since.map(|since| since + timeout + self.paused);
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();

@@ -48,6 +48,11 @@ impl<'a> Explainer<'a> {
         Some(self.jobs.trouble.clone()).filter(|trouble| !trouble.is_empty())
     }
 
+    /// Explains what a restore keeps a batch job or a schedule from doing.
+    pub fn why_held(&self, job: &Job) -> Option<String> {
+        self.jobs.why_job_is_held(job.id)
+    }
+
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
         let (_, index) = self.jobs.queue.ready.range(runs_of(job.id)).next()?;
@@ -55,6 +60,9 @@ impl<'a> Explainer<'a> {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
+        if let Some(reason) = self.jobs.why_instance_is_held(job, *index) {
+            return Some(reason);
+        }
         if let Some((index, _)) = job.uncounted_failure() {
             return Some(format!(
                 "task {index} has failed; waiting briefly for task 0 to exit"

@@ -128,6 +128,10 @@ impl Jobs {
             .runs
             .iter()
             .any(|run| run.outcome == Some(Outcome::Failed));
+        // After a restore, the missing tasks may have succeeded, or be on an agent that is late.
+        if self.is_held(id) && !has_failed && !eviction.is_preemption() {
+            return;
+        }
         // If the remaining tasks finish before their signal, the attempt has succeeded after all.
         let is_lost = job.runs.iter().any(is_broken) || faults::is(Fault::RepeatGangs);
         let is_preempted = job.attempt().cause.unwrap_or(eviction).is_preemption();

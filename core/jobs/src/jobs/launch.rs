@@ -158,7 +158,7 @@ impl Jobs {
         let place = Place {
             job: id,
             index,
-            number: run.next_number(),
+            number: run.next_number().max(self.first_number(id)),
         };
         let at = Agent {
             id: agent.to_string(),

@@ -52,6 +52,7 @@ impl Jobs {
     }
 
     fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
+        self.end_hold(id);
         self.unlink_dependencies(id);
         let Some(job) = self.jobs.get_mut(&id) else {
             return;

@@ -82,7 +82,7 @@ impl Queue {
 
 impl Jobs {
     pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
-        if self.run(id, index).is_none_or(|run| run.live.is_some()) {
+        if self.run(id, index).is_none_or(|run| run.live.is_some()) || self.is_held(id) {
             return;
         }
         let is_first = !self.queue.has_ready(id);
@@ -148,6 +148,7 @@ impl Jobs {
         let ready = ready.filter(move |index| self.role_of(job.target(*index).0) == role);
         let is_held = self.waits_for_exits(job);
         let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
+        let ready = ready.filter(move |index| self.why_instance_is_held(job, *index).is_none());
         let lack = self.lack_of_space(job);
         let slots = match lack.stops_all() {
             true => 0,

@@ -30,6 +30,8 @@ pub struct KnownTask {
     /// The time of its terminal status.
     pub ended_at: Option<Millis>,
     pub healthy: Option<bool>,
+    /// Whether a restore or a recovery has lost the entry that launched it.
+    pub has_lost_launch: bool,
 }
 
 impl KnownTask {
@@ -81,6 +83,7 @@ impl Jobs {
         (self.queue.is_open, self.queue.is_due, self.queue.demand) = (true, true, None);
         self.hosts.are_known = true;
         self.kill_stray_sidecars(&tasks);
+        self.clear_strays();
         let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
         let missed = self.missed_attempts(now, &tasks);
         let mut seen = BTreeSet::new();
@@ -102,9 +105,12 @@ impl Jobs {
             } else {
                 seen.insert(task.info.task_id.value.clone());
                 let sidecars = sidecars.get(&task.info.task_id.value).cloned();
-                self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
+                if !self.keep_as_stray(&place, &task) {
+                    self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
+                }
             }
         }
+        self.record_strays();
         for task in checked {
             self.note_check(&task.info.task_id.value, task.healthy, &task.message);
         }
@@ -190,6 +196,8 @@ impl Jobs {
         let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
         let running = self.running_time(now);
         self.add_surplus_run(id, index);
+        let mut live = task.live(place, sidecars, running);
+        let is_lost_version = task.has_lost_launch && self.is_lost_version(id, live.version);
         let Some(job) = self
             .jobs
             .get_mut(&id)
@@ -210,7 +218,10 @@ impl Jobs {
             }
             return;
         }
-        let live = task.live(place, sidecars, running);
+        if is_lost_version {
+            // No version has this number, so the instance is replaced.
+            live.version = 0;
+        }
         self.evictions.note_task(id, &live);
         let claim = self.services.claims.get(&(spec.qualified_name(), index));
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);

@@ -147,6 +147,8 @@ impl Jobs {
             Key::Silent(agent) => {
                 self.services.silent.insert(agent.clone());
             }
+            Key::Held(subject, id) => self.hold.insert(*subject, *id, Stored::decode(value)?),
+            Key::ClaimedVolumes => self.hold.claimed_volumes = serde_json::from_slice(value)?,
             Key::Learnt(name) => {
                 self.learnt.insert(name.clone(), Learnt::decode(value)?);
             }

@@ -82,6 +82,11 @@ impl Jobs {
         for run in waiting {
             self.cancel_id(now, run, false);
         }
+        self.make_up_for_run(now, id);
+    }
+
+    /// Starts a run in the place of one that has not happened, or records why it is skipped.
+    pub(super) fn make_up_for_run(&mut self, now: Millis, id: JobId) {
         let started = self.start_run(now, id);
         if let Some(job) = self.jobs.get_mut(&id) {
             job.note_start(&started);

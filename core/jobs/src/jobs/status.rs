@@ -46,8 +46,9 @@ impl Jobs {
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
             if has_ended {
+                self.stray_ended(job, id);
                 self.accept_late_success(now, &place, &end(status));
-            } else if state != TaskState::TaskUnreachable {
+            } else if state != TaskState::TaskUnreachable && !self.is_stray(job, id) {
                 let agent = status.agent_id.as_ref();
                 self.kill(id, agent.map_or("", |agent| agent.value.as_str()));
             }

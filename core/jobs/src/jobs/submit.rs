@@ -203,6 +203,8 @@ impl Jobs {
         let job = self.updatable_named(&name).map(|job| &job.spec.user);
         let claims = self.claims_of(&name).filter(|_| spec.is_stateful());
         let users = claims.map(|(_, claim)| &claim.user).chain(job);
+        let strays = self.users_of_strays(&name).into_iter();
+        let users = users.chain(strays.filter(|_| spec.service.is_some()));
         users.map(String::as_str).collect()
     }
 

@@ -20,6 +20,7 @@ impl Jobs {
     pub(super) fn resubmit(&mut self, now: Millis, new: Job) {
         let id = new.id;
         self.roles.note(&new);
+        self.confirm_service(id);
         self.unlink_dependencies(id);
         let Some(job) = self.jobs.get_mut(&id) else {
             return;

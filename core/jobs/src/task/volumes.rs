@@ -13,6 +13,12 @@ pub(crate) fn id_prefix(job: &str, index: Index) -> String {
     format!("jobs.{job}.{index}.")
 }
 
+/// Returns the qualified name of the service and the instance that a persistence ID belongs to.
+pub(crate) fn instance_of(id: &str) -> Option<(&str, Index)> {
+    let mut parts = id.strip_prefix("jobs.")?.split('.');
+    Some((parts.next()?, parts.next()?.parse().ok()?))
+}
+
 /// Returns the volumes of one instance among `resources`, with their names.
 pub(crate) fn of_instance<'a>(
     resources: &'a Resources,

@@ -350,6 +350,7 @@ impl World {
             ended_at: self.ended.get(&task.info.task_id.value).map(|it| it.0),
             launched_at: task.launched_at,
             running_since: task.running_since,
+            has_lost_launch: false,
             healthy: task.healthy,
         };
         let tasks = self.tasks.values().map(known).collect();

@@ -1,0 +1,225 @@
+//! Holds back the work that a restore would repeat, and applies the operator's decisions.
+//! `strays` handles the tasks that it would kill, and `volumes` the volumes that it has lost.
+
+mod strays;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::Millis;
+use caprock_registry::Registry;
+
+use super::{Jobs, Refusal};
+use crate::hold::{self, Item};
+use crate::job::{Index, Job, JobId};
+use crate::record::Key;
+use crate::record::held::{Decision, Held, Subject};
+
+const ADVICE: &str = "see 'caprock restore status'";
+
+/// The runner's part of the hold.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Hold {
+    pub records: BTreeMap<(Subject, JobId), Held>,
+    /// How many of the registry's found volumes have been given their claims.
+    pub claimed_volumes: usize,
+    /// Whether unknown tasks wait for an operator.
+    is_enabled: bool,
+    /// The records that need attention in each tick: those of discarded jobs, and of schedules
+    /// that have not been compared with the clock.
+    due: BTreeSet<(Subject, JobId)>,
+    strays: BTreeMap<JobId, strays::Strays>,
+    /// The host name of an agent that may have volumes without a claim.
+    awaited_agent: Option<String>,
+    needs_reconciliation: bool,
+}
+
+impl Hold {
+    pub fn insert(&mut self, subject: Subject, id: JobId, held: Held) {
+        let is_due = match subject {
+            Subject::Job => held.decision == Decision::Discard,
+            Subject::Schedule => held.missed_at.is_none(),
+            Subject::Service | Subject::Tasks => false,
+        };
+        match is_due {
+            true => self.due.insert((subject, id)),
+            false => self.due.remove(&(subject, id)),
+        };
+        self.records.insert((subject, id), held);
+    }
+
+    fn decision(&self, subject: Subject, id: JobId) -> Option<Decision> {
+        self.records.get(&(subject, id)).map(|held| held.decision)
+    }
+}
+
+impl Jobs {
+    /// Reads the registry's part of the hold. The supply must not be newer than the registry.
+    pub(crate) fn follow_hold(&mut self, registry: &Registry) {
+        if let Some(hold) = registry.hold().filter(|_| self.is_enabled()) {
+            self.hold.is_enabled = hold.is_enabled;
+            self.claim_found_volumes(registry, hold);
+        }
+    }
+
+    /// Returns whether a decision or a claim has changed which tasks can be adopted.
+    pub(crate) fn take_reconciliation_request(&mut self) -> bool {
+        std::mem::take(&mut self.hold.needs_reconciliation)
+    }
+
+    /// Returns whether a batch job may start no task.
+    pub(super) fn is_held(&self, id: JobId) -> bool {
+        self.hold.records.contains_key(&(Subject::Job, id))
+    }
+
+    /// Returns whether a batch job is held, and has not been discarded.
+    pub(super) fn awaits_operator(&self, id: JobId) -> bool {
+        self.hold.decision(Subject::Job, id) == Some(Decision::Open)
+    }
+
+    /// Returns the lowest number of a job's next task.
+    pub(super) fn first_number(&self, id: JobId) -> u32 {
+        let held = self.hold.records.get(&(Subject::Service, id));
+        held.map_or(0, |held| held.first_number)
+    }
+
+    fn set_held(&mut self, subject: Subject, id: JobId, held: Option<Held>) {
+        if self.hold.records.get(&(subject, id)) == held.as_ref() {
+            return;
+        }
+        self.changed.insert(Key::Held(subject, id));
+        if let Some(held) = held {
+            return self.hold.insert(subject, id, held);
+        }
+        self.hold.records.remove(&(subject, id));
+        self.hold.due.remove(&(subject, id));
+    }
+
+    fn decide(&mut self, subject: Subject, id: JobId, decision: Decision) {
+        if let Some(held) = self.hold.records.get(&(subject, id)).cloned() {
+            self.hold.needs_reconciliation |= held.decision != decision;
+            self.set_held(subject, id, Some(Held { decision, ..held }));
+        }
+    }
+
+    /// Records that a user has submitted or cancelled a service. Its definition is then current,
+    /// and replaces the instances that the lost entries have started.
+    pub(super) fn confirm_service(&mut self, id: JobId) {
+        self.decide(Subject::Service, id, Decision::Proceed);
+        if self.hold.records.contains_key(&(Subject::Service, id)) {
+            self.decide(Subject::Tasks, id, Decision::Proceed);
+        }
+    }
+
+    /// Deletes the records of a job that has finished.
+    pub(super) fn end_hold(&mut self, id: JobId) {
+        for subject in [Subject::Job, Subject::Schedule, Subject::Service] {
+            self.set_held(subject, id, None);
+        }
+    }
+
+    /// Carries out or discards the held actions of jobs. Other items, and those that are resolved
+    /// already, are ignored.
+    ///
+    /// # Errors
+    /// The runner is disabled.
+    pub fn resolve_held(
+        &mut self,
+        now: Millis,
+        items: &[Item],
+        discard: bool,
+    ) -> Result<(), Refusal> {
+        self.require_enabled()?;
+        for (subject, id) in items
+            .iter()
+            .filter_map(|it| it.kind.subject().zip(it.job()))
+        {
+            if self.hold.decision(subject, id) != Some(Decision::Open) {
+                continue;
+            }
+            match (subject, discard) {
+                (Subject::Schedule, _) => {
+                    self.set_held(subject, id, None);
+                    if !discard {
+                        self.make_up_for_run(now, id);
+                    }
+                }
+                (Subject::Job, false) => {
+                    self.set_held(subject, id, None);
+                    self.enqueue(id);
+                    // A gang of which only a part runs has to start again.
+                    self.hold.needs_reconciliation = true;
+                }
+                (_, false) => self.decide(subject, id, Decision::Proceed),
+                (_, true) => self.decide(subject, id, Decision::Discard),
+            }
+        }
+        self.review_hold(now);
+        Ok(())
+    }
+
+    /// Cancels the discarded jobs that have no task, and holds the runs that schedules have missed.
+    pub(super) fn review_hold(&mut self, now: Millis) {
+        // A job that depends on another is cancelled first, because it would otherwise fail.
+        for (subject, id) in self.hold.due.clone().into_iter().rev() {
+            let is_idle = |job: &Job| job.live().next().is_none();
+            if subject == Subject::Schedule {
+                self.hold_missed_run(now, id);
+            } else if self.hosts.are_known && self.jobs.get(&id).is_some_and(is_idle) {
+                self.cancel_id(now, id, false);
+            }
+        }
+    }
+
+    fn hold_missed_run(&mut self, now: Millis, id: JobId) {
+        let wall = self.wall_time(now);
+        let job = self.jobs.get_mut(&id);
+        let Some(job) = job.filter(|job| job.next_start.is_some_and(|at| at <= wall)) else {
+            return self.set_held(Subject::Schedule, id, None);
+        };
+        let held = Held {
+            missed_at: job.next_start.map(|at| at.0),
+            ..Held::named(job.spec.qualified_name())
+        };
+        job.scheduled_to = Some(wall);
+        self.changed.insert(Key::Job(id));
+        self.plan_start(id);
+        self.set_held(Subject::Schedule, id, Some(held));
+    }
+
+    /// Returns why a run of a service may not start, if the hold is the reason.
+    pub(super) fn why_instance_is_held(&self, job: &Job, index: Index) -> Option<String> {
+        if !job.is_service() {
+            return None;
+        }
+        if let Some(task) = self.stray_in_the_way(job, index) {
+            return Some(format!(
+                "task {task} from before the restore runs in the place of instance {index}: \
+                 submit the service again to replace it, or {ADVICE}"
+            ));
+        }
+        let (spec, host) = (job.target(index).0, self.hold.awaited_agent.as_ref()?);
+        (spec.is_stateful() && self.binding_claim(spec, index).is_none()).then(|| {
+            format!(
+                "instance {index} may have volumes on {host}, which has not reported since the \
+                 restore: start that agent, or {ADVICE}"
+            )
+        })
+    }
+
+    /// Describes what the hold keeps a batch job or a schedule from doing.
+    pub(super) fn why_job_is_held(&self, id: JobId) -> Option<String> {
+        let schedule = self.hold.records.get(&(Subject::Schedule, id));
+        if let Some(at) = schedule.and_then(|held| held.missed_at) {
+            let missed = hold::missed_run(Millis(at));
+            return Some(format!("held after a restore: {missed}; {ADVICE}"));
+        }
+        Some(match self.hold.decision(Subject::Job, id)? {
+            Decision::Discard => "discarded after a restore: it starts no further task".to_owned(),
+            Decision::Open | Decision::Proceed => format!(
+                "held after a restore: it starts no task until an administrator runs 'caprock \
+                 restore resolve job/{id}'"
+            ),
+        })
+    }
+}

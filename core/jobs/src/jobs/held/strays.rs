@@ -1,0 +1,254 @@
+//! Tasks whose launch a restore or a recovery has lost. One that fits a job is adopted. The others
+//! are strays: they keep running, outside of any run, until an operator or a submission decides.
+
+use std::collections::BTreeMap;
+
+use caprock_model::task::label_of;
+use caprock_model::team;
+use caprock_proto::mesos::v1::TaskState;
+
+use crate::job::{Index, Job, JobId, Phase};
+use crate::jobs::{Jobs, KnownTask};
+use crate::record::Key;
+use crate::record::held::{Decision, Held, Subject};
+use crate::task::{self, Place};
+
+/// The strays of one job.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Strays {
+    /// The qualified name of the job.
+    name: String,
+    user: String,
+    is_service: bool,
+    tasks: BTreeMap<String, Stray>,
+}
+
+#[derive(Clone, Debug)]
+struct Stray {
+    index: Index,
+    agent: String,
+    is_reachable: bool,
+    /// It is being killed, and only keeps a single writer from starting.
+    is_killed: bool,
+    /// It has other volumes than the next instance would get, so a submission does not replace it.
+    is_detached: bool,
+}
+
+fn version_of(task: &KnownTask) -> Option<u32> {
+    label_of(&task.info, task::VERSION)?.parse().ok()
+}
+
+impl Jobs {
+    /// Returns whether the runner has decided about a task.
+    pub(crate) fn knows_task(&self, id: &str) -> bool {
+        self.place(id).is_none_or(|place| {
+            let run = self.run(place.job, place.index);
+            self.is_stray(place.job, id)
+                || run.is_some_and(|run| run.tasks().any(|it| it.task == id))
+        })
+    }
+
+    pub(in crate::jobs) fn is_stray(&self, job: JobId, task: &str) -> bool {
+        let strays = self.hold.strays.get(&job);
+        strays.is_some_and(|strays| strays.tasks.contains_key(task))
+    }
+
+    /// Forgets the strays, which a reconciliation then finds again.
+    pub(in crate::jobs) fn clear_strays(&mut self) {
+        self.hold.strays.clear();
+    }
+
+    /// Decides about a task that is not terminal. Returns whether it is a stray, and so must not
+    /// be adopted.
+    pub(in crate::jobs) fn keep_as_stray(&mut self, place: &Place, task: &KnownTask) -> bool {
+        let id = &task.info.task_id.value;
+        if !task.has_lost_launch || self.knows_task(id) {
+            return false;
+        }
+        let job = self.jobs.get(&place.job);
+        let job = job.filter(|job| !job.phase.is_finished());
+        if job.is_some_and(|job| !job.is_service() && continues_run(job, place)) {
+            self.make_way(place);
+            return false;
+        }
+        let proceeds = |subject| self.hold.decision(subject, place.job) == Some(Decision::Proceed);
+        let is_killed = !self.hold.is_enabled
+            || task.state == TaskState::TaskKilling
+            || proceeds(Subject::Tasks)
+            || proceeds(Subject::Service);
+        let fits = |job: &Job| job.phase == Phase::Cancelling || self.is_instance(job, place, task);
+        if job.is_some_and(|job| is_killed || fits(job)) {
+            return false;
+        }
+        if is_killed {
+            self.kill(id, &task.agent.id);
+        }
+        let name = team::qualify(&task.info.name, label_of(&task.info, team::LABEL));
+        let is_detached = self.is_detached(&name, place, task);
+        let strays = self.hold.strays.entry(place.job).or_default();
+        strays.name = name;
+        let command = task.info.command.as_ref();
+        strays.user = command.map_or("", |it| it.user()).to_owned();
+        strays.is_service = version_of(task).is_some();
+        let stray = Stray {
+            index: place.index,
+            agent: task.agent.id.clone(),
+            is_reachable: task.state != TaskState::TaskUnreachable,
+            is_killed,
+            is_detached,
+        };
+        strays.tasks.insert(id.clone(), stray);
+        true
+    }
+
+    /// Returns whether a task is an instance that a service should have.
+    fn is_instance(&self, job: &Job, place: &Place, task: &KnownTask) -> bool {
+        let is_wanted = version_of(task).is_some_and(|version| {
+            !self.is_lost_version(job.id, version)
+                && (version == job.version || version == job.proven().1)
+        });
+        let pin = job.pins.get(place.index.position());
+        is_wanted
+            && job.phase == Phase::Active
+            && !job.is_surplus(place.index)
+            && pin.is_none_or(|agent| *agent == task.agent.id)
+            && !self.is_detached(&job.spec.qualified_name(), place, task)
+    }
+
+    /// Returns whether a task has volumes that are not those of its instance.
+    fn is_detached(&self, name: &str, place: &Place, task: &KnownTask) -> bool {
+        let resources = task::resources_of(&task.info);
+        let claim = self.claim(name, place.index);
+        resources.iter().any(|it| it.persistence_id().is_some())
+            && claim.is_none_or(|claim| claim.agent != task.agent.id)
+    }
+
+    /// Returns whether the lost entries have assigned a version. An update reuses its number.
+    pub(in crate::jobs) fn is_lost_version(&self, id: JobId, version: u32) -> bool {
+        let held = self.hold.records.get(&(Subject::Service, id));
+        held.is_some_and(|held| version > held.versions)
+    }
+
+    /// Catches up with what the lost entries did before they launched this batch task: its
+    /// dependencies had finished, and its earlier attempts were given up.
+    fn make_way(&mut self, place: &Place) {
+        let id = place.job;
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let is_gang = job.spec.gang;
+        if job.phase == Phase::Blocked {
+            job.phase = Phase::Active;
+            self.changed.insert(Key::Job(id));
+            self.unlink_dependencies(id);
+            self.enqueue(id);
+        }
+        let peers = self.indexes(id).filter(|_| is_gang);
+        for index in peers.chain([place.index]) {
+            let Some(run) = self.run_mut(id, index) else {
+                continue;
+            };
+            if let Some(old) = run.live.take_if(|live| live.number < place.number) {
+                run.ended = run.ended.max(old.number);
+                self.changed.insert(Key::Run(id, index));
+                self.live.remove(&(id, index));
+                self.make_ready(id, index);
+                self.kill(&old.task, &old.agent.id);
+            }
+        }
+    }
+
+    /// Forgets a stray that is terminal.
+    pub(in crate::jobs) fn stray_ended(&mut self, job: JobId, task: &str) {
+        let strays = self.hold.strays.get_mut(&job);
+        if strays.is_some_and(|strays| strays.tasks.remove(task).is_some()) {
+            self.queue.is_due = true;
+            self.record_strays_of(job);
+        }
+    }
+
+    /// Updates the records that list the strays.
+    pub(in crate::jobs) fn record_strays(&mut self) {
+        let all = (Subject::Tasks, JobId::MIN)..=(Subject::Tasks, JobId::MAX);
+        let recorded = self.hold.records.range(all).map(|((_, id), _)| id);
+        let ids: Vec<JobId> = recorded.chain(self.hold.strays.keys()).copied().collect();
+        for id in ids {
+            self.record_strays_of(id);
+        }
+    }
+
+    fn record_strays_of(&mut self, id: JobId) {
+        // A decision stays, because it also covers the tasks on agents that return later.
+        let decision = self.hold.decision(Subject::Tasks, id).unwrap_or_default();
+        if decision != Decision::Open {
+            return;
+        }
+        let held = self.hold.strays.get(&id).map(|strays| Held {
+            tasks: strays.tasks.values().filter(|it| !it.is_killed).count(),
+            is_job_known: self.jobs.contains_key(&id),
+            ..Held::named(strays.name.clone())
+        });
+        self.set_held(Subject::Tasks, id, held.filter(|held| held.tasks > 0));
+    }
+
+    /// Returns the strays of the services with this qualified name.
+    fn strays_named<'a>(&'a self, name: &str) -> impl Iterator<Item = (JobId, &'a Strays)> {
+        let all = self.hold.strays.iter().map(|(id, strays)| (*id, strays));
+        all.filter(move |(_, strays)| strays.is_service && strays.name == name)
+    }
+
+    /// Returns the users of the strays that a service with this qualified name would replace.
+    pub(in crate::jobs) fn users_of_strays(&self, name: &str) -> Vec<&String> {
+        self.strays_named(name).map(|(_, it)| &it.user).collect()
+    }
+
+    /// Returns whether a service was submitted after the restore.
+    fn is_confirmed(&self, id: JobId) -> bool {
+        self.hold.decision(Subject::Service, id) != Some(Decision::Open)
+    }
+
+    /// Returns a stray beside which a run of a service must not start.
+    pub(super) fn stray_in_the_way(&self, job: &Job, index: Index) -> Option<&str> {
+        if self.hold.strays.is_empty() {
+            return None;
+        }
+        let (name, pin) = (job.spec.qualified_name(), job.pins.get(index.position()));
+        let is_in_the_way = |stray: &Stray| match self.is_confirmed(job.id) {
+            true => job.stops_first(),
+            false => pin.map_or(stray.index == index, |agent| *agent == stray.agent),
+        };
+        let mut tasks = self.strays_named(&name).flat_map(|(_, it)| &it.tasks);
+        let found = tasks.find(|(_, stray)| stray.is_reachable && is_in_the_way(stray));
+        found.map(|(task, _)| task.as_str())
+    }
+
+    /// Kills the strays of each lost service that has been submitted again, as soon as its
+    /// successor is ready, or waits for their resources or volumes. Call this after a round.
+    pub(in crate::jobs) fn replace_strays(&mut self) {
+        let is_replaced = |(id, strays): &(&JobId, &Strays)| {
+            let successor = self.updatable_named(&strays.name).filter(|job| {
+                job.is_service() && job.phase == Phase::Active && self.is_confirmed(job.id)
+            });
+            let takes_over = |job: &Job| {
+                let mut runs = job.used_runs();
+                self.queue.has_ready(job.id) || runs.all(|(_, run)| run.is_ready(job.version))
+            };
+            strays.is_service
+                && self.hold.decision(Subject::Tasks, **id) != Some(Decision::Proceed)
+                && strays.tasks.values().all(|stray| !stray.is_detached)
+                && successor.is_some_and(takes_over)
+        };
+        let strays = self.hold.strays.iter().filter(|_| self.queue.is_open);
+        let replaced: Vec<JobId> = strays.filter(is_replaced).map(|(id, _)| *id).collect();
+        for id in replaced {
+            self.decide(Subject::Tasks, id, Decision::Proceed);
+        }
+    }
+}
+
+/// Returns whether a task is a later attempt of an open run of a batch job.
+fn continues_run(job: &Job, place: &Place) -> bool {
+    let run = job.runs.get(place.index.position());
+    let is_latest = !job.spec.gang || place.number >= job.attempt().number;
+    is_latest && run.is_some_and(|run| run.outcome.is_none() && place.number >= run.next_number())
+}

@@ -1,0 +1,79 @@
+//! Gives the volumes whose creation a restore or a recovery has lost back to their services.
+
+use caprock_model::{AgentId, Resource};
+use caprock_proto::caprock::registry::FoundVolume;
+use caprock_registry::hold::Hold;
+use caprock_registry::{Agent, Registry};
+
+use crate::jobs::{Claim, Jobs};
+use crate::record::Key;
+use crate::task::volumes;
+
+/// Without a task or a job that names the user, only an administrator or its team gets a volume.
+const UNKNOWN_USER: &str = "root";
+
+impl Jobs {
+    /// Claims each found volume once, so that `job detach` can give it up again. Until all agents
+    /// have reported and all their volumes are claimed, no instance gets new volumes.
+    pub(super) fn claim_found_volumes(&mut self, registry: &Registry, hold: &Hold) {
+        let mut awaited = registry.awaited_agents().next();
+        while let Some(found) = hold.found_volumes.get(self.hold.claimed_volumes) {
+            let agent = registry.agent(&AgentId::from(found.agent_id.as_str()));
+            let is_found = |it: &&Resource| it.persistence_id() == Some(&found.id);
+            let volume = agent.and_then(|agent| agent.total.iter().find(is_found));
+            if let Some((agent, volume)) = agent.zip(volume.filter(|it| it.is_job_volume())) {
+                // A claim ends if the supply lacks its volumes, and the supply follows the log.
+                let host = self.hosts.get(&found.agent_id);
+                if host.is_some_and(|host| !host.stock.total.iter().any(|it| is_found(&it))) {
+                    awaited = Some(agent);
+                    break;
+                }
+                self.claim_found_volume(registry, agent, found, volume);
+            }
+            self.hold.claimed_volumes += 1;
+            self.changed.insert(Key::ClaimedVolumes);
+        }
+        let awaited = awaited.map(|agent| &agent.info.hostname);
+        if self.hold.awaited_agent.as_ref() != awaited {
+            (self.hold.awaited_agent, self.queue.is_due) = (awaited.cloned(), true);
+        }
+    }
+
+    fn claim_found_volume(
+        &mut self,
+        registry: &Registry,
+        agent: &Agent,
+        found: &FoundVolume,
+        volume: &Resource,
+    ) {
+        let (Some((name, index)), Some(role)) =
+            (volumes::instance_of(&found.id), volume.reservation_role())
+        else {
+            return;
+        };
+        // The instance has moved since the snapshot if its earlier agent has not returned.
+        let is_binding =
+            |claim: &&Claim| claim.created && !registry.awaits_report(&claim.agent.as_str().into());
+        let earlier = self.claim(name, index);
+        if earlier.filter(is_binding).is_some() {
+            return;
+        }
+        let tasks = agent.tasks.iter();
+        let mut tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
+        let is_found = |it: &Resource| it.persistence_id() == Some(&found.id);
+        let task = tasks.find(|task| task.resources.iter().any(is_found));
+        let user = task
+            .and_then(|task| task.info.without_resources().command?.user)
+            .or_else(|| Some(earlier?.user.clone()))
+            .or_else(|| Some(self.updatable_named(name)?.spec.user.clone()));
+        let claim = Claim {
+            agent: found.agent_id.clone(),
+            hostname: agent.info.hostname.clone(),
+            user: user.unwrap_or_else(|| UNKNOWN_USER.to_owned()),
+            role: role.to_string(),
+            created: true,
+        };
+        self.set_claim((name.to_owned(), index), Some(claim));
+        (self.queue.is_due, self.hold.needs_reconciliation) = (true, true);
+    }
+}
