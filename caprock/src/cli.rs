@@ -18,6 +18,7 @@ mod migrate;
 pub mod operate;
 mod own_id;
 mod quorum;
+mod restore;
 mod run;
 mod secret;
 mod service;
@@ -50,6 +51,7 @@ pub use job::{JobCommand, JobFlags, LogsFlags, PlanFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
 pub use migrate::{MigrateCommand, MigrateFlags};
 pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
+pub use restore::{ResolveFlags, RestoreCommand};
 pub use run::{ExecFlags, RunFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
@@ -158,6 +160,12 @@ pub enum Command {
     Doctor(diagnose::DoctorFlags),
     /// Save, inspect and restore snapshots of the cluster state
     Snapshot(SnapshotFlags),
+    /// Decide about the work that a restore or a recovery holds back
+    ///
+    /// After `snapshot restore` and `quorum recover`, nothing is killed or repeated until an
+    /// administrator agrees. New work, services and frameworks run meanwhile.
+    #[command(subcommand)]
+    Restore(RestoreCommand),
     /// Replace the masters of a running Apache Mesos cluster without restarting its tasks
     ///
     /// Run `check`, start Caprock masters, run `import`, stop the Mesos masters, and run `finish`.

@@ -29,6 +29,7 @@ pub mod offers;
 pub mod quorum;
 pub mod quota;
 pub mod reservation;
+pub mod restore;
 pub mod resource_names;
 pub mod retry;
 pub mod roles;

@@ -66,6 +66,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("quota set", "guarantees limits force"),
     ("reservation create", "role resources label"),
     ("reservation delete", "role resources label"),
+    ("restore resolve", "all discard"),
     ("secret delete", "force"),
     ("secret set", "file"),
     ("service resolve", "port"),

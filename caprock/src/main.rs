@@ -147,6 +147,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Doctor(flags) => cmd::doctor::run(&flags),
         Command::Cert(flags) => cmd::cert::run(&flags),
         Command::Snapshot(flags) => cmd::snapshot::run(&flags),
+        Command::Restore(command) => cmd::restore::run(&command),
         Command::Migrate(flags) => cmd::migrate::run(&flags),
         Command::Ui(flags) => cmd::ui::run(&flags),
         Command::Task(flags) => cmd::task::run(&flags),

@@ -1,11 +1,14 @@
 //! Offline operations on snapshot files and on the data directories of stopped members. The
 //! replicated log stores bytes; this module interprets them as a registry.
 
+mod holding;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_explain::ClusterView;
+use caprock_jobs::hold::{self, Item, Restart};
 use caprock_leader::cluster_view_of;
 use caprock_model::Millis;
 use caprock_pki::UnlockKey;
@@ -127,7 +130,7 @@ fn rebuild(file: &SnapshotFile) -> anyhow::Result<Arc<Published>> {
 }
 
 /// Creates the data directory of a member from a snapshot file, with its keys and certificate.
-/// Returns the index at which the log continues.
+/// Returns the index at which the log continues, and what is held before any agent has reported.
 ///
 /// # Errors
 /// Fails if the snapshot or its key is unusable, or the directory is not empty. Both are checked
@@ -136,22 +139,23 @@ pub fn restore(
     mut file: SnapshotFile,
     target: &RestoreTarget,
     keys: &Keys,
-) -> anyhow::Result<(LogIndex, Ca)> {
+    restart: Restart,
+) -> anyhow::Result<(LogIndex, Ca, Vec<Item>)> {
     let published = rebuild(&file)?;
     let mut registry = Registry::clone(&published.registry());
     let prepared = ca::prepare(&mut registry, target, keys)?;
     let secret_keys = secrets::restore::select(&registry, keys)?;
-    if prepared.changed_registry {
-        file.chunks.clear();
-        RegistryMachine::frozen(registry, published).write(&mut |piece| {
-            file.chunks.push(piece);
-            Ok(())
-        })?;
-    }
+    hold::begin(&mut registry, restart);
+    let held = hold::list(&registry);
+    file.chunks.clear();
+    RegistryMachine::frozen(registry, published).write(&mut |piece| {
+        file.chunks.push(piece);
+        Ok(())
+    })?;
     let index = caprock_raft_store::offline::restore(&file, target)?;
     prepared.write(&target.data_dir)?;
     secrets::restore::write(&secret_keys, &target.data_dir)?;
-    Ok((index, prepared.ca))
+    Ok((index, prepared.ca, held))
 }
 
 /// Returns the allocator's view of a snapshot file; see `caprock_leader::cluster_view_of`.
@@ -184,8 +188,9 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
 ///
 /// # Errors
 /// Fails like [`examine`], and then leaves the directory unchanged.
-pub fn recover(data_dir: &Path, epoch: u64) -> anyhow::Result<Recovered> {
-    let (machine, _) = machine();
+pub fn recover(data_dir: &Path, epoch: NewEpoch) -> anyhow::Result<Recovered> {
+    let (machine, published) = machine();
+    let machine = holding::Holding(machine, published);
     Ok(caprock_raft_store::offline::recover(
         data_dir, epoch, machine,
     )?)
@@ -245,6 +250,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         | Chunk::HistoryLimits(_)
         | Chunk::Maintenance(_)
         | Chunk::Migration(_)
+        | Chunk::Hold(_)
         | Chunk::Authorities(_)
         | Chunk::Audit(_) => {
             return None;

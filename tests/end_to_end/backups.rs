@@ -75,6 +75,15 @@ async fn jobs_after_a_restore_get_new_ids_and_lost_ones_are_killed() -> Result<(
     let again = submit(&cluster, json!({"name": "import", "command": "echo today"})).await?;
     assert!(again > lost);
     shows(&cluster, "job logs import", "today").await;
+    let item = format!("tasks/{lost}");
+    shows(&cluster, "restore status", &item).await;
+    shows(&cluster, "status", "caprock restore status").await;
+    ensure!(fs::exists(format!("/proc/{}", pid.trim()))?);
+    for _ in 0..2 {
+        succeeds(&cluster, &format!("restore resolve {item} --yes")).await;
+    }
+    shows(&cluster, "audit", &format!("released {item}")).await;
+    shows(&cluster, "restore status", "nothing is held").await;
     eventually("the end of the lost task", async || {
         ensure!(!fs::exists(format!("/proc/{}", pid.trim()))?);
         Ok(())

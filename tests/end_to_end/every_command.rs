@@ -170,6 +170,8 @@ const CASES: &[Case] = &[
     Prints("caprock cluster debug bundle.tgz && tar tzf bundle.tgz", "member-3/log.txt"),
     Prints("caprock doctor master --data-dir . | grep -c 'clock of.* ok '", "3"),
 
+    Prints("caprock restore status", "nothing is held"),
+    Prints("caprock restore resolve --all --yes", "nothing is held"),
     Prints("caprock migrate status", "none"),
     Fails("caprock migrate finish", "No migration has begun"),
     Prints("caprock snapshot save backup", ""),

@@ -95,8 +95,9 @@ pub struct RestoreFlags {
     /// Create a new CA, because the key is lost or compromised. Agents and gateways then need new
     /// join tokens, and operators log in again
     #[arg(long)]
-    pub new_ca: bool,
-    /// Restore although the key of the secrets is lost; they have to be set again
+    pub take_over: bool,
+    /// Do not wait for `caprock restore resolve`: run the snapshot's unfinished jobs again, and
+    /// kill the tasks of newer jobs. Give it for all members or for none
     #[arg(long)]
     pub without_secrets: bool,
     /// Output format

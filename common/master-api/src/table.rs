@@ -212,6 +212,10 @@ pub const ROUTES: &[Route] = &[
         "Import agents, frameworks and tasks of a Mesos cluster"),
     leader(POST, "/migration-finish", E::MigrationFinish, Identity, Require(ManageMembers),
         "Declare the migration finished"),
+    leader(GET, "/restore", E::Restore, Query, Require(ManageMembers),
+        "Actions that a restore or a recovery holds back"),
+    leader(POST, "/restore", E::Restore, ReadWrite, Require(ManageMembers),
+        "Carry out or discard held actions"),
 
     leader(GET, "/weights", E::Weights, Query, Filter(&[ViewRoles]), "Weights of roles"),
     leader(PUT, "/weights", E::Weights, ReadWrite, PerObject(&[UpdateWeights]), "Set weights"),

@@ -4,6 +4,7 @@
 //! Reading order: `verdict` (the result), [`evaluate`], then one file for each group of checks.
 
 mod agents;
+mod held;
 mod quorum;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,8 @@ mod verdict;
 mod work;
 
 pub use agents::{Agents, Amount, Capacity};
-pub use quorum::{Quorum, UNREADABLE_SECRETS_ADVICE};
+pub use held::Held;
+pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use upkeep::{Backup, Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
 pub use work::{RECENT_MS, Work, is_troubled, lacks_instances};
@@ -28,6 +30,7 @@ pub struct Facts {
     pub work: Option<Work>,
     pub backup: Option<Backup>,
     pub migration: Migration,
+    pub held: Held,
     pub state: Option<StateSize>,
     pub certificates: Option<Certificates>,
 }
@@ -43,6 +46,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         facts.work.as_ref().map(|it| it.check(now_ms)),
         facts.backup.as_ref().map(|it| it.check(now_ms)),
         facts.migration.check(),
+        facts.held.check(),
         facts.state.as_ref().map(StateSize::check),
         facts.certificates.as_ref().map(Certificates::check),
     ];

@@ -21,6 +21,7 @@ import { jobsPage } from "./pages/jobs.js";
 import { loginPage } from "./pages/login.js";
 import { masterLogsPage } from "./pages/master-logs.js";
 import { overviewPage } from "./pages/overview.js";
+import { restorePage } from "./pages/restore.js";
 import { rolePage, rolesPage } from "./pages/roles.js";
 import { searchPage } from "./pages/search.js";
 import { secretsPage } from "./pages/secrets.js";
@@ -53,6 +54,7 @@ const PAGES = new Map([
   ["roles/*", rolePage],
   ["usage", usagePage],
   ["volumes", volumesPage],
+  ["restore", restorePage],
   ["secrets", secretsPage],
   ["teams", teamsPage],
   ["teams/*", teamPage],

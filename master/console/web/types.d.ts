@@ -133,6 +133,15 @@ interface Verdict {
   checks: Check[];
 }
 
+interface HeldItem {
+  item: string;
+  kind: string;
+  name: string;
+  action: string;
+  alternative: string;
+  detail: string;
+}
+
 interface Overview {
   agents: Counts;
   frameworks: Counts;

@@ -140,6 +140,9 @@ async fn dispatch(
         Endpoint::Usage => jobs::usage::handle(&routes.job_context, principal, parts)
             .map(|answer| answer.unwrap_or_else(|refused| *refused))
             .boxed(),
+        Endpoint::Restore => {
+            jobs::held::handle(&routes.job_context, principal.as_deref(), parts, &body).boxed()
+        }
         Endpoint::Teams => {
             crate::teams::handle(&routes.job_context, principal.as_deref(), parts, &body)
                 .map(|answer| answer.unwrap_or_else(|refused| *refused))

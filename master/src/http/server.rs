@@ -362,6 +362,7 @@ impl Server {
             | Endpoint::JobPlan
             | Endpoint::Usage
             | Endpoint::AgentVersions
+            | Endpoint::Restore
             | Endpoint::Migration
             | Endpoint::MigrationImport
             | Endpoint::MigrationFinish) => {

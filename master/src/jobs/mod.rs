@@ -12,6 +12,7 @@
 
 mod access;
 mod actions;
+pub(crate) mod held;
 pub(crate) mod http;
 pub mod limits;
 mod networks;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use caprock_explain::Answer;
 use caprock_explain::simulate::Simulation;
 use caprock_health::Verdict;
+use caprock_jobs::hold;
 use caprock_login::api::{LoginProgress, LoginStatus, LoginStep};
 use caprock_mesos::migrate::Progress;
 use clap::ValueEnum;
@@ -57,6 +58,7 @@ pub(super) fn describe(api: &mut Api) {
     describe_history(api);
     describe_allocation(api);
     describe_migration(api);
+    describe_restore(api);
 }
 
 fn describe_tokens(api: &mut Api) {
@@ -172,6 +174,14 @@ fn describe_allocation(api: &mut Api) {
     api.route("POST /simulate", "simulateAllocation")
         .optional_body::<Experiment>()
         .returns::<Simulation>();
+}
+
+fn describe_restore(api: &mut Api) {
+    api.route("GET /restore", "listHeldActions")
+        .returns::<hold::Status>();
+    api.route("POST /restore", "resolveHeldActions")
+        .body::<hold::Resolution>()
+        .returns::<hold::Status>();
 }
 
 fn describe_migration(api: &mut Api) {

@@ -76,8 +76,6 @@ pub enum CaError {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub ca: Ca,
-    /// Whether the registry differs from the snapshot now.
-    pub changed_registry: bool,
     own: Option<LocalCertificate>,
     stored_key: Option<UnlockKey>,
 }
@@ -116,7 +114,6 @@ pub(crate) fn prepare(
 ) -> Result<Prepared, CaError> {
     let mut prepared = Prepared {
         ca: Ca::Absent,
-        changed_registry: false,
         own: None,
         stored_key: None,
     };
@@ -153,7 +150,7 @@ pub(crate) fn prepare(
                 sealed_key: authority.sealed_key(&key)?.into(),
                 ..AuthorityRecord::default()
             });
-            (prepared.ca, prepared.changed_registry) = (Ca::Replaced, true);
+            prepared.ca = Ca::Replaced;
             (authority, key)
         }
         None if keys.new_ca => return Err(CaError::NewCaForSeveralMembers),

@@ -1,13 +1,17 @@
 //! `caprock snapshot restore`: creates a master's data directory from a snapshot file.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Context, ensure};
+use caprock_jobs::hold::Restart;
 use caprock_master::offline::{self, RestoreTarget, SnapshotFile};
 use caprock_master::pki::restore::{self, Ca, Keys};
 use caprock_pki::UnlockKey;
 
-use crate::cli::RestoreFlags;
+use crate::cli::{KeyFlags, RestoreFlags};
+use crate::cmd::recovery;
+use crate::cmd::restore::describe_hold;
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
@@ -48,7 +52,11 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         epoch,
     };
     let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
-    let (index, ca) = offline::restore(file, &target, &keys(flags)?)
+    let restart = match flags.no_hold {
+        true => Restart::RestoreWithoutHold,
+        false => Restart::Restore,
+    };
+    let (index, ca, held) = offline::restore(file, &target, &keys, restart)
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
     let (ca, advice) = describe_ca(ca);
     let (dir, id) = (flags.data_dir.display(), flags.id);
@@ -60,6 +68,8 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
             "snapshot_index": snapshot_index,
             "index": index.0,
             "ca": ca,
+            "hold": !flags.no_hold,
+            "held": held,
         }))?;
         return Ok(());
     }
@@ -75,6 +85,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     if target.members.len() == 1 {
         println!("then add members with `caprock quorum add ID=HOST:PORT`");
     }
+    println!("{}", describe_hold(held, !flags.no_hold));
     Ok(())
 }
 

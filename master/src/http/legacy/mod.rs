@@ -112,6 +112,7 @@ pub async fn handle(
         | Endpoint::Migration
         | Endpoint::MigrationImport
         | Endpoint::MigrationFinish
+        | Endpoint::Restore
         | Endpoint::AgentProxy
         | Endpoint::Jobs
         | Endpoint::JobPlan

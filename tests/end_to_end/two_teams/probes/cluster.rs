@@ -94,7 +94,7 @@ fn expected(key: Key<'_>) -> Option<Stranger> {
             "GET /log" | "POST /logging/toggle" | "GET /files/debug" | "PUT /job-queue"
             | "GET /audit" | "GET /clients" | "GET /console/log" | "POST /quorum/transfer-leader"
             | "GET /migration" | "POST /migration-import" | "POST /migration-finish"
-            | "POST /maintenance/schedule",
+            | "GET /restore" | "POST /restore" | "POST /maintenance/schedule",
         )
         | Key::Call("SET_LOGGING_LEVEL" | "READ_LOG" | "UPDATE_MAINTENANCE_SCHEDULE")
         | Key::AgentRoute("POST /logging/toggle" | "GET /containerizer/debug" | "GET /files/debug")

@@ -17,6 +17,7 @@ const PAGES = {
   agents_unhealthy: ["agents", { state: "unhealthy" }],
   no_active_agent: ["agents"],
   volumes_unusable: ["volumes"],
+  restore_held: ["restore"],
   service_degraded: ["jobs", { state: "degraded" }],
   job_failed: ["jobs", { state: "failed", runs: 1 }],
   tasks_failed: ["tasks", { state: "failed,lost" }],

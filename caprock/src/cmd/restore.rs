@@ -1,0 +1,135 @@
+//! `caprock restore`: lists and resolves what a restore or a recovery holds back.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use caprock_health::Held;
+use caprock_jobs::hold::{Item, Kind, Resolution, Status};
+use http::Method;
+use serde::Serialize;
+
+use super::interaction::confirm;
+use super::job::Client;
+use crate::block_on;
+use crate::cli::{QueryFlags, ResolveFlags, RestoreCommand};
+use crate::output::{self, Format, Row, visible};
+
+const PATH: &str = "/restore";
+
+#[derive(Serialize)]
+struct Line<'a>(&'a Item);
+
+impl Row for Line<'_> {
+    const TITLES: &'static [&'static str] = &["ITEM", "NAME", "RESOLVE", "DISCARD", "WHY"];
+
+    fn cells(&self) -> Vec<String> {
+        let it = self.0;
+        let cells = [&it.item, &it.name, &it.action, &it.alternative, &it.detail];
+        cells.map(String::clone).to_vec()
+    }
+}
+
+pub fn run(command: &RestoreCommand) -> anyhow::Result<ExitCode> {
+    block_on(Box::pin(async {
+        match command {
+            RestoreCommand::Status(query) => status(query).await,
+            RestoreCommand::Resolve(flags) => resolve(flags).await,
+        }
+    }))??;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn fetch(query: &QueryFlags) -> anyhow::Result<Status> {
+    let answer = super::lookup::operator(&query.target)
+        .get_path(PATH)
+        .await?;
+    Ok(serde_json::from_slice(&answer)?)
+}
+
+async fn status(query: &QueryFlags) -> anyhow::Result<()> {
+    let status = fetch(query).await?;
+    if query.output == Format::Json {
+        return output::print_one(&status);
+    }
+    if status.held.is_empty() {
+        return output::write_out(b"nothing is held\n");
+    }
+    let lines = Vec::from_iter(status.held.iter().map(Line));
+    output::print(Format::Table, &lines, "items")?;
+    eprintln!("decide with `caprock restore resolve (ITEM... | --all) [--discard]`");
+    Ok(())
+}
+
+/// Returns whether an argument names an item or its kind.
+fn selects(argument: &str, item: &Item) -> bool {
+    item.item == argument || item.item.split('/').next() == Some(argument)
+}
+
+/// Returns the held items that the arguments name.
+fn select(flags: &ResolveFlags, mut held: Vec<Item>) -> anyhow::Result<Vec<Item>> {
+    for argument in &flags.items {
+        let kind = argument.split('/').next().unwrap_or_default();
+        if serde_json::from_value::<Kind>(kind.into()).is_err() {
+            bail!(
+                "'{}' is not an item: use the column ITEM of `caprock restore status`, such as \
+                 job/12",
+                visible(argument)
+            );
+        }
+        if !held.iter().any(|item| selects(argument, item)) {
+            eprintln!("warning: {} is not held", visible(argument));
+        }
+    }
+    held.retain(|item| flags.all || flags.items.iter().any(|it| selects(it, item)));
+    Ok(held)
+}
+
+async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
+    let (query, discard) = (&flags.query, flags.discard);
+    let describe = |item: &Item| {
+        let action = if discard {
+            &item.alternative
+        } else {
+            &item.action
+        };
+        visible(&format!("{} ({}): {action}", item.item, item.name)).to_string()
+    };
+    let chosen = select(flags, fetch(query).await?.held)?;
+    if !chosen.is_empty() && !flags.confirmation.yes {
+        chosen.iter().for_each(|it| eprintln!("- {}", describe(it)));
+        confirm(false, "resolve these items")?;
+    }
+    // Only the items that were shown are sent, also if more have appeared since.
+    let items = chosen.into_iter().map(|it| it.item).collect();
+    let body = serde_json::to_string(&Resolution { items, discard })?;
+    let client = Client::for_cluster(&query.target);
+    let status: Status = client.send(Method::POST, PATH, body).await?;
+    if query.output == Format::Json {
+        return output::print_one(&status);
+    }
+    let mut lines = Vec::from_iter(status.resolved.iter().map(describe));
+    lines.push(match status.held.is_empty() {
+        true => "nothing is held\n".to_owned(),
+        false => format!("still held: {}\n", Held::of(&status.held).summary()),
+    });
+    output::write_out(lines.join("\n").as_bytes())
+}
+
+/// Explains after `snapshot restore` what will wait for an operator. `held` is the part that is
+/// known before any agent has reported.
+pub fn describe_hold(mut held: Vec<Item>, is_enabled: bool) -> String {
+    if !is_enabled {
+        return "nothing is held (--no-hold): the unfinished jobs of the snapshot run again, and \
+                the tasks of newer jobs are killed"
+            .to_owned();
+    }
+    held.retain(|item| item.kind != Kind::Agent);
+    let known = match held.is_empty() {
+        true => String::new(),
+        false => format!("held: {}\n", Held::of(&held).summary()),
+    };
+    format!(
+        "{known}until you agree, no job of the snapshot runs again and no newer task is killed\n\
+         once the agents are back, see `caprock restore status` and run `caprock restore resolve`"
+    )
+}
