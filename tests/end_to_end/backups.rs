@@ -61,7 +61,7 @@ async fn secret_reaches_a_task(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn jobs_after_a_restore_get_new_ids_and_lost_ones_are_killed() -> Result<()> {
+async fn jobs_after_a_restore_get_new_ids_and_lost_ones_are_killed_on_request() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     submit(&cluster, json!({"name": "first", "command": "true"})).await?;
     succeeds(&cluster, "job wait first").await;

@@ -132,7 +132,7 @@ pub(crate) fn prepare(
         }
     }
     for id in target.members.keys() {
-        prepared.changed_registry |= registry.reinstate_member(&id.to_string());
+        registry.reinstate_member(&id.to_string());
     }
     let (authority, key) = match opened.filter(|_| !keys.new_ca) {
         Some((authority, key)) => {

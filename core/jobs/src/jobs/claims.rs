@@ -94,7 +94,7 @@ impl Jobs {
         self.set_claim((spec.qualified_name(), index), Some(claim));
     }
 
-    fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
+    pub(super) fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
         if self.services.claims.get(&key) != claim.as_ref() {
             self.changed.insert(Key::Claim(key.0.clone(), key.1));
             match claim {
