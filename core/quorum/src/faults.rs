@@ -9,4 +9,8 @@ caprock_model::declare_faults! {
     AnsweringIsUsable,
     /// A leader stays although its entries do not reach the other members.
     StarvingLeaderStays,
+    /// Every master gives way to a newer epoch, even if its quorum works.
+    NewerEpochAlwaysWins,
+    /// Masters that return after a recovery serve again.
+    OldQuorumResumes,
 }

@@ -1,0 +1,133 @@
+use super::Ruling::{Conflict, Continue, GiveWay, Wait};
+use super::*;
+
+/// Decides for a master. Claims are in their text form, and `-` is an agent that does not answer.
+fn ruling(own: &str, masters: &[&str], agents: &[&str]) -> Ruling {
+    let heard = Testimony {
+        masters: masters.iter().map(|it| it.parse().unwrap()).collect(),
+        agents: agents.iter().map(|it| it.parse().ok()).collect(),
+        leader_gave_way_to: None,
+    };
+    rule(own.parse().unwrap(), &heard)
+}
+
+fn all_claims(epoch: u64) -> impl Iterator<Item = Claim> + Clone {
+    let activities = [Activity::Led, Activity::Electing, Activity::Down];
+    let kinds = activities.into_iter().flat_map(move |activity| {
+        (0..4).map(move |bits| Claim {
+            epoch,
+            activity,
+            has_served: bits & 1 != 0,
+            takes_over: bits & 2 != 0,
+        })
+    });
+    kinds.filter(|it| it.has_served || it.activity == Activity::Down)
+}
+
+#[test]
+fn working_quorum_outlasts_a_newer_epoch() {
+    assert_eq!(ruling("1 led", &["7 new"], &["1 led"]), Continue);
+    assert_eq!(ruling("1 led", &["7 led"], &["1 led"]), Conflict(7));
+    assert_eq!(ruling("1 electing", &["7 led"], &[]), Conflict(7));
+    // A member that restarts relies on its peers.
+    assert_eq!(ruling("1", &["1 led", "7 led"], &[]), Conflict(7));
+    assert_eq!(ruling("1 led", &[], &["7 led", "7", "1"]), Conflict(7));
+    assert_eq!(ruling("1 led", &[], &["7 led", "-"]), Conflict(7));
+}
+
+#[test]
+fn working_quorum_gives_way_to_an_operator_or_when_its_agents_have_left() {
+    let ordered = ruling("1 led", &["7 new takes-over"], &["1 led"]);
+    assert_eq!(ordered, GiveWay(7));
+    assert_eq!(ruling("1 led", &[], &["7 led", "7", "-"]), GiveWay(7));
+    assert_eq!(ruling("7 led", &["1 led takes-over"], &[]), Conflict(1));
+}
+
+#[test]
+fn needless_recovery_stops_itself() {
+    assert_eq!(ruling("7 new", &["1 led"], &[]), GiveWay(1));
+    assert_eq!(ruling("7 new", &["1 electing"], &[]), Wait(1));
+    assert_eq!(ruling("7 new", &[], &["1 led", "1"]), Wait(1));
+    // It was started while it was cut off from the cluster.
+    assert_eq!(ruling("7 led", &["1 led"], &["1 led"]), GiveWay(1));
+    assert_eq!(ruling("7 led", &[], &["1 led"]), Continue);
+}
+
+#[test]
+fn real_recovery_serves() {
+    assert_eq!(ruling("7 new", &["1"], &["1", "-"]), Continue);
+    let ordered = ruling("7 new takes-over", &["1 led"], &["1 led"]);
+    assert_eq!(ordered, Continue);
+    // It has accepted changes, so old masters that returned unnoticed cannot stop it.
+    assert_eq!(ruling("7", &["1 led"], &["7"]), Continue);
+}
+
+#[test]
+fn old_masters_that_return_accept_nothing() {
+    assert_eq!(ruling("1", &["1", "7"], &[]), GiveWay(7));
+    assert_eq!(ruling("1", &["1"], &["7", "7", "1"]), GiveWay(7));
+    assert_eq!(ruling("1", &["7 new"], &[]), Wait(7));
+    assert_eq!(ruling("1", &[], &["7", "-", "-"]), Wait(7));
+    // They return together with the agents of their rack.
+    assert_eq!(ruling("1", &[], &["7 led", "1", "1"]), Wait(7));
+}
+
+#[test]
+fn agent_from_a_test_does_not_keep_a_cluster_from_starting() {
+    assert_eq!(ruling("1", &["1"], &["7", "1"]), Continue);
+}
+
+#[test]
+fn followers_give_way_with_their_leader() {
+    let heard = Testimony {
+        leader_gave_way_to: Some(7),
+        ..Testimony::default()
+    };
+    assert_eq!(rule(Claim::plain(1, true), &heard), GiveWay(7));
+}
+
+#[test]
+fn two_epochs_never_both_give_way_or_both_start() {
+    let answers = ["-", "1", "1 led", "7", "7 led"].map(|it| it.parse().ok());
+    let pairs = answers.iter().flat_map(|a| answers.map(|b| vec![*a, b]));
+    for agents in pairs.chain([Vec::new()]) {
+        for (old, new) in all_claims(1).flat_map(|a| all_claims(7).map(move |b| (a, b))) {
+            let decide = |own, other| {
+                let heard = Testimony {
+                    masters: vec![other],
+                    agents: agents.clone(),
+                    leader_gave_way_to: None,
+                };
+                rule(own, &heard)
+            };
+            let rulings = (decide(old, new), decide(new, old));
+            let case = format!("{old} and {new} with {agents:?}: {rulings:?}");
+            // Agents know an epoch only once it has served.
+            let is_known = agents.iter().flatten().any(|it| it.epoch == 7);
+            if is_known && !new.has_served {
+                continue;
+            }
+            assert!(!matches!(rulings, (GiveWay(_), GiveWay(_))), "{case}");
+            assert_ne!(rulings, (Continue, Continue), "{case}");
+        }
+    }
+}
+
+#[test]
+fn agent_that_has_a_leader_is_taken_only_on_an_operators_decision() {
+    let may = |own: &str, agent: &str| may_claim_agent(own.parse().unwrap(), agent.parse().unwrap());
+    assert!(!may("7 led", "1 led"));
+    assert!(may("7 led", "1") && may("7", "7 led") && may("7 takes-over", "1 led"));
+}
+
+#[test]
+fn claim_survives_its_header() {
+    for claim in all_claims(7) {
+        assert_eq!(Claim::from_header(&claim.to_header("c")), Ok(("c", claim)));
+    }
+    let later = Claim::from_header("c/7 unknown led");
+    assert_eq!(later, Ok(("c", Claim::plain(7, true))));
+    for bad in ["", "7", "c/", "c/x led"] {
+        assert_eq!(Claim::from_header(bad), Err(BadClaim), "{bad}");
+    }
+}
