@@ -83,7 +83,9 @@ pub enum OpenError {
     /// The peers belong to a different cluster than the directory.
     #[error(
         "the data directory {} belongs to cluster {found}, but the peers form cluster {peers}; \
-         use the right directory or the right quorum",
+         use the right directory or the right --quorum. If the peers were reinstalled, they have \
+         formed an empty cluster, and this directory may be the only copy of the real one: keep \
+         it, stop the peers, and run `caprock quorum recover` on it",
         path.display()
     )]
     OtherCluster {
@@ -98,7 +100,8 @@ pub enum OpenError {
         "the data directory {} is from epoch {found}, but the cluster was recovered without \
          this member and is now in epoch {peers}; data that exists only in this directory is no \
          longer part of the cluster. To rejoin, start this machine with an empty data directory \
-         and a new id, and add it with `caprock quorum add`",
+         and a new id, and add it with `caprock quorum add`. If the recovery or restore was a \
+         mistake, stop its masters and run `caprock quorum recover` on this directory",
         path.display()
     )]
     OldEpoch {
@@ -106,6 +109,19 @@ pub enum OpenError {
         /// The epoch on disk.
         found: u64,
         /// The epoch of the peers.
+        peers: u64,
+    },
+    /// This directory was recovered or restored although its cluster works.
+    #[error(
+        "the data directory {} was recovered or restored, but the cluster still has a leader in \
+         epoch {peers}, so this master stops and the cluster is unchanged. To repair one master, \
+         start it with an empty data directory and a new id, and run `caprock quorum replace`. To \
+         discard the running cluster, run `caprock quorum recover --take-over` on this directory",
+        path.display()
+    )]
+    NeedlessRecovery {
+        path: PathBuf,
+        /// The epoch of the cluster that works.
         peers: u64,
     },
     /// An operator removed this member.
@@ -205,11 +221,20 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns the error of a member in epoch `found` that has given way to the epoch `peers`.
+    pub(crate) fn gave_way(path: PathBuf, found: u64, peers: u64) -> Self {
+        match peers > found {
+            true => Self::OldEpoch { path, found, peers },
+            false => Self::NeedlessRecovery { path, peers },
+        }
+    }
+
     /// Returns whether this member can never take part in its cluster with this data directory, so
     /// that restarting it is useless.
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::OldEpoch { .. }
+            | Self::NeedlessRecovery { .. }
             | Self::Removed { .. }
             | Self::Damaged { .. }
             | Self::RolledBack { .. }
@@ -306,6 +331,12 @@ pub enum MemberError {
     /// The member ID or address cannot be used.
     #[error("cannot change member {member_id}: {reason}")]
     Refused { member_id: MemberId, reason: String },
+    /// The member lacks a key, and waiting does not help.
+    #[error("member {member_id} cannot get a vote: it {key}")]
+    LacksKey {
+        member_id: MemberId,
+        key: crate::MissingKey,
+    },
     /// Another change is in progress.
     #[error("another membership change is in progress; try again when it has finished")]
     InProgress,

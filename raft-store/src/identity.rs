@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, bail};
-use caprock_proto::caprock::raft::StoreIdentity;
+use caprock_proto::caprock::raft::{EpochRecord, StoreIdentity};
 use prost::Message;
 use rocksdb::WriteBatch;
 
@@ -21,6 +21,7 @@ const KEY: &[u8] = b"identity";
 /// Holds the epoch in which this member was removed. A recovery starts a new epoch, which ends the
 /// removal.
 const REMOVED: &[u8] = b"removed";
+const EPOCH_RECORD: &[u8] = b"epoch";
 
 /// The evidence of lost data that makes a member stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,7 @@ pub(crate) struct MemberIdentity {
     // The handle is `None` once the store is closed. The in-memory copy can still be read.
     db: Mutex<Option<Arc<Db>>>,
     value: Mutex<StoreIdentity>,
+    epoch_record: Mutex<EpochRecord>,
 }
 
 impl MemberIdentity {
@@ -102,13 +104,17 @@ impl MemberIdentity {
         if removed_in.is_some_and(|epoch| epoch == epoch_of(&value).to_be_bytes()) {
             return Err(OpenError::Removed { member_id });
         }
-        Ok(Self::of(db, value))
+        let identity = Self::of(db, value)?;
+        match identity.with_epoch_record(|it| it.gave_way_to) {
+            0 => Ok(identity),
+            other => Err(OpenError::gave_way(path, identity.epoch(), other)),
+        }
     }
 
     /// Reads the identity, whatever its member id.
     pub(crate) fn of_any_member(db: Arc<Db>) -> Result<Self, OpenError> {
         match read(&db)? {
-            Some(value) => Ok(Self::of(db, value)),
+            Some(value) => Self::of(db, value),
             None => Err(OpenError::ForeignFormat {
                 path: db.path().to_owned(),
                 reason: "it has no identity".to_owned(),
@@ -116,11 +122,44 @@ impl MemberIdentity {
         }
     }
 
-    fn of(db: Arc<Db>, value: StoreIdentity) -> Self {
-        Self {
+    fn of(db: Arc<Db>, value: StoreIdentity) -> Result<Self, OpenError> {
+        let record = db.get(META, EPOCH_RECORD).and_then(|bytes| {
+            let record = EpochRecord::decode(bytes.unwrap_or_default().as_slice());
+            record.context("the record of its epoch cannot be read")
+        });
+        let record = record.map_err(|error| unusable(&db, &error))?;
+        // An older version may have started another epoch without replacing the record.
+        let record = Some(record).filter(|it| it.epoch == epoch_of(&value));
+        Ok(Self {
             db: Mutex::new(Some(db)),
             value: Mutex::new(value),
-        }
+            epoch_record: Mutex::new(record.unwrap_or_default()),
+        })
+    }
+
+    /// Reads how this member's epoch began, and whether the member has given way.
+    pub(crate) fn with_epoch_record<T>(&self, read: impl FnOnce(&EpochRecord) -> T) -> T {
+        let record = self.epoch_record.lock();
+        read(&record.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Changes that record on disk. Readers do not wait for the disk.
+    pub(crate) fn change_epoch_record(
+        &self,
+        change: impl FnOnce(&mut EpochRecord),
+    ) -> anyhow::Result<()> {
+        let epoch = self.epoch();
+        let db = self.db.lock().unwrap_or_else(PoisonError::into_inner);
+        let db = db.as_ref().context("the store is closed")?;
+        let mut changed = self.with_epoch_record(EpochRecord::clone);
+        changed.epoch = epoch;
+        change(&mut changed);
+        let mut batch = WriteBatch::default();
+        put_epoch_record(db, &mut batch, &changed);
+        db.write(batch, true)?;
+        let record = self.epoch_record.lock();
+        *record.unwrap_or_else(PoisonError::into_inner) = changed;
+        Ok(())
     }
 
     /// Returns the whole record, as it is on disk.
@@ -150,8 +189,10 @@ impl MemberIdentity {
         epoch_of(&self.get())
     }
 
-    /// Returns whether a member with this cluster ID and epoch has the same log as this one.
+    /// Returns whether a member with this cluster ID and epoch has the same log as this one. A
+    /// version without epochs reports 0 for the first.
     pub(crate) fn shares_log(&self, cluster_id: &str, epoch: u64) -> bool {
+        let epoch = epoch.max(FIRST_EPOCH);
         !cluster_id.is_empty() && cluster_id == self.cluster_id() && epoch == self.epoch()
     }
 
@@ -277,6 +318,11 @@ fn store(db: &Db, value: &StoreIdentity) -> anyhow::Result<()> {
 /// Adds the identity to a batch.
 pub(crate) fn put(db: &Db, batch: &mut WriteBatch, value: &StoreIdentity) {
     batch.put_cf(db.family(META), KEY, value.encode_to_vec());
+}
+
+/// Adds the record of the epoch to a batch.
+pub(crate) fn put_epoch_record(db: &Db, batch: &mut WriteBatch, record: &EpochRecord) {
+    batch.put_cf(db.family(META), EPOCH_RECORD, record.encode_to_vec());
 }
 
 /// Generates a random ID for a disk or a cluster.

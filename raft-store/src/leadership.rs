@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::status::{Leadership, Role, Status};
-use crate::{Leader, ProposeError, formation};
+use crate::{Leader, ProposeError, epoch, formation};
 
 /// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);
@@ -28,6 +28,9 @@ pub(crate) async fn run(node: Arc<Node>) {
     while *node.published.leadership() != Leadership::Stopped {
         let now = node.current_status();
         node.contact.catch_up.note_applied(now.applied_index);
+        if node.has_leader() {
+            node.standing.note_leader();
+        }
         if now.role != Role::Leader {
             without_lease_since = None;
             node.published.set_leadership(as_follower(&node, now));
@@ -43,10 +46,14 @@ pub(crate) async fn run(node: Arc<Node>) {
             let led = node.published.leadership().own().map(|(term, _)| term);
             if led != Some(now.term) {
                 node.published.set_leadership(Leadership::Preparing);
-                if let Err(error) = prepare(&node, now.term).await {
-                    tracing::info!(%error, "not ready to lead yet");
-                    tokio::time::sleep(TICK).await;
-                    continue;
+                match prepare(&node, now.term).await {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(error) => {
+                        tracing::info!(%error, "not ready to lead yet");
+                        tokio::time::sleep(TICK).await;
+                        continue;
+                    }
                 }
                 serial += 1;
                 let term = now.term;
@@ -93,8 +100,8 @@ fn as_follower(node: &Node, status: Status) -> Leadership {
 }
 
 /// Waits until this member has applied everything that was committed before, and proposes the first
-/// command of a new cluster.
-async fn prepare(node: &Node, term: u64) -> Result<(), ProposeError> {
+/// command of a new cluster. Returns whether the member may serve, which another epoch can prevent.
+async fn prepare(node: &Node, term: u64) -> Result<bool, ProposeError> {
     let begun = Instant::now();
     Box::pin(node.ensure_linearizable()).await?;
     let first = node
@@ -104,12 +111,16 @@ async fn prepare(node: &Node, term: u64) -> Result<(), ProposeError> {
             Box::pin(std::future::ready(first))
         })
         .await;
-    if let Some(command) = first.map_err(|_| ProposeError::Stopped)? {
+    let first = first.map_err(|_| ProposeError::Stopped)?;
+    if !Box::pin(epoch::admit_leader(node, first.is_some())).await {
+        return Ok(false);
+    }
+    if let Some(command) = first {
         Box::pin(formation::wait_for_late_members(node)).await;
         Box::pin(node.propose(Some(term), command)).await?;
     }
     node.published.set_caught_up_in(begun.elapsed());
-    Ok(())
+    Ok(true)
 }
 
 impl Node {

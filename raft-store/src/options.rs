@@ -8,7 +8,7 @@ use std::time::Duration;
 use caprock_tls::Tls;
 
 use crate::simulation::World;
-use crate::{MemberId, OpenError};
+use crate::{KeySource, MemberId, OpenError, Witnesses};
 
 /// Settings of one member. `Options::default()` has suitable timeouts; `member_id`, `address` and
 /// `data_dir` must be given.
@@ -57,6 +57,10 @@ pub struct Options {
     pub revision: u32,
     /// The TLS configuration for connections to other members. Without it they use plaintext.
     pub tls: Option<Tls>,
+    /// Asks the agents which epoch they follow. Without it, only other members are asked.
+    pub witnesses: Option<Arc<dyn Witnesses>>,
+    /// The encryption keys that a usable member has, if the state machine uses any.
+    pub keys: Option<Arc<dyn KeySource>>,
     /// The environment of a simulated member, or `None` for a real one.
     pub world: Option<Arc<dyn World>>,
 }
@@ -81,6 +85,8 @@ impl Default for Options {
             install_snapshot_timeout_ms: 120_000,
             revision: 0,
             tls: None,
+            keys: None,
+            witnesses: None,
             world: None,
         }
     }

@@ -11,11 +11,11 @@ use openraft::{BasicNode, ChangeMembers};
 use tokio::time::Instant;
 
 use crate::identity::Loss;
-use crate::network::{Lane, Throttle, header};
+use crate::network::{Channels, Lane, Throttle, header};
 use crate::node::Node;
 use crate::options::describe_members;
 use crate::types::StoredMembership;
-use crate::{Leadership, MemberError, MemberId, epoch};
+use crate::{Leadership, MemberError, MemberId, epoch, removal};
 
 /// How long a peer has to respond to a query.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
@@ -49,7 +49,17 @@ pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Pe
 
 /// Queries the identity of the process at the address where member `id` is expected.
 async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::IdentifyResponse> {
-    let mut client = node.links.control_client(address).ok()?;
+    identify_through(node, &node.links.channels, id, address).await
+}
+
+/// Does the same on other connections.
+pub(crate) async fn identify_through(
+    node: &Node,
+    channels: &Channels,
+    id: MemberId,
+    address: &str,
+) -> Option<pb::IdentifyResponse> {
+    let mut client = channels.client(address, Lane::Control).ok()?;
     let loss = node.integrity.rollback.loss();
     let question = client.identify(pb::IdentifyRequest {
         member_id: node.id(),
@@ -61,6 +71,8 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
         address: node.options.address.clone(),
         revision: node.options.revision,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
+        claim: node.claim().to_string(),
+        gives_way_to: node.standing.gives_way_to(),
         checksum_of: node.integrity.landmark.question(),
         contradicted_index: match loss {
             Some(Loss::Contradicted(index)) => index,
@@ -73,7 +85,7 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
         .ok()?
         .into_inner();
     if answer.stopped {
-        node.links.channels.forget(address, Lane::Control);
+        channels.forget(address, Lane::Control);
         return None;
     }
     Some(answer)
@@ -87,10 +99,15 @@ pub(crate) async fn run(node: Arc<Node>) {
     loop {
         // Do not ask openraft, which keeps reporting the last leader, even after a restart.
         let has_leader = *node.published.leadership() != Leadership::Unknown;
-        let pause = if has_leader { PAUSE } else { PAUSE_LEADERLESS };
+        let is_settled = has_leader && node.standing.has_kept_working();
+        let pause = if is_settled { PAUSE } else { PAUSE_LEADERLESS };
         tokio::time::sleep(pause).await;
         let peers = query_all(&node).await;
-        if let Some(error) = epoch::out_of_date(&node, &peers).await {
+        let checked = async {
+            epoch::review(&node, &peers).await?;
+            removal::check(&node, &peers).await
+        };
+        if let Err(error) = Box::pin(checked).await {
             return node.refuse(error.into()).await;
         }
         if has_leader {
@@ -126,7 +143,6 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
     });
     let answers: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
 
-    let cluster_id = node.identity.cluster_id();
     let mut answered: BTreeMap<MemberId, BTreeSet<String>> = BTreeMap::new();
     for (id, address, answer) in &answers {
         node.integrity.rollback.merge(
@@ -138,9 +154,8 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
         node.integrity
             .differing
             .merge(&answer.cluster_id, answer.epoch, &answer.differing);
-        if !cluster_id.is_empty() && answer.cluster_id == cluster_id {
+        if node.identity.shares_log(&answer.cluster_id, answer.epoch) {
             if let Some(checksum) = answer.entry_checksum
-                && answer.epoch == node.identity.epoch()
                 && let Some(index) = node.integrity.landmark.compare(checksum)
             {
                 node.integrity.rollback.note_loss(Loss::Contradicted(index));

@@ -48,6 +48,7 @@ impl Agent {
             highest_epoch: self.fence.highest.epoch,
             cluster_id: self.identity.cluster_id.clone(),
             remembers_framework: true,
+            has_leader: (self.attachment.as_ref()).is_some_and(|it| it.is_established()),
         };
         self.send_to_master(link, from_agent::Message::Hello(hello));
     }

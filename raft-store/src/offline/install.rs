@@ -23,6 +23,7 @@ const INDEX_GAP: u64 = 1_000_000_000;
 /// The new contents of a directory, apart from the state.
 pub(super) struct Content {
     pub identity: pb::StoreIdentity,
+    pub epoch_record: pb::EpochRecord,
     pub cluster: ClusterState,
     /// The members, all of which are voters.
     pub members: BTreeMap<MemberId, String>,
@@ -69,6 +70,7 @@ pub(super) fn install(
     let vote = Vote::new(content.last.term, content.identity.member_id);
     let mut batch = WriteBatch::default();
     identity::put(db, &mut batch, &content.identity);
+    identity::put_epoch_record(db, &mut batch, &content.epoch_record);
     log::reset(db, &mut batch, &vote, &content.last);
     db.accept_damage(&mut batch);
     snapshots.switch_to(&generation, batch)

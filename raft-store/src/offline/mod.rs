@@ -19,16 +19,51 @@ pub use survey::{Survey, TailEntry, survey};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::OpenError;
+use caprock_proto::caprock::raft as pb;
+
 use crate::db::Db;
 use crate::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::snapshot::SnapshotStore;
+use crate::{MemberId, OpenError};
 
 /// Returns the epoch that follows `previous`. It is the time in seconds since 1970, so that two
 /// independent recoveries get different epochs, and the later recovery gets the higher one.
 pub fn next_epoch(previous: u64, now_s: u64) -> u64 {
     now_s.max(previous + 1)
+}
+
+/// The epoch that a recovery or a restore starts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NewEpoch {
+    /// Its number, which must exceed that of the recovered state; see [`next_epoch`].
+    pub number: u64,
+    /// The current time in milliseconds since 1970.
+    pub began_ms: i64,
+    /// Whether it replaces the previous members even if they have a leader.
+    pub takes_over: bool,
+}
+
+impl NewEpoch {
+    /// Returns an epoch that gives way if the previous members work.
+    pub fn numbered(number: u64) -> Self {
+        Self {
+            number,
+            ..Self::default()
+        }
+    }
+
+    fn record(self, previous_members: &[(MemberId, String, bool)]) -> pb::EpochRecord {
+        let previous = previous_members.iter();
+        pb::EpochRecord {
+            epoch: self.number,
+            began_ms: self.began_ms,
+            is_new: true,
+            takes_over: self.takes_over,
+            previous_members: previous.map(|(id, at, _)| (*id, at.clone())).collect(),
+            gave_way_to: 0,
+        }
+    }
 }
 
 /// An open data directory.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::install::{Content, gap, install};
-use super::{Disk, Survey, unusable};
+use super::{Disk, NewEpoch, Survey, unusable};
 use crate::machine::{Erased, ErasedMachine};
 use crate::{LogIndex, MemberId, OpenError, StateMachine};
 
@@ -31,7 +31,7 @@ pub struct Recovered {
 /// applied. The directory is then unchanged.
 pub fn recover<S: StateMachine>(
     data_dir: &Path,
-    epoch: u64,
+    epoch: NewEpoch,
     machine: S,
 ) -> Result<Recovered, OpenError> {
     recover_erased(data_dir, epoch, Box::new(Erased(machine)))
@@ -50,12 +50,12 @@ pub fn recover_dry<S: StateMachine>(data_dir: &Path, machine: S) -> Result<Surve
 
 fn recover_erased(
     data_dir: &Path,
-    epoch: u64,
+    new_epoch: NewEpoch,
     mut machine: Box<dyn ErasedMachine>,
 ) -> Result<Recovered, OpenError> {
     let disk = Disk::open(data_dir)?;
     let survey = disk.survey(data_dir)?;
-    let me = survey.member_id;
+    let (me, epoch) = (survey.member_id, new_epoch.number);
     let address = survey.members.iter().find(|(id, ..)| *id == me);
     let Some((_, address, _)) = address.cloned() else {
         let reason = format!("member {me} is not in the membership recorded in its log");
@@ -78,8 +78,14 @@ fn recover_erased(
     identity.differing_index = 0;
     // The log may not have bound this member to its disk yet.
     cluster.disks.insert(me, identity.disk_id.clone());
+    // A recovery that is repeated must still know the members that the first one dropped.
+    let mut epoch_record = new_epoch.record(&survey.members);
+    for (id, address) in survey.previous_members {
+        epoch_record.previous_members.entry(id).or_insert(address);
+    }
     let content = Content {
         identity,
+        epoch_record,
         cluster,
         members: BTreeMap::from([(me, address.clone())]),
         last: gap(term.max(survey.term), index, epoch),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use caprock_proto::caprock::raft as pb;
 
 use super::install::{Content, gap, install};
-use super::unusable;
+use super::{NewEpoch, unusable};
 use crate::db::{self, Db};
 use crate::file::SnapshotFile;
 use crate::identity::{FORMAT, random_id};
@@ -31,7 +31,7 @@ pub struct RestoreTarget {
     /// restored from the same file, with the same members and epoch.
     pub members: BTreeMap<MemberId, String>,
     /// The epoch, higher than that of the snapshot.
-    pub epoch: u64,
+    pub epoch: NewEpoch,
 }
 
 /// Makes the directory of a member of a new cluster that starts with the snapshot. Returns the
@@ -40,7 +40,7 @@ pub struct RestoreTarget {
 /// # Errors
 /// Fails if the directory is not empty or not writable, or if the target is inconsistent.
 pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, OpenError> {
-    let dir = &target.data_dir;
+    let (dir, epoch) = (&target.data_dir, target.epoch.number);
     let options = crate::Options {
         member_id: target.member_id,
         address: target
@@ -53,8 +53,8 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
         ..crate::Options::default()
     };
     options.validate()?;
-    if target.epoch <= file.info.epoch {
-        let (given, found) = (target.epoch, file.info.epoch);
+    if epoch <= file.info.epoch {
+        let (given, found) = (epoch, file.info.epoch);
         let reason = format!("epoch {given} is not after the snapshot's epoch {found}");
         return Err(OpenError::Options { reason });
     }
@@ -66,7 +66,7 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
     let failed = |error: anyhow::Error| unusable(dir, error);
     let snapshots = SnapshotStore::open(db.clone()).map_err(|error| unusable(dir, error))?;
     let mut cluster = cluster_of(&file.meta);
-    cluster.epoch = target.epoch;
+    cluster.epoch = epoch;
     cluster.used.extend(target.members.keys());
     // In the new epoch these members have new disks.
     cluster
@@ -79,16 +79,17 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
             disk_id: random_id(),
             cluster_id: cluster.cluster_id.clone(),
             admitted: true,
-            epoch: target.epoch,
+            epoch,
             guaranteed_ms: 0,
             lost_index: 0,
             lost_term: 0,
             contradicted_index: 0,
             differing_index: 0,
         },
+        epoch_record: target.epoch.record(&file.info.members),
         cluster,
         members: target.members.clone(),
-        last: gap(file.info.term, file.info.index, target.epoch),
+        last: gap(file.info.term, file.info.index, epoch),
     };
     install(&db, &snapshots, &content, |sink| {
         file.chunks.iter().cloned().try_for_each(sink)
@@ -121,17 +122,19 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Fails if the directory has contents. A new file system has only `lost+found`.
 fn check_empty(dir: &Path) -> Result<(), OpenError> {
-    match std::fs::read_dir(dir) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(()),
-            Some(_) => Err(OpenError::NotEmpty {
-                path: dir.to_owned(),
-            }),
-        },
+    let names = std::fs::read_dir(dir).and_then(|entries| {
+        let names = entries.map(|entry| Ok(entry?.file_name()));
+        names.collect::<io::Result<Vec<_>>>()
+    });
+    let path = dir.to_owned();
+    match names {
+        Ok(names) if names.iter().all(|name| name == "lost+found") => Ok(()),
+        Ok(_) => Err(OpenError::NotEmpty { path }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(OpenError::Unreadable {
-            path: dir.to_owned(),
+            path,
             reason: error.to_string(),
         }),
     }

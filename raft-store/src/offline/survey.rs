@@ -1,5 +1,6 @@
 //! Describes the data directory of a stopped member.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -25,6 +26,10 @@ pub struct Survey {
     pub cluster_id: String,
     /// The epoch of the cluster.
     pub epoch: u64,
+    /// The epoch to which the member has given way, or 0.
+    pub gave_way_to: u64,
+    /// The members from before the recovery that started this epoch, with their addresses.
+    pub previous_members: BTreeMap<MemberId, String>,
     /// The newest term that the member has seen.
     pub term: u64,
     /// Whether it was the leader in that term. If so, it has every entry acknowledged before it
@@ -102,10 +107,13 @@ impl Disk {
             .map(|id| (id.committed_leader_id().term, id.index()));
         let (last_term, last_index) = last.unwrap_or_default();
         let member_id = self.identity.member_id();
+        let record = self.identity.with_epoch_record(Clone::clone);
         Ok(Survey {
             member_id,
             cluster_id: self.identity.cluster_id(),
             epoch: self.identity.epoch(),
+            gave_way_to: record.gave_way_to,
+            previous_members: record.previous_members,
             term: state.vote.map_or(last_term, |vote| vote.leader_id().term()),
             led: state.vote.is_some_and(|vote| {
                 vote.is_committed() && *vote.leader_id().node_id() == member_id

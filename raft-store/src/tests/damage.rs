@@ -235,7 +235,8 @@ async fn damaged_member_refuses_to_start_until_it_is_recovered() {
             .is_some_and(|damage| damage.contains("synced write"))
     );
     let epoch = offline::next_epoch(survey.epoch, 1_700_000_000);
-    offline::recover(&options.data_dir, epoch, Lines::default()).unwrap();
+    let new_epoch = offline::NewEpoch::numbered(epoch);
+    offline::recover(&options.data_dir, new_epoch, Lines::default()).unwrap();
     for round in 0..2 {
         let member = single(options.clone()).await;
         assert_eq!(member.lines()[..3], ["line 0", "line 1", "line 2"]);

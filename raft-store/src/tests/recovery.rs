@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 
-use crate::offline::{self, RestoreTarget};
+use crate::offline::{self, NewEpoch, RestoreTarget};
 use crate::testing::{Cluster, Lines, free_address, options, refusal, single, steady};
 use crate::{MemberError, OpenError, ProposeError, SnapshotFile, Store};
 
 const EPOCH: u64 = 7;
 
 fn recover(dir: &Path) -> offline::Recovered {
-    offline::recover(dir, EPOCH, Lines::default()).unwrap()
+    offline::recover(dir, NewEpoch::numbered(EPOCH), Lines::default()).unwrap()
 }
 
 /// Creates three members that have applied these lines, and stops them.
@@ -47,6 +48,10 @@ async fn one_survivor_recovers_and_the_old_members_are_rejected() {
     cluster.propose("c").await;
     let expected = ["a", "b", "c"].map(str::to_owned);
     cluster.all_have(&expected).await;
+    let mut leadership = cluster.members[&2].store.leadership();
+    let serves = leadership.wait_for(|now| now.own().is_some());
+    let serves = tokio::time::timeout(Duration::from_secs(30), serves).await;
+    assert!(serves.is_ok_and(|now| now.is_ok()));
     let status = cluster.members[&2].store.status();
     assert_eq!((status.epoch, status.members.len()), (EPOCH, 1));
     assert!(status.last_log_index > found.last.1 && status.term > found.term);
@@ -64,6 +69,9 @@ async fn one_survivor_recovers_and_the_old_members_are_rejected() {
     cluster.start(2).await;
     cluster.propose("d").await;
     cluster.stop_all().await;
+    // They have stored it, so they refuse although no peer is left to report the epoch.
+    let error = refusal(&cluster.options(1)).await;
+    assert!(matches!(error, OpenError::OldEpoch { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,13 +112,28 @@ async fn recovered_cluster_accepts_new_members_but_no_old_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_quorum_stops_when_it_learns_of_the_new_epoch() {
+async fn working_quorum_stops_only_for_a_recovery_that_takes_over() {
     let mut cluster = stopped(&["a"]).await;
-    // The old members were only partitioned, so they still form a majority and elect a leader.
     cluster.start(2).await;
     cluster.start(3).await;
     cluster.propose("b").await;
+    let mut leadership = cluster.members[&cluster.leader().await].store.leadership();
+    let serves = leadership.wait_for(|now| now.own().is_some());
+    let serves = tokio::time::timeout(Duration::from_secs(30), serves).await;
+    assert!(serves.is_ok_and(|now| now.is_ok()));
     recover(cluster.dirs[&1].path());
+    let needless = refusal(&cluster.options(1)).await;
+    let is_needless = matches!(needless, OpenError::NeedlessRecovery { peers: 1, .. });
+    assert!(is_needless, "{needless}");
+    let stored = offline::survey(cluster.dirs[&1].path()).unwrap();
+    assert_eq!(stored.gave_way_to, 1);
+    cluster.propose("c").await;
+
+    let ordered = NewEpoch {
+        takes_over: true,
+        ..NewEpoch::numbered(EPOCH + 1)
+    };
+    offline::recover(cluster.dirs[&1].path(), ordered, Lines::default()).unwrap();
     cluster.start(1).await;
     for old in [2, 3] {
         let refused = cluster.members[&old]
@@ -183,12 +206,13 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
 
     let mut cluster = Cluster::new(3).await;
     let members = cluster.addresses.clone();
+    std::fs::create_dir(cluster.dirs[&1].path().join("lost+found")).unwrap();
     for id in 1..=3 {
         let target = RestoreTarget {
             data_dir: cluster.dirs[&id].path().to_owned(),
             member_id: id,
             members: members.clone(),
-            epoch: EPOCH,
+            epoch: NewEpoch::numbered(EPOCH),
         };
         let mut oversized = SnapshotFile::read(&path).unwrap();
         oversized.chunks = vec![vec![0; crate::CHUNK_BYTES_MAX + 1].into()];
