@@ -72,6 +72,15 @@ pub fn directory() -> Option<PathBuf> {
     Some(base?.join("caprock"))
 }
 
+/// Creates that directory, which only its owner may read.
+pub fn create_directory() -> anyhow::Result<PathBuf> {
+    let directory = directory().context("cannot store contexts: set HOME")?;
+    let mut builder = std::fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(&directory);
+    created.with_context(|| format!("cannot write {}", directory.display()))?;
+    Ok(directory)
+}
+
 /// Returns the default directory for a context's certificate.
 pub fn default_identity(name: &str) -> Option<PathBuf> {
     Some(directory()?.join("contexts").join(name))
@@ -92,12 +101,9 @@ impl Contexts {
 
     /// Changes the file atomically. Concurrent commands wait for each other.
     pub fn update<T>(change: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let directory = directory().context("cannot store contexts: set HOME")?;
+        let directory = create_directory()?;
         let cannot_write = || format!("cannot write {}", directory.join(FILE).display());
-        let mut builder = std::fs::DirBuilder::new();
-        let created = builder.recursive(true).mode(0o700).create(&directory);
-        let lock = created.and_then(|()| std::fs::File::open(&directory));
-        let lock = lock.with_context(cannot_write)?;
+        let lock = std::fs::File::open(&directory).with_context(cannot_write)?;
         lock.lock().with_context(cannot_write)?;
         let mut contexts = Self::load()?;
         let result = change(&mut contexts)?;

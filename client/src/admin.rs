@@ -51,7 +51,13 @@ impl Admin {
     pub async fn status(&self, address: &str) -> Result<QuorumStatusResponse, ClientError> {
         let mut client = connect(address).await?;
         match client.quorum_status(QuorumStatusRequest {}).await {
-            Ok(response) => Ok(response.into_inner()),
+            Ok(response) => {
+                let status = response.into_inner();
+                if status.serving {
+                    crate::epochs::remember(address, &status.cluster_id, status.epoch);
+                }
+                Ok(status)
+            }
             Err(status) => Err(diagnose(address, refused(address, &status)).await),
         }
     }

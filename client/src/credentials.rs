@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
 use tonic::metadata::MetadataValue;
 
+use crate::epochs;
+
 static SHARED: RwLock<Option<HeaderValue>> = RwLock::new(None);
 
 /// The text cannot be a bearer token.
@@ -54,18 +56,22 @@ pub(crate) fn basic(principal: &str, secret: &str) -> HeaderValue {
     value
 }
 
-/// Adds the shared credentials to an HTTP request.
+/// Adds the shared credentials and the known epochs to an HTTP request.
 pub(crate) fn add_to(headers: &mut HeaderMap) {
     if let Some(value) = shared() {
         headers.entry(header::AUTHORIZATION).or_insert(value);
     }
+    headers.extend(epochs::header().map(|value| (epochs::HEADER, value)));
 }
 
-/// Adds the shared credentials to a gRPC call.
+/// Adds the shared credentials and the known epochs to a gRPC call.
 pub fn authenticated<T>(mut request: tonic::Request<T>) -> tonic::Request<T> {
     if let Some(Ok(mut value)) = shared().map(|it| MetadataValue::try_from(it.as_bytes())) {
         value.set_sensitive(true);
         request.metadata_mut().insert("authorization", value);
+    }
+    if let Some(Ok(value)) = epochs::header().map(|it| MetadataValue::try_from(it.as_bytes())) {
+        request.metadata_mut().insert("caprock-epoch", value);
     }
     request
 }

@@ -103,6 +103,7 @@ impl Http {
                 .request(request)
                 .await
                 .map_err(|e| broken(&at, &e))?;
+            crate::epochs::note(&at, response.headers());
             if response.status() != StatusCode::TEMPORARY_REDIRECT {
                 return Ok((at, response));
             }

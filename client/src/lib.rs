@@ -18,11 +18,12 @@
 //!
 //! Reading order: [`masters`], [`http`], [`stream`], [`scheduler`], [`executor`],
 //! [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`], [`credentials`],
-//! [`retry_after`], [`error`].
+//! [`epochs`], [`retry_after`], [`error`].
 
 pub mod admin;
 pub mod agent;
 pub mod credentials;
+pub mod epochs;
 pub mod error;
 pub mod executor;
 pub mod http;

@@ -16,12 +16,14 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
+use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::access::{self, Access};
 use crate::audit::Requester;
 use crate::config::MemberId;
+use crate::epochs::{clients, probe};
 use crate::http::Server;
 use crate::mesos_agents::MesosAgents;
 
@@ -113,8 +115,14 @@ impl Service for Port {
             return answer.await.map(any_body);
         }
         let requester = Requester::of(&request, self.member);
+        let (store, is_probe) = (&self.http.store, request.uri().path() == probe::MASTER_PATH);
+        if let Some(text) = clients::refusal(store, request.headers()) {
+            return reply::text(StatusCode::SERVICE_UNAVAILABLE, text).map(any_body);
+        }
         let answer = requester.scope(self.http.handle(request.map(Either::Left)));
-        answer.await.map(any_body)
+        let mut answer = answer.await.map(any_body);
+        clients::announce(store, is_probe, answer.headers_mut());
+        answer
     }
 }
 
@@ -127,6 +135,12 @@ impl Port {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),
         };
+        // The status is how a user finds the masters of an older epoch.
+        if !parts.uri.path().ends_with("/QuorumStatus")
+            && let Some(text) = clients::refusal(&self.http.store, &parts.headers)
+        {
+            return Status::unavailable(text).into_http();
+        }
         let service = parts.uri.path().split('/').nth(1);
         let is_uncharged = service.is_some_and(|name| UNCHARGED_SERVICES.contains(&name));
         let request = Request::from_parts(parts, tonic::body::Body::new(body));

@@ -79,8 +79,12 @@ impl Mismatch {
             ),
         };
         let advice = match self {
+            Self::Cluster(_) | Self::Handshake(_) if member.never_joined => {
+                format!("it {}", caprock_health::NEVER_JOINED_ADVICE)
+            }
             Self::Epoch { found, expected } if found > expected => {
-                "the cluster was recovered there, so stop the masters of the older epoch".to_owned()
+                "it was recovered or restored; stop the masters of the epoch that should end"
+                    .to_owned()
             }
             Self::Epoch { .. } => {
                 "its data is from before a recovery, so replace it with a master that has an empty \

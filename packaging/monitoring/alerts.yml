@@ -60,6 +60,17 @@ groups:
             it before it becomes the leader.
           runbook: docs/operating/troubleshooting.md#:~:text=The%20state%20of%20a%20master%20differs.
 
+      - alert: CaprockOtherEpoch
+        expr: sum without (kind) (caprock_health_problems{kind="other_epoch"})
+        labels:
+          severity: critical
+        annotations:
+          summary: Masters or agents follow another epoch of the cluster
+          description: >-
+            The cluster was recovered or restored while other masters still ran. Stop the masters
+            of the epoch that should end.
+          runbook: docs/operating/backup.md#when-old-masters-return
+
       - alert: CaprockMasterNotReady
         # Without a leader no master is ready, and CaprockNoLeader reports that.
         expr: >-

@@ -248,6 +248,21 @@ tests:
               severity="critical"}
             value: 1
 
+  - name: agents follow another epoch
+    interval: 1m
+    input_series:
+      - {series: 'caprock_master_elected{instance="a"}', values: '1x10'}
+      - {series: 'caprock_health_problems{kind="other_epoch", instance="a"}', values: '_x5 1x5'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CaprockOtherEpoch"}', eval_time: 3m, exp_samples: []}
+      - expr: ALERTS{alertname="CaprockOtherEpoch"}
+        eval_time: 7m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockOtherEpoch", alertstate="firing", instance="a",
+              severity="critical"}
+            value: 1
+
   - name: scheduled snapshots stop on one master
     interval: 1m
     input_series:

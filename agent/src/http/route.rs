@@ -13,7 +13,8 @@ use caprock_http::{Reply, query, reply};
 use caprock_model::{DurationError, parse_duration};
 use caprock_process::host;
 use caprock_process::open_files::Rank;
-use http::{Request, Response, StatusCode};
+use caprock_quorum::epochs::Claim;
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
 use super::table::{Endpoint, ROUTES, WITH_JSON_SUFFIX};
@@ -104,6 +105,7 @@ async fn handle(
         Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
         Endpoint::ResourceProviderApi => Ok(reply::status_line(StatusCode::SERVICE_UNAVAILABLE)),
         Endpoint::Ui => Ok(reply::ok(headers, "text/html; charset=utf-8", UI)),
+        Endpoint::Health if query.contains_key("epoch") => health_with_epoch(context).await,
         Endpoint::Health => Ok(reply::empty(StatusCode::OK)),
         Endpoint::LoggingToggle => Ok(logging_toggle(context, query)),
         Endpoint::FilesBrowse => files::browse(context, headers, query).await,
@@ -121,6 +123,17 @@ async fn handle(
         Endpoint::SystemStats => Ok(legacy::write(headers, query, &host::stats())),
         Endpoint::ContainerizerDebug => Ok(legacy::containerizer_debug(headers, query)),
     }
+}
+
+/// Reports which epoch this agent follows, to a master that must know whether it was replaced.
+async fn health_with_epoch(context: &Context) -> Result<Reply, Refusal> {
+    let view = context.view().await?;
+    let claim = Claim::plain(view.highest_epoch, view.attached.is_some());
+    let mut reply = reply::empty(StatusCode::OK);
+    if let Ok(value) = HeaderValue::try_from(claim.to_header(&view.cluster_id)) {
+        reply.headers_mut().insert("caprock-epoch", value);
+    }
+    Ok(reply)
 }
 
 fn logging_toggle(context: &Context, query: &BTreeMap<String, String>) -> Reply {

@@ -25,6 +25,9 @@ pub const NOT_LEADER: HeaderName = HeaderName::from_static("caprock-not-leader")
 /// In the response to SUBSCRIBE, the leader's term. In a forwarded call, the term that the call is
 /// meant for; a leader of another term rejects it.
 pub const TERM: HeaderName = HeaderName::from_static("caprock-term");
+/// In a response, the master's claim about its epoch. In a request, the newest epochs that the
+/// client has seen; a master of an older one refuses the request.
+pub const EPOCH: HeaderName = HeaderName::from_static("caprock-epoch");
 /// Identifies all attempts of one call, so that it is applied once. Gateways generate a key for
 /// each call, and a scheduler that retries may supply its own.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempotency-key");

@@ -9,7 +9,8 @@ use caprock_http::server::LastRead;
 use caprock_leader::AgentSessionId;
 use caprock_proto::caprock::session::agent_session_server::AgentSession;
 use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSession;
-use caprock_proto::caprock::session::{FromAgent, FromMaster, from_agent};
+use caprock_proto::caprock::session::{FromAgent, FromMaster, Hello, from_agent};
+use caprock_quorum::epochs::{Claim, may_claim_agent};
 use caprock_registry::{IMPORTED_REGISTRATION, MESOS_REGISTRATION, MIGRATION_REVISION};
 use caprock_tls::Peer;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -20,6 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::access::{self, Access};
 use crate::agent_versions::AgentVersions;
 use crate::driver::DriverHandle;
+use crate::epochs::{NewerSession, Witness};
 use crate::machine::RegistryStore;
 use crate::mesos_agents::takeover::Takeover;
 use crate::published::Published;
@@ -38,6 +40,7 @@ pub(crate) struct AgentService {
     pub agent_versions: Arc<AgentVersions>,
     pub requests: Arc<Requests>,
     pub takeover: Arc<Takeover>,
+    pub witness: Arc<Witness>,
     /// Whether the cluster's own CA issues the certificates.
     pub manages_certificates: bool,
 }
@@ -50,6 +53,8 @@ struct Origin {
     peer: Option<Peer>,
     is_mesos: bool,
     version: Option<Arc<str>>,
+    /// Set if the agent has seen a newer epoch than this master.
+    _newer: Option<Box<NewerSession>>,
 }
 
 #[tonic::async_trait]
@@ -64,6 +69,7 @@ impl AgentSession for AgentService {
             peer: request.extensions().get::<Peer>().cloned(),
             is_mesos: false,
             version: AgentVersions::of_stream(request.metadata()),
+            _newer: None,
         };
         access::check_registration(&self.access, origin.peer.as_ref())?;
         self.accept(origin, request).await
@@ -97,12 +103,37 @@ impl MesosAgentSession for AgentService {
             peer: None,
             is_mesos: true,
             version: None,
+            _newer: None,
         };
         self.accept(origin, request).await
     }
 }
 
 impl AgentService {
+    /// Refuses an agent that has a leader in an older epoch, and records one that has seen a newer
+    /// epoch.
+    fn compare_epochs(&self, hello: &Hello) -> Result<Option<Box<NewerSession>>, Status> {
+        let own = self.store.claim();
+        if self.store.cluster_id().as_ref() != Some(&hello.cluster_id) {
+            return Ok(None);
+        }
+        if !may_claim_agent(own, Claim::plain(hello.highest_epoch, hello.has_leader)) {
+            return Err(Status::unavailable(
+                "this master was recovered or restored, but the agent still has a leader",
+            ));
+        }
+        if hello.highest_epoch <= own.epoch {
+            return Ok(None);
+        }
+        tracing::error!(
+            agent = %hello.agent_id, hostname = %hello.hostname,
+            agent_epoch = hello.highest_epoch, local_epoch = own.epoch,
+            "agent has seen a newer epoch and rejects this master; if these masters should \
+             continue, stop the others and run `caprock quorum recover` on one of these"
+        );
+        Ok(Some(Box::new(self.witness.note_newer(hello))))
+    }
+
     async fn accept(
         &self,
         origin: Origin,
@@ -115,6 +146,10 @@ impl AgentService {
             return Err(Status::invalid_argument("the first message must be Hello"));
         };
         access::check_agent(&self.access, origin.peer.as_ref(), &hello.agent_id)?;
+        let origin = Origin {
+            _newer: self.compare_epochs(&hello)?,
+            ..origin
+        };
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
         let mut expander = crate::driver::Expander::new(&hello);
         let opened = self.driver.agent_opened(hello, orders, last_read).await;

@@ -233,7 +233,6 @@ impl Driver {
 
     fn agent_opened(&mut self, session: AgentSessionId, stream: AgentStream) {
         let hello = stream.hello.clone();
-        warn_of_newer_epoch(&hello, self.store.epoch());
         self.agents.insert(session, stream);
         self.step(Input::AgentConnected { session, hello });
         // On the leader, the state machine sends `Standing` itself when it processes this agent.
@@ -250,17 +249,5 @@ impl Driver {
         if self.agents.remove(session) {
             self.step(Input::AgentDisconnected(session));
         }
-    }
-}
-
-/// Logs an error if the agent knows a newer epoch: the cluster was recovered without this member.
-fn warn_of_newer_epoch(hello: &session::Hello, epoch: u64) {
-    if hello.highest_epoch > epoch && epoch != 0 {
-        tracing::error!(
-            agent = %hello.agent_id, hostname = %hello.hostname,
-            agent_epoch = hello.highest_epoch, local_epoch = epoch,
-            "agent has seen a newer epoch: the cluster was recovered without this member, and \
-             agents reject its orders; stop this member"
-        );
     }
 }
