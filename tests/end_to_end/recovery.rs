@@ -83,36 +83,23 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     cluster.masters[survivor].start_again()?;
     works(&cluster, &mut framework, "after").await?;
 
-    // The old members still form a majority. Without the survivor they elect a leader, whose orders
-    // the agent rejects.
+    // The old members still form a majority. Without the survivor, the agent is their only witness.
     cluster.masters[survivor].kill();
     for old in &lost {
         cluster.masters[*old].start_again()?;
     }
-    eventually(
-        "a leader of the old epoch whom the agent refuses",
-        async || {
-            let refused = |old: &&usize| {
-                cluster.masters[**old]
-                    .log()
-                    .contains("agent has seen a newer epoch")
-            };
-            lost.iter().find(refused).map(drop).ok_or("none")
-        },
-    )
-    .await;
-    cluster.masters[survivor].start_again()?;
     for old in &lost {
         says(&cluster.masters[*old], "recovered without this member").await;
         let status = cluster.masters[*old].ended().await;
         ensure!(!status.success(), "an old member exited with 0");
     }
+    cluster.masters[survivor].start_again()?;
     works(&cluster, &mut framework, "later").await?;
     ensure!(
         framework.states("before").last() == Some(&TaskState::TaskRunning),
         "it was killed"
     );
-    // An old member also refuses to start when it can reach the survivor.
+    // An old member has stored that it was replaced.
     cluster.masters[lost[0]].start_again()?;
     ensure!(
         !cluster.masters[lost[0]].ended().await.success(),
@@ -158,6 +145,8 @@ async fn a_cluster_is_restored_from_a_snapshot() -> Result<()> {
     ensure!(again.contains("already exists"), "{again}");
     check_inspect(&cluster, &file).await?;
 
+    check_running_cluster_is_protected(&cluster, &file).await?;
+
     // This task is missing from the snapshot, but the agent knows it.
     framework.launch("unknown", "sleep 1000").await?;
     framework
@@ -192,6 +181,21 @@ async fn a_cluster_is_restored_from_a_snapshot() -> Result<()> {
         "an old member starts"
     );
     says(&cluster.masters[1], "recovered without this member").await;
+    Ok(())
+}
+
+/// Checks that a restore refuses beside a working cluster, and that a rehearsal does not.
+async fn check_running_cluster_is_protected(cluster: &Cluster, file: &str) -> Result<()> {
+    let dir = cluster.dir.path().join("needless");
+    let restore = ["snapshot", "restore", file, "--listen", "127.0.0.1:1"];
+    let refused = failure(&[&restore[..], &["--data-dir", &shown(&dir)]].concat()).await?;
+    ensure!(refused.contains("still has a leader"), "{refused}");
+    ensure!(!dir.exists(), "the refused restore has written something");
+    let report = output(&["snapshot", "rehearse", file, "-o", "json"]).await?;
+    let report: serde_json::Value = serde_json::from_str(&report)?;
+    let contents = report["contents"].as_array().context("no contents")?;
+    let has = |kind: &str| contents.iter().any(|item| item["kind"] == kind);
+    ensure!(has("agent") && has("framework"), "{report}");
     Ok(())
 }
 

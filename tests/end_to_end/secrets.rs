@@ -88,7 +88,7 @@ async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<
                  test $? = 1";
     cluster.output(shown).await?;
 
-    let restore = "caprock snapshot restore shown/backup --listen $SPARE --data-dir";
+    let restore = "caprock snapshot restore shown/backup --take-over --listen $SPARE --data-dir";
     let restored = format!("{restore} restored && wc -l < restored/secrets.key");
     cluster.prints(&restored, "\n1\n").await?;
     let without_key = format!("rm shown/backup.key && {restore} other --new-ca");

@@ -26,12 +26,19 @@ pub enum SnapshotCommand {
     ///
     /// Exits with 1 if the file is damaged or was written in a newer format.
     Inspect(InspectFlags),
-    /// Create a master's data directory from a snapshot file
+    /// Test a backup: restore it on a throwaway master, and list what it contains
     ///
-    /// The cluster keeps its id and starts a new epoch, so agents reject the old masters. Changes
-    /// made after the snapshot are lost, but tasks that still run are adopted. Stop all old
-    /// masters, start this one with the same --data-dir, --id and --listen, then add members with
-    /// `caprock quorum add`.
+    /// The master runs in a temporary directory and has no network, so this is safe while the
+    /// cluster runs. The command opens the CA, decrypts every secret, and exits with 1 if a real
+    /// restore would fail.
+    Rehearse(RehearseFlags),
+    /// Create a master's data directory from a snapshot file, after all masters were lost
+    ///
+    /// The command refuses while the masters in the snapshot still have a leader; to repair one
+    /// master, use `caprock quorum replace`. The cluster keeps its id and starts a new epoch, which
+    /// shuts out the old masters. Changes made after the snapshot are lost, but tasks that still run
+    /// are adopted. Start the master with the same --data-dir, --id and --listen, then add members
+    /// with `caprock quorum add`.
     Restore(RestoreFlags),
 }
 
@@ -67,6 +74,36 @@ pub struct InspectFlags {
 }
 
 #[derive(Debug, Args)]
+pub struct RehearseFlags {
+    /// Snapshot file
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub keys: KeyFlags,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
+}
+
+// The keys with which a snapshot is opened.
+#[derive(Debug, Args)]
+pub struct KeyFlags {
+    /// Key file from `snapshot save`, or a master's tls/unlock.key; by default FILE.key
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// The masters' --unlock-key-file, if they use one
+    #[arg(long, value_name = "FILE")]
+    pub unlock_key_file: Option<PathBuf>,
+    /// Create a new CA, because the key is lost or compromised. Agents and gateways then need new
+    /// join tokens, and operators log in again
+    #[arg(long)]
+    pub new_ca: bool,
+    /// Restore although the key of the secrets is lost; they have to be set again
+    #[arg(long)]
+    pub without_secrets: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct RestoreFlags {
     /// Snapshot file
     #[arg(value_name = "FILE")]
@@ -86,20 +123,15 @@ pub struct RestoreFlags {
     /// Epoch of the restored cluster; by default the current time in seconds
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
-    /// Key file from `snapshot save`, or a master's tls/unlock.key; by default FILE.key
-    #[arg(long, value_name = "FILE")]
-    pub key_file: Option<PathBuf>,
-    /// The masters' --unlock-key-file, if they use one
-    #[arg(long, value_name = "FILE")]
-    pub unlock_key_file: Option<PathBuf>,
-    /// Create a new CA, because the key is lost or compromised. Agents and gateways then need new
-    /// join tokens, and operators log in again
+    /// Restore although the old masters still have a leader, and make them stop
     #[arg(long)]
     pub take_over: bool,
     /// Do not wait for `caprock restore resolve`: run the snapshot's unfinished jobs again, and
     /// kill the tasks of newer jobs. Give it for all members or for none
     #[arg(long)]
-    pub without_secrets: bool,
+    pub no_hold: bool,
+    #[command(flatten)]
+    pub keys: KeyFlags,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,

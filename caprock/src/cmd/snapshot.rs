@@ -1,5 +1,6 @@
-//! `caprock snapshot`: save, inspect, restore.
+//! `caprock snapshot`: save, inspect, rehearse, restore.
 
+mod rehearse;
 mod restore;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub fn run(flags: &SnapshotFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         SnapshotCommand::Save(flags) => save(flags)?,
         SnapshotCommand::Inspect(flags) => inspect(&flags.file, flags.output)?,
+        SnapshotCommand::Rehearse(flags) => rehearse::run(flags)?,
         SnapshotCommand::Restore(flags) => restore::run(flags)?,
     }
     Ok(ExitCode::SUCCESS)

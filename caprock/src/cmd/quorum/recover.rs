@@ -2,10 +2,12 @@
 
 use std::process::ExitCode;
 
+use caprock_master::epochs::probe::OldMembers;
 use caprock_master::offline::{self, Contents, Survey, TailEntry};
 use serde::Serialize;
 
 use crate::cli::RecoverFlags;
+use crate::cmd::recovery;
 use crate::output::{self, Fact, Format};
 
 /// The maximum number of uncertain entries that are listed. The rest are only counted.
@@ -31,6 +33,10 @@ struct Plan {
     dropped_members: Vec<Dropped>,
     digest: String,
     counts: std::collections::BTreeMap<&'static str, u64>,
+    /// The addresses of the masters that report a leader. They prevent a recovery.
+    working_members: Vec<String>,
+    /// The addresses of the masters that run without a leader.
+    leaderless_members: Vec<String>,
     new_epoch: u64,
     carried_out: bool,
 }
@@ -49,14 +55,29 @@ struct Dropped {
 }
 
 pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
+    recovery::act_as_owner(&flags.data_dir)?;
     let (survey, contents) = offline::examine(&flags.data_dir)?;
-    let mut plan = plan(flags, &survey, contents);
+    // This member's own address is asked too, because the directory may be a copy.
+    let members = survey.members.iter().map(|(_, address, _)| address);
+    let addresses = members.chain(survey.previous_members.values()).cloned();
+    let old = recovery::ask(&survey.cluster_id, addresses, None)?;
+    if flags.yes {
+        recovery::check(&old, flags.take_over)?;
+    }
+    let previous = survey.epoch.max(survey.gave_way_to);
+    let new_epoch = recovery::new_epoch(previous, &old, flags.take_over);
+    let mut plan = plan(flags, &survey, contents, old, new_epoch.number);
     if flags.output == Format::Table {
         show(&plan)?;
     }
     if !flags.yes {
         if flags.output == Format::Json {
             output::print_one(&plan)?;
+        } else if !plan.working_members.is_empty() {
+            println!(
+                "\nNothing was changed. The cluster still has a leader, so it needs no recovery. \
+                 To repair\none master, use `caprock quorum replace`."
+            );
         } else {
             println!(
                 "\nNothing was changed. If other members survived, check their directories too, \
@@ -66,7 +87,7 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let recovered = offline::recover(&flags.data_dir, plan.new_epoch)?;
+    let recovered = offline::recover(&flags.data_dir, new_epoch)?;
     plan.carried_out = true;
     if flags.output == Format::Json {
         output::print_one(&plan)?;
@@ -74,9 +95,9 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
     }
     println!(
         "\nDone: member {} is the only member of the cluster, in epoch {}, continuing at index \
-         {}.\nCopy of the previous directory: {}\nStart the member as usual. Never start the \
-         dropped members with their old directories; add\ntheir machines with an empty \
-         --data-dir, a new --id and `caprock quorum add`.",
+         {}.\nCopy of the previous directory: {}\nStart the member as usual. It revokes the \
+         certificates of the dropped members, and they stop if\nthey return. Add their machines \
+         with an empty --data-dir, a new --id and `caprock quorum add`.",
         recovered.member_id,
         recovered.epoch,
         recovered.index,
@@ -85,8 +106,13 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn plan(flags: &RecoverFlags, survey: &Survey, contents: Contents) -> Plan {
-    let now_s = u64::try_from(output::now_ms() / 1000).unwrap_or_default();
+fn plan(
+    flags: &RecoverFlags,
+    survey: &Survey,
+    contents: Contents,
+    old: OldMembers,
+    new_epoch: u64,
+) -> Plan {
     let (own, others): (Vec<_>, Vec<_>) = survey
         .members
         .iter()
@@ -114,7 +140,9 @@ fn plan(flags: &RecoverFlags, survey: &Survey, contents: Contents) -> Plan {
         dropped_members: dropped.collect(),
         digest: contents.digest,
         counts: contents.counts.into_iter().collect(),
-        new_epoch: offline::next_epoch(survey.epoch, now_s),
+        working_members: old.working,
+        leaderless_members: old.leaderless,
+        new_epoch,
         carried_out: false,
     }
 }
@@ -161,6 +189,14 @@ fn show(plan: &Plan) -> anyhow::Result<()> {
     let counts = plan.counts.iter().filter(|(_, count)| **count > 0);
     facts.extend(counts.map(|(noun, count)| Fact::new(noun, count)));
     facts.push(Fact::new("members dropped", &dropped.join(", ")));
+    for (name, addresses) in [
+        ("running with a leader", &plan.working_members),
+        ("running without a leader", &plan.leaderless_members),
+    ] {
+        if !addresses.is_empty() {
+            facts.push(Fact::new(name, &addresses.join(", ")));
+        }
+    }
     facts.push(Fact::new("new epoch", &plan.new_epoch));
     output::print(Format::Table, &facts, "facts")?;
     show_uncertain(plan);

@@ -41,15 +41,19 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         (None, Some(listen)) => BTreeMap::from([(flags.id, listen.to_string())]),
         (None, None) => anyhow::bail!("give --listen or --quorum"),
     };
-    let now_s = u64::try_from(output::now_ms() / 1000).unwrap_or_default();
-    let epoch = flags
-        .epoch
-        .unwrap_or_else(|| offline::next_epoch(file.info.epoch, now_s));
+    let keys = keys(&flags.file, &flags.keys)?;
+    let old = file.info.members.iter().map(|(_, address, _)| address);
+    let old = recovery::ask(&file.info.cluster_id, old.cloned(), flags.epoch)?;
+    recovery::check(&old, flags.take_over)?;
+    let mut new_epoch = recovery::new_epoch(file.info.epoch, &old, flags.take_over);
+    new_epoch.number = flags.epoch.unwrap_or(new_epoch.number);
+    let epoch = new_epoch.number;
+    recovery::act_as_owner(&flags.data_dir)?;
     let target = RestoreTarget {
         data_dir: flags.data_dir.clone(),
         member_id: flags.id,
         members,
-        epoch,
+        epoch: new_epoch,
     };
     let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
     let restart = match flags.no_hold {
@@ -81,7 +85,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     for other in target.members.keys().filter(|other| **other != id) {
         println!("for member {other}: the same command with --id {other} --epoch {epoch}");
     }
-    println!("stop every master of the old cluster, then start this one with --id {id}");
+    println!("start this master with --id {id}; old masters stop when they learn of it");
     if target.members.len() == 1 {
         println!("then add members with `caprock quorum add ID=HOST:PORT`");
     }
@@ -89,7 +93,8 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
+/// Reads the keys of a snapshot file.
+pub(super) fn keys(snapshot: &Path, flags: &KeyFlags) -> anyhow::Result<Keys> {
     let saved = match &flags.key_file {
         Some(path) => {
             ensure!(
@@ -102,9 +107,9 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
         // With `--new-ca`, tolerate a damaged key file. An intact one is still needed to decrypt
         // the secrets.
         None if flags.new_ca => {
-            UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
+            UnlockKey::load(&restore::key_file_of(snapshot)).unwrap_or_default()
         }
-        None => UnlockKey::load(&restore::key_file_of(&flags.file))?,
+        None => UnlockKey::load(&restore::key_file_of(snapshot))?,
     };
     let external = flags.unlock_key_file.as_deref().map(UnlockKey::from_file);
     Ok(Keys {
@@ -116,7 +121,7 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
 }
 
 /// Returns the value for JSON output and the line for text output.
-fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
+pub(super) fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
     match ca {
         Ca::Absent => ("absent", "the snapshot has no CA"),
         Ca::Restored => (
