@@ -37,7 +37,11 @@ pub async fn run(world: World) -> turmoil::Result {
         Scenario::LongRoundTrips => ailments.lengthen_round_trips().await,
         Scenario::DifferingMember => ailments.make_a_state_differ().await,
         Scenario::DamagedSnapshot => ailments.damage_a_needed_snapshot().await?,
-        Scenario::Faults | Scenario::SlowLinks | Scenario::Calm | Scenario::Outage => {}
+        Scenario::Faults
+        | Scenario::SlowLinks
+        | Scenario::Calm
+        | Scenario::Outage
+        | Scenario::Recovery => {}
     }
     Ok(())
 }

@@ -21,7 +21,7 @@
 //!
 //! Reading order: `run`, `plan`, `world`, `member`, `machine`, `disks`, `nemesis` with
 //! `network`, `uplink`, `narrow` and `aim`, `ailments`, `client`, `workload`, `operator`, `event`,
-//! then `oracles`, one file for each promise.
+//! then `oracles`, one file for each promise. `recovery` is a scenario with a script of its own.
 
 mod ailments;
 mod aim;
@@ -40,6 +40,7 @@ mod network;
 mod operator;
 mod oracles;
 mod plan;
+mod recovery;
 mod rng;
 mod run;
 mod timers;

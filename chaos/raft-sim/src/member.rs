@@ -75,13 +75,14 @@ pub async fn watchdogs(world: World) -> turmoil::Result {
 }
 
 /// Removes the random directory names, which would make the trace non-deterministic.
-fn without_path(text: &str) -> String {
+pub fn without_path(text: &str) -> String {
     let words = text.split(' ');
     let words = words.map(|word| if word.contains("/m") { "DIR" } else { word });
     words.collect::<Vec<_>>().join(" ")
 }
 
-fn options(id: MemberId, world: &World) -> Options {
+/// Returns the options of a member, without its directory and timers.
+pub fn options(id: MemberId, world: &World) -> Options {
     let plan = world.plan();
     // A member that is added later is given all earlier ones, because the initial members may be
     // gone.
@@ -266,7 +267,8 @@ fn changed(result: Result<(), MemberError>) -> Response {
     }
 }
 
-fn incoming(listener: TcpListener) -> impl futures::Stream<Item = io::Result<Accepted>> {
+/// Returns the connections of a listener.
+pub fn incoming(listener: TcpListener) -> impl futures::Stream<Item = io::Result<Accepted>> {
     stream::unfold(listener, |listener| async move {
         let accepted = listener.accept().await.map(|(stream, _)| Accepted(stream));
         Some((accepted, listener))
@@ -274,7 +276,7 @@ fn incoming(listener: TcpListener) -> impl futures::Stream<Item = io::Result<Acc
 }
 
 /// An accepted connection, wrapped for tonic.
-struct Accepted(TcpStream);
+pub struct Accepted(TcpStream);
 
 impl tonic::transport::server::Connected for Accepted {
     type ConnectInfo = ();

@@ -32,6 +32,8 @@ pub enum Scenario {
     DifferingMember,
     /// The leader's snapshot is damaged when the quorum needs it
     DamagedSnapshot,
+    /// A member is recovered, rightly or by mistake; no seed chooses this by itself
+    Recovery,
 }
 
 impl Scenario {
@@ -219,6 +221,10 @@ impl Plan {
                 ..self.undisturbed()
             },
             Scenario::LargePacketsLost => self.undisturbed(),
+            Scenario::Recovery => Self {
+                latency_ms: (1, 8),
+                ..self.undisturbed()
+            },
             Scenario::HungDisk | Scenario::DifferingMember => Self {
                 changes_members: false,
                 ..self.undisturbed()

@@ -12,9 +12,9 @@ use crate::disks::Disks;
 use crate::event::{Event, What};
 use crate::nemesis::Nemesis;
 use crate::oracles::{End, Oracles};
-use crate::plan::{CLIENTS, Choices, Plan};
+use crate::plan::{CLIENTS, Choices, Plan, Scenario};
 use crate::world::World;
-use crate::{ailments, client, large_entries, member, operator};
+use crate::{ailments, client, large_entries, member, operator, recovery};
 
 /// The interval between checks whether the cluster is idle. A check may read all logs.
 const IDLE_CHECK_MS: u64 = 50;
@@ -38,6 +38,16 @@ pub struct Report {
     pub rest_at_ms: u64,
 }
 
+impl Report {
+    /// Adds a line to the hash of the trace.
+    pub(crate) fn trace(&mut self, line: &str) {
+        for byte in line.as_bytes() {
+            let mixed = self.trace_hash ^ u64::from(*byte);
+            self.trace_hash = mixed.wrapping_mul(0x0000_0100_0000_01b3);
+        }
+    }
+}
+
 /// Runs a seed, with its disks under `disks` if given, and passes each trace line to `sink`. Each
 /// run needs its own process; see the crate's documentation.
 pub fn run(
@@ -50,6 +60,9 @@ pub fn run(
     let plan = Plan::of(seed, choices);
     let world = World::new(plan.clone());
     let mut sim = build(&plan);
+    if plan.scenario == Scenario::Recovery {
+        return recovery::run(&mut sim, &world, disks, sink);
+    }
     let mut nemesis = Nemesis::new(world.clone(), Disks::new(world.clone(), disks)?);
     for id in 1..=plan.members {
         nemesis.start(&mut sim, id)?;
@@ -166,10 +179,7 @@ impl Progress<'_> {
             _ => {}
         }
         let line = event.to_string();
-        for byte in line.as_bytes() {
-            let mixed = self.report.trace_hash ^ u64::from(*byte);
-            self.report.trace_hash = mixed.wrapping_mul(0x0000_0100_0000_01b3);
-        }
+        self.report.trace(&line);
         (self.sink)(&line);
     }
 }

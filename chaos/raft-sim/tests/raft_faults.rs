@@ -74,6 +74,24 @@ fn differing_member_that_keeps_running_is_found() {
 }
 
 #[test]
+fn recovery_that_stops_a_working_quorum_is_found() {
+    finds(
+        "NewerEpochAlwaysWins",
+        "--scenario=recovery --from=4",
+        "a working quorum outlasts a recovery",
+    );
+}
+
+#[test]
+fn old_quorum_that_resumes_after_a_recovery_is_found() {
+    finds(
+        "OldQuorumResumes",
+        "--scenario=recovery",
+        "old members accept nothing",
+    );
+}
+
+#[test]
 fn damaged_snapshot_that_is_kept_is_found() {
     finds(
         "DamagedSnapshotKept",

@@ -71,6 +71,15 @@ fn leader_stays_and_accepts_writes_while_its_followers_are_slow() {
     }
 }
 
+#[test]
+fn recovery_stops_the_old_members_unless_they_work() {
+    let mut command = Command::new(PROGRAM);
+    command.args(["run", "--seeds=8", "--scenario=recovery"]);
+    let output = command.output().expect("the simulator can be started");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+}
+
 /// Runs seeds with these timers until one fails, and returns the output.
 fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
     let mut command = Command::new(PROGRAM);
