@@ -157,8 +157,8 @@ impl Gateway {
         event_stream::begin_direct(self, parts, subscribe, stream)
     }
 
-    /// Lets the direct streams end with the leadership, because this master is about to stop. A
-    /// framework has more time to return after an election than after the loss of a gateway.
+    /// Lets the direct streams end with the leadership, because this master is about to stop.
+    /// Resuming them at the next leader would only delay the schedulers' move to another master.
     pub fn prepare_to_stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
     }

@@ -208,8 +208,8 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub job_runner: bool,
 
-    /// Minimum time that frameworks have to resubscribe after a leader change, regardless of their
-    /// failover_timeout
+    /// Minimum time that frameworks have to resubscribe after a leader change, or after the loss of
+    /// their master or gateway, regardless of their failover_timeout
     #[arg(long = "framework-reconnect-grace", default_value = "30secs")]
     #[arg(value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Offers")]

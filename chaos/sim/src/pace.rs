@@ -75,7 +75,7 @@ impl Pace {
                 max_agent_ping_timeouts: 3,
                 agent_reregister_timeout: DurationMs(8_000),
                 agent_disconnect_grace: DurationMs(200),
-                election_grace: DurationMs(3_000),
+                reconnect_grace: DurationMs(3_000),
                 ..real
             },
         }

@@ -44,12 +44,10 @@ pub struct Config {
     /// How long an agent may be disconnected before the tasks of non-checkpointing frameworks are
     /// marked lost.
     pub agent_disconnect_grace: DurationMs,
-    /// The minimum time that frameworks have to resubscribe after an election, regardless of their
-    /// `failover_timeout`, because the failure was not theirs.
-    pub election_grace: DurationMs,
-    /// The minimum time that a framework's gateway has to reconnect, regardless of the framework's
-    /// `failover_timeout`, because the scheduler may not have noticed the disconnection.
-    pub gateway_grace: DurationMs,
+    /// `--framework-reconnect-grace`: the minimum time that a framework has to resubscribe after an
+    /// election, or after the loss of the master or gateway that held its stream. It applies
+    /// regardless of `failover_timeout`, because the failure was not the framework's.
+    pub reconnect_grace: DurationMs,
     /// The delay before the leader retries one of its own proposals that failed.
     pub retry_delay: DurationMs,
     /// The maximum age at which a launch unknown to its agent is resent. Older launches are
@@ -121,8 +119,7 @@ impl Default for Config {
             agent_reregister_timeout: DurationMs(600_000),
             reattach_rate: 2_000,
             agent_disconnect_grace: DurationMs(500),
-            election_grace: DurationMs(30_000),
-            gateway_grace: DurationMs(3_000),
+            reconnect_grace: DurationMs(30_000),
             retry_delay: DurationMs(50),
             relaunch_limit: DurationMs(600_000),
             orphan_grace: DurationMs(600_000),

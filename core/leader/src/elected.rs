@@ -55,11 +55,11 @@ impl LeaderState {
     }
 
     /// Treats every framework as disconnected, because the previous leader's streams are gone. Each
-    /// gets at least the election grace period, even if its `failover_timeout` is zero, because the
+    /// gets at least the grace period, even if its `failover_timeout` is zero, because the
     /// failure was not the framework's.
     fn recover_frameworks(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
-        let grace = cx.config.election_grace;
+        let grace = cx.config.reconnect_grace;
         for framework in registry.frameworks() {
             let id: &FrameworkId = &framework.id;
             self.recovered_frameworks.insert(id.clone());

@@ -80,7 +80,7 @@ pub(super) fn leader_config(config: &MasterConfig) -> anyhow::Result<caprock_lea
         mass_loss_minimum: config.agent_mass_loss_minimum,
         recovery_removal_limit_percent: config.recovery_agent_removal_limit_percent,
         orphan_grace: duration(config.orphan_task_grace_ms),
-        election_grace: duration(config.framework_reconnect_grace_ms),
+        reconnect_grace: duration(config.framework_reconnect_grace_ms),
         roles,
         root_submissions: config.root_submissions,
         sizes: config.sizes.limits(),

@@ -66,7 +66,7 @@ impl World {
         let clock = &state.process.clock;
         // This allows for all pauses of the leader, including those before its election.
         let elected_at = clock.when_running(state.leader.view().elected_at);
-        let grace = self.case.pace.leader(leader).election_grace.0;
+        let grace = self.case.pace.leader(leader).reconnect_grace.0;
         let due = |framework: &caprock_registry::Framework| {
             let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
             let timeout = timeout.unwrap_or_default().0.max(grace);

@@ -36,7 +36,7 @@ pub(crate) fn failover_timeout(framework: &Framework) -> DurationMs {
 /// Returns the minimum time that a framework has to resubscribe after this stream has closed.
 pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
     match session.through_gateway {
-        true => config.gateway_grace,
+        true => config.reconnect_grace,
         false => DurationMs::ZERO,
     }
 }
@@ -127,7 +127,7 @@ impl LeaderState {
             return;
         }
         if framework.subscribed {
-            return self.framework_disconnected(cx, id, cx.config.gateway_grace);
+            return self.framework_disconnected(cx, id, cx.config.reconnect_grace);
         }
         let Some(deadline) = framework.deadline else {
             return;
@@ -152,7 +152,7 @@ impl LeaderState {
         framework: &Framework,
         deadline: Millis,
     ) -> Millis {
-        let timeout = failover_timeout(framework).max(cx.config.election_grace);
+        let timeout = failover_timeout(framework).max(cx.config.reconnect_grace);
         let due = match self.recovered_frameworks.contains(&framework.id) {
             true => self.elected_at + timeout,
             false => deadline,

@@ -568,7 +568,7 @@ fn offer_rescinded_by_an_agent_report_can_still_be_accepted() {
 
 /// `failover_timeout` is 0: Mesos removes such a framework as soon as its stream ends.
 #[test]
-fn framework_survives_a_brief_gateway_disconnection() {
+fn framework_has_the_reconnect_grace_after_losing_its_gateway() {
     for (through_gateway, comes_back, stays) in [
         (true, true, true),
         (true, false, false),
@@ -590,7 +590,7 @@ fn framework_survives_a_brief_gateway_disconnection() {
         let scheduler = harness.subscribe_by(caller.clone(), subscribe(None));
         let id = scheduler.id.as_str();
         harness.step(Input::SessionClosed(scheduler.session));
-        harness.pass(1_000);
+        harness.pass(29_000);
         let is_there = harness.registry.framework(&id.into()).is_some();
         assert_eq!(is_there, through_gateway);
         if comes_back {
