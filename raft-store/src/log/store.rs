@@ -140,6 +140,18 @@ impl LogStore {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Queues an operation, and waits until it is on disk.
+    async fn write(
+        &self,
+        operation: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Operation,
+    ) -> io::Result<()> {
+        let (done, written) = oneshot::channel();
+        self.enqueue(operation(done))?;
+        written
+            .await
+            .map_err(|_| io::Error::other("the log writer thread has exited"))?
+    }
+
     fn enqueue(&self, operation: Operation) -> io::Result<()> {
         let is_urgent = !matches!(operation, Operation::Committed(_));
         let sent = self
@@ -241,11 +253,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             stored.is_none_or(|stored| stored.leader_id.term <= vote.leader_id.term),
             "vote {vote} would replace {stored:?}, which has a later term"
         );
-        let (done, written) = oneshot::channel();
-        self.enqueue(Operation::Vote { vote: *vote, done })?;
-        written
+        self.write(|done| Operation::Vote { vote: *vote, done })
             .await
-            .map_err(|_| io::Error::other("the log writer thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -294,7 +303,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.truncate_after(last_log_id);
             to
         };
-        self.enqueue(Operation::Truncate { from, to })
+        // The engine may install a snapshot next, which does not pass through the writer's queue.
+        // A crash must not leave that snapshot beside the entries that contradict it.
+        self.write(|done| Operation::Truncate { from, to, done })
+            .await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {

@@ -42,6 +42,7 @@ pub(super) enum Operation {
     Truncate {
         from: u64,
         to: u64,
+        done: oneshot::Sender<io::Result<()>>,
     },
     Purge {
         upto: LogId,
@@ -52,6 +53,7 @@ pub(super) enum Operation {
 enum Waiter {
     Append(IOFlushed<TypeConfig>),
     Vote(oneshot::Sender<io::Result<()>>),
+    Truncate(oneshot::Sender<io::Result<()>>),
 }
 
 impl Waiter {
@@ -60,6 +62,7 @@ impl Waiter {
         match self {
             Self::Append(_) => !faults::is(Fault::AppendNotSynced),
             Self::Vote(_) => !faults::is(Fault::VoteNotSynced),
+            Self::Truncate(_) => true,
         }
     }
 }
@@ -158,12 +161,14 @@ impl Writer {
                 group.committed = Some(id);
             }
             Operation::Committed(None) => group.batch.delete_cf(meta, key::COMMITTED),
-            Operation::Truncate { .. } if faults::is(Fault::TruncateForgotten) => {}
-            Operation::Truncate { from, to } => {
+            Operation::Truncate { from, to, done } => {
                 group.deletes = true;
-                for index in from..to {
-                    group.batch.delete_cf(log, key::entry(index));
+                if !faults::is(Fault::TruncateForgotten) {
+                    for index in from..to {
+                        group.batch.delete_cf(log, key::entry(index));
+                    }
                 }
+                group.waiters.push(Waiter::Truncate(done));
             }
             Operation::Purge { upto } => {
                 group.deletes = true;
@@ -220,7 +225,7 @@ impl Writer {
             match waiter {
                 Waiter::Append(done) => done.io_completed(result),
                 // Sending fails if the engine was stopped in the meantime.
-                Waiter::Vote(done) => drop(done.send(result)),
+                Waiter::Vote(done) | Waiter::Truncate(done) => drop(done.send(result)),
             }
         }
     }

@@ -17,4 +17,5 @@ mod single;
 mod slow_link;
 mod suite;
 mod timeouts;
+mod truncation;
 mod usable;
