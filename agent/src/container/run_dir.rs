@@ -7,7 +7,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use caprock_model::exit::Consumption;
 use caprock_model::{ContainerId, Millis};
 use caprock_runtime::{Bundle, ExecRequest};
 use serde::de::DeserializeOwned;
@@ -56,6 +58,8 @@ const SECRETS: &str = "secrets.json";
 pub const DISK: &str = "disk.json";
 /// What the container has used.
 pub const CONSUMPTION: &str = "consumption.json";
+/// How long the container has run so far, in milliseconds.
+const AGE: &str = "age";
 /// The GPUs that are assigned to the container.
 pub const GPUS: &str = "gpus.json";
 /// The PID and IPC namespaces of a pod.
@@ -250,6 +254,23 @@ impl RunDir {
         serde_json::from_slice(&fs::read(self.path.join(name)).ok()?).ok()
     }
 
+    /// Records how long the container has run. The file is overwritten in place and keeps its size,
+    /// so a power failure leaves an earlier value, not an empty file.
+    pub fn record_age(&self, age: Duration) -> io::Result<()> {
+        let mut options = OpenOptions::new();
+        let options = options.write(true).create(true).truncate(false);
+        let mut file = options.open(self.path.join(AGE))?;
+        file.write_all(format!("{:20}", age.as_millis()).as_bytes())
+    }
+
+    /// Returns what an exited container has used. Without a launcher, only its age is known.
+    pub fn consumption(&self) -> Consumption {
+        Consumption {
+            ran_ms: self.read_record(AGE),
+            ..self.read_record(CONSUMPTION).unwrap_or_default()
+        }
+    }
+
     /// Removes a record, if it exists.
     pub fn remove_record(&self, name: &str) -> io::Result<()> {
         self.remove_files(&[name])
@@ -350,6 +371,7 @@ impl RunDir {
             GRACE,
             LIMITATION,
             CONSUMPTION,
+            AGE,
             DISK,
         ])
     }

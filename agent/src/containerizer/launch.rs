@@ -21,7 +21,7 @@ use super::rootfs::Provided;
 use super::state::Containerizer;
 use super::subject::Subject;
 use super::templates::Templates;
-use crate::container::run_dir::{CONSUMPTION, Processes, RunDir};
+use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
 use crate::launcher::FORK_SERVER;
@@ -298,7 +298,7 @@ impl Containerizer {
             container,
             wait_status,
             limitation: limitation_of(&run),
-            used: run.read_record(CONSUMPTION).unwrap_or_default(),
+            used: run.consumption(),
         })
         .await;
     }

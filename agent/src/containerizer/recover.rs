@@ -13,7 +13,7 @@ use super::exits::ContainerPath;
 use super::launch;
 use super::state::Containerizer;
 use super::state::Live;
-use crate::container::run_dir::{CONSUMPTION, Found, RunDir};
+use crate::container::run_dir::{Found, RunDir};
 use crate::container::watch::Watch;
 
 /// The containers that are still running. They are watched once the state machine knows them.
@@ -34,7 +34,7 @@ impl Containerizer {
                 pid,
                 wait_status,
                 limitation: launch::limitation_of(&run),
-                used: run.read_record(CONSUMPTION).unwrap_or_default(),
+                used: run.consumption(),
                 networks: self.networks_of(known),
             };
             match Watch::open(&run).await {

@@ -1,5 +1,5 @@
-//! Measures the CPU time and the memory of a container. The launcher does that, because it sees the
-//! container from its start to its exit, however often the agent restarts.
+//! Measures the age, the CPU time and the memory of a container. The launcher does that, because it
+//! sees the container from its start to its exit, however often the agent restarts.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -25,6 +25,8 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Meter {
     run: RunDir,
     cgroup: Option<Cgroup>,
+    /// Of a container in a Docker engine, the launcher sees only the client, and so only the age.
+    sees_processes: bool,
     start: Instant,
     sampler: Option<Sampler>,
 }
@@ -35,8 +37,7 @@ type Sampler = (mpsc::Sender<()>, JoinHandle<io::Result<Samples>>);
 impl Meter {
     /// Starts measuring if the agent has asked for that. After an error the consumption is unknown.
     pub fn start(run: &RunDir, info: &LaunchInfo, group: Option<&Group>) -> Option<Self> {
-        // Of a container in a Docker engine, the launcher sees only the client.
-        if !info.is_measured || run.engine().is_some() {
+        if !info.is_measured {
             return None;
         }
         // The resources of an attempt include those of its sidecars, so its consumption does too.
@@ -44,6 +45,7 @@ impl Meter {
         Some(Self {
             cgroup: cgroup.inspect_err(report).ok()?,
             run: run.clone(),
+            sees_processes: run.engine().is_none(),
             start: Instant::now(),
             sampler: None,
         })
@@ -52,21 +54,28 @@ impl Meter {
     /// Starts taking samples of the memory. Without them, only the kernel's peak is known.
     pub fn sample(&mut self) {
         let (cgroup, start) = (self.cgroup.clone(), self.start);
+        let (run, sees_processes) = (self.run.clone(), self.sees_processes);
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::Builder::new().name("meter".into());
-        let thread = thread.spawn(move || take_samples(cgroup.as_ref(), start, &stopped));
+        let thread = thread
+            .spawn(move || take_samples(&run, cgroup.as_ref(), sees_processes, start, &stopped));
         self.sampler = thread.inspect_err(report).ok().map(|it| (stop, it));
     }
 
     fn record(&mut self) -> io::Result<()> {
-        let mut samples = match self.sampler.take() {
+        let samples = match self.sampler.take() {
             Some((stop, thread)) => {
                 drop(stop);
                 let panicked = |_| io::Error::other("the sampling thread has panicked");
-                thread.join().map_err(panicked)??
+                thread.join().map_err(panicked)?
             }
-            None => Samples::default(),
+            None => Ok(Samples::default()),
         };
+        self.run.record_age(self.start.elapsed())?;
+        let mut samples = samples?;
+        if !self.sees_processes {
+            return Ok(());
+        }
         let cgroup = self.cgroup.as_ref();
         let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
         samples.add(self.start.elapsed(), memory, false);
@@ -89,7 +98,9 @@ fn report(error: &io::Error) {
 }
 
 fn take_samples(
+    run: &RunDir,
     cgroup: Option<&Cgroup>,
+    sees_processes: bool,
     start: Instant,
     stopped: &mpsc::Receiver<()>,
 ) -> io::Result<Samples> {
@@ -97,9 +108,13 @@ fn take_samples(
     let longest = cgroup.map_or(SCAN_INTERVAL_MAX, |_| INTERVAL_MAX);
     let mut interval = INTERVAL_MIN.saturating_sub(start.elapsed());
     while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-        let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
-        let memory = memory.or_else(memory_of_descendants);
-        samples.add(start.elapsed(), memory, true);
+        // On a full disk the next sample tries again, and the last attempt reports the error.
+        let _ = run.record_age(start.elapsed());
+        if sees_processes {
+            let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
+            let memory = memory.or_else(memory_of_descendants);
+            samples.add(start.elapsed(), memory, true);
+        }
         interval = (start.elapsed() / 4).clamp(INTERVAL_MIN, longest);
     }
     Ok(samples)
@@ -170,6 +185,7 @@ impl Samples {
             cpu_ms: cpu.as_millis().try_into().ok(),
             peak_mem_bytes: peak,
             mem_mb_ms: peak.and_then(|_| (self.byte_ms >> 20).try_into().ok()),
+            ran_ms: None,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::exit_status;
 use crate::input::TimerKey;
 use crate::launch::role_of_task;
 use crate::task::{Kill, KillCause, Process, Task};
-use crate::view::{ExecutorKind, ExecutorState};
+use crate::view::{ExecutorKind, ExecutorState, Phase};
 use crate::volumes::mounts_of;
 
 /// The time that a command executor gets beyond its kill grace period to shut down cleanly.
@@ -383,7 +383,6 @@ impl Agent {
             return self.executor_gone(framework, executor, wait_status);
         };
         let over = task.is_terminal();
-        let used = task.process.as_ref().map(|it| it.used).unwrap_or_default();
         let cause = task
             .process
             .as_ref()
@@ -401,17 +400,17 @@ impl Agent {
         let termination = destroyed
             .or(outside_cause)
             .or_else(|| lost.then(Termination::launcher_killed));
-        let exit = wait_status.filter(|_| is_job_runner(framework.as_str()));
-        let exit = exit.map_or_else(ExitReport::default, |status| ExitReport {
-            used,
-            ..ExitReport::of_wait_status(status)
-        });
+        let (exit, exited_at) = match is_job_runner(framework.as_str()) {
+            true => self.exit_report(framework, executor, id, wait_status),
+            false => Default::default(),
+        };
         self.stop_checks(framework, id);
         if over {
             // The terminal state was already reported.
         } else if let Some(termination) = termination {
             let mut status = self.termination_status(framework, executor, id, &termination);
             exit.write(&mut status);
+            status.timestamp = exited_at.map(Millis::seconds_f64).or(status.timestamp);
             self.apply_status(framework, executor, status);
         } else {
             let state = end_state(cause, wait_status);
@@ -430,9 +429,36 @@ impl Agent {
                 Some(KillCause::Requested) | None => {}
             }
             exit.write(&mut status);
+            status.timestamp = exited_at.map(Millis::seconds_f64).or(status.timestamp);
             self.apply_status(framework, executor, status);
         }
         self.after_process_exit(framework, executor, id, wait_status);
+    }
+
+    /// Returns the report of a job's task, and the time of its exit if the agent was down then.
+    fn exit_report(
+        &self,
+        framework: &FrameworkId,
+        executor: &ExecutorId,
+        id: &TaskId,
+        wait_status: Option<i32>,
+    ) -> (ExitReport, Option<Millis>) {
+        let Some(found) = self.executor(framework, executor) else {
+            return Default::default();
+        };
+        let process = found.tasks.get(id).and_then(|task| task.process.as_ref());
+        let started_at = process.and_then(|it| it.started_at);
+        let mut report = wait_status.map_or_else(ExitReport::default, ExitReport::of_wait_status);
+        report.used = process.map(|it| it.used).unwrap_or_default();
+        if self.phase != Phase::Starting {
+            return (report, None);
+        }
+        if started_at.is_none() {
+            report.used.ran_ms.get_or_insert(0);
+        }
+        let since = started_at.unwrap_or(found.launched_at);
+        let exited_at = report.used.ran_for().map(|ran| since + ran);
+        (report, exited_at.map(|at| at.min(self.timestamp())))
     }
 
     /// Updates the executor after one of its processes has exited.

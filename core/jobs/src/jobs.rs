@@ -7,6 +7,7 @@ mod canaries;
 mod capacity;
 mod claims;
 mod classes;
+mod downtime;
 mod drain_plan;
 mod end;
 mod eviction;
@@ -99,6 +100,8 @@ pub(crate) struct Common {
     /// The number of times that an operator has torn the framework down. The ID of a removed
     /// framework cannot be used again.
     pub removed_frameworks: u32,
+    /// When a leader last wrote this record. See [`downtime`].
+    pub led_at: Option<Millis>,
 }
 
 /// The mean duration of earlier runs of jobs with one name.
@@ -131,6 +134,7 @@ pub struct Jobs {
     learnt: BTreeMap<String, Learnt>,
     fairness: fairness::Fairness,
     ledger: Ledger,
+    downtime: downtime::Downtime,
 
     hosts: Hosts,
     queue: ready::Queue,
@@ -264,6 +268,7 @@ impl Jobs {
             self.review_agents(now);
         }
         self.advance_rollouts(now);
+        self.prove_presence(now);
     }
 
     /// Returns when [`Jobs::tick`] has to be called next.
@@ -286,6 +291,7 @@ impl Jobs {
         self.end_step();
         self.limit_history();
         self.store_totals();
+        self.stamp_presence();
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
         Effects {

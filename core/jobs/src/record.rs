@@ -126,6 +126,9 @@ pub(crate) struct CommonRecord {
     rules: RulesRecord,
     last_id: JobId,
     removed_frameworks: u32,
+    /// Added in log revision 8.
+    #[serde(skip_serializing_if = "is_default")]
+    led_at: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -159,6 +162,7 @@ impl Stored for Common {
             rules: RulesRecord { order, backfill },
             last_id: self.last_id,
             removed_frameworks: self.removed_frameworks,
+            led_at: self.led_at.map(|at| at.0),
         }
     }
 
@@ -173,6 +177,7 @@ impl Stored for Common {
             rules: Rules { order, backfill },
             last_id: record.last_id,
             removed_frameworks: record.removed_frameworks,
+            led_at: record.led_at.map(Millis),
         }
     }
 }
@@ -674,6 +679,7 @@ impl Stored for Ended {
                     cpu_ms: record.cpu_ms,
                     peak_mem_bytes: record.peak_mem_bytes,
                     mem_mb_ms: record.mem_mb_ms,
+                    ran_ms: None,
                 },
             },
             has_sidecars: record.has_sidecars,

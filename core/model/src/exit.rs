@@ -9,11 +9,14 @@ use std::str::FromStr;
 use caprock_proto::mesos::v1::{Label, TaskStatus};
 use serde::{Deserialize, Serialize};
 
+use crate::DurationMs;
+
 const CODE_LABEL: &str = "caprock_exit_code";
 const SIGNAL_LABEL: &str = "caprock_exit_signal";
 const CPU_LABEL: &str = "caprock_cpu_ms";
 const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
+const RAN_LABEL: &str = "caprock_ran_ms";
 
 /// What a task has used from its start to its exit. `None` means that it was not measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,17 @@ pub struct Consumption {
     pub peak_mem_bytes: Option<u64>,
     /// The memory in use, integrated over time.
     pub mem_mb_ms: Option<u64>,
+    /// How long the process ran. After a power failure, how long it is known to have run.
+    pub ran_ms: Option<u64>,
+}
+
+impl Consumption {
+    /// Returns how long the process ran.
+    pub fn ran_for(&self) -> Option<DurationMs> {
+        // A task can forge the value. This bound keeps sums of times from overflowing.
+        let ms = self.ran_ms?.min(u64::from(u32::MAX) * 1000);
+        ms.try_into().ok().map(DurationMs)
+    }
 }
 
 /// How a process exited. It is empty if the process never started, or its agent was lost.
@@ -56,6 +70,7 @@ impl ExitReport {
                 cpu_ms: label(status, CPU_LABEL),
                 peak_mem_bytes: label(status, PEAK_LABEL),
                 mem_mb_ms: label(status, MEM_LABEL),
+                ran_ms: label(status, RAN_LABEL),
             },
         }
     }
@@ -67,6 +82,7 @@ impl ExitReport {
         add_label(status, CPU_LABEL, self.used.cpu_ms);
         add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
         add_label(status, MEM_LABEL, self.used.mem_mb_ms);
+        add_label(status, RAN_LABEL, self.used.ran_ms);
     }
 }
 

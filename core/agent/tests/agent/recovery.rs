@@ -1,5 +1,6 @@
 //! Tests for agent restarts.
 
+use caprock_model::exit::ExitReport;
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, order};
 use caprock_proto::mesos::v1::executor::event;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -54,6 +55,26 @@ fn exit_during_downtime_is_reported_with_its_status() {
     let seen = statuses(&rig.attach());
     assert_eq!(seen[0].reason(), Reason::ExecutorTerminated);
     assert_eq!(seen[0].source(), Source::Agent);
+}
+
+#[test]
+fn job_that_ended_during_downtime_is_reported_with_the_time_of_its_exit() {
+    let mut rig = AgentRig::attached();
+    let mut runner = framework();
+    runner.id = Some("caprock-jobs-1".into());
+    let effects = rig.launch_of(runner, task("t"), true);
+    rig.acknowledge_all(&effects);
+    let effects = rig.started(&launches(&effects)[0].container);
+    let started_at = rig.acknowledge_all(&effects).last().unwrap().timestamp();
+    rig.advance(3_600_000);
+    rig.restart(|stored| {
+        let mut probe = dead(stored);
+        probe.used.ran_ms = Some(60_000);
+        probe
+    });
+    let seen = statuses(&rig.attach());
+    assert_eq!((seen[0].timestamp() - started_at).round(), 60.0);
+    assert_eq!(ExitReport::read(&seen[0]).used.ran_ms, Some(60_000));
 }
 
 #[test]

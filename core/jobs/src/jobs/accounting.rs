@@ -96,6 +96,11 @@ impl Jobs {
         self.ledger.with_running(days, self.wall_time(now), running)
     }
 
+    /// Returns the time up to which a task is charged, which is that of its exit if that is known.
+    pub(super) fn held_until(&self, now: Millis, task: &Live, exit: Option<Millis>) -> Millis {
+        exit.unwrap_or_else(|| now - self.downtime_of(task))
+    }
+
     /// Enters a task that has ended or is given up, unless that has been done.
     pub(super) fn count_attempt(
         &mut self,

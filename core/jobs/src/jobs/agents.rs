@@ -129,7 +129,8 @@ impl Jobs {
             let task = run.stopping.remove(at);
             run.ended = run.ended.max(task.number);
             self.changed.insert(Key::Run(id, index));
-            self.count_attempt(now, (id, index), &task, Consumption::default());
+            let until = self.held_until(now, &task, None);
+            self.count_attempt(until, (id, index), &task, Consumption::default());
         }
     }
 

@@ -35,16 +35,39 @@ pub(super) struct End {
     pub state: TaskState,
     pub message: String,
     pub exit: ExitReport,
+    /// The time of the exit on the agent's clock, and how long the process ran.
+    pub times: Option<(Millis, DurationMs)>,
 }
 
 impl End {
-    /// Creates the end of a task whose agent has not reported how it exited.
-    pub fn unreported(state: TaskState, message: String) -> Self {
+    /// Creates the end of a task from its terminal status, which has the time `at`.
+    pub fn reported(
+        state: TaskState,
+        message: String,
+        mut exit: ExitReport,
+        at: Option<Millis>,
+    ) -> Self {
+        let times = at.zip(exit.used.ran_for());
+        // The record of an attempt has its start and its end instead.
+        exit.used.ran_ms = None;
         Self {
             state,
             message,
-            exit: ExitReport::default(),
+            exit,
+            times,
         }
+    }
+
+    /// Returns when a task exited, if its agent has reported that. The agent's clock may be wrong,
+    /// so it decides only within the times that are possible on the masters' clocks.
+    pub fn exited_at(&self, now: Millis, task: &Live) -> Option<Millis> {
+        let (at, ran_for) = self.times?;
+        Some(at.max(task.launched_at + ran_for).min(now))
+    }
+
+    /// Creates the end of a task whose agent has not reported how it exited.
+    pub fn unreported(state: TaskState, message: String) -> Self {
+        Self::reported(state, message, ExitReport::default(), None)
     }
 
     /// Describes the end as the reason for which a gang is stopped.
@@ -60,11 +83,16 @@ impl Run {
     /// Makes a terminal task the last attempt.
     fn record_end(&mut self, now: Millis, task: &Live, end: &End) {
         self.ended = self.ended.max(task.number);
+        let ended_at = end.exited_at(now, task).unwrap_or(now);
+        // The report of the start may have been delayed as well.
+        let latest_start = end.times.map(|(_, ran_for)| ended_at - ran_for);
+        let started_at = task.running_since;
+        let started_at = started_at.map(|at| at.min(latest_start.unwrap_or(at)));
         let before = self.last.replace(Ended {
             task: task.task.clone(),
             agent: task.agent.clone(),
-            started_at: task.running_since,
-            ended_at: now,
+            started_at,
+            ended_at,
             state: end.state.as_str_name().to_owned(),
             message: end.message.clone(),
             exit: end.exit,
@@ -101,8 +129,9 @@ impl Jobs {
         task: &Live,
         end: &End,
     ) {
-        self.charge(now, id, task);
-        self.count_attempt(now, (id, index), task, end.exit.used);
+        let until = self.held_until(now, task, end.exited_at(now, task));
+        self.charge(now, id, task, until);
+        self.count_attempt(until, (id, index), task, end.exit.used);
         let explained = self.end_by_prologue(id, index, end);
         let end = explained.as_ref().unwrap_or(end);
         let excused = self.end_by_eviction(id, index, task, end);
@@ -190,7 +219,7 @@ impl Jobs {
             run.outcome = outcome;
             run.not_before = None;
             if outcome == Some(Outcome::Succeeded) && !is_service {
-                self.learn(now, id, task);
+                self.learn(end.exited_at(now, task).unwrap_or(now), id, task);
             }
             return self.settle(now, id);
         }

@@ -186,7 +186,7 @@ impl Jobs {
         Some(End {
             state,
             message,
-            exit: end.exit,
+            ..*end
         })
     }
 }

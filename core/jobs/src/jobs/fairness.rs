@@ -117,8 +117,8 @@ impl<'a> Shares<'a> {
 }
 
 impl Jobs {
-    /// Adds a batch task that has just terminated to its owner's average.
-    pub(super) fn charge(&mut self, now: Millis, id: JobId, task: &Live) {
+    /// Adds a batch task that has held its resources until a time to its owner's average.
+    pub(super) fn charge(&mut self, now: Millis, id: JobId, task: &Live, until: Millis) {
         let is_fair = self.common.rules.order == Order::Fair;
         let Some(job) = self
             .jobs
@@ -132,7 +132,7 @@ impl Jobs {
         let before = std::mem::take(average);
         average.at = now;
         add(&mut average.amounts, before.amounts, decay(before.at, now));
-        let weight = 1.0 - decay(task.launched_at, now);
+        let weight = decay(until, now) - decay(task.launched_at, now);
         add(
             &mut average.amounts,
             amounts(&task.resources.quantities()),

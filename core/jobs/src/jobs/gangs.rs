@@ -111,7 +111,7 @@ impl Jobs {
         Some(End {
             state: TaskState::TaskLost,
             message: format!("{cause} ({})", end.message),
-            exit: end.exit,
+            ..*end
         })
     }
 

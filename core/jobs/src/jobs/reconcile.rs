@@ -53,11 +53,7 @@ impl KnownTask {
     }
 
     fn end(&self) -> End {
-        End {
-            state: self.state,
-            message: self.message.clone(),
-            exit: self.exit,
-        }
+        End::reported(self.state, self.message.clone(), self.exit, self.ended_at)
     }
 }
 
@@ -125,7 +121,8 @@ impl Jobs {
             self.record_end(now, id, index, &task, &end);
         }
         for (run, live, task) in missed {
-            let ended_at = task.ended_at.unwrap_or(now).min(now);
+            let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
+            let ended_at = self.held_until(now, &live, ended_at).min(now);
             self.count_attempt(ended_at, run, &live, task.exit.used);
         }
         for (place, task) in terminal.into_values() {

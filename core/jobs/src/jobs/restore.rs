@@ -39,6 +39,7 @@ impl Jobs {
                     reason: error.to_string(),
                 })?;
         }
+        jobs.note_downtime(now);
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
             jobs.history.add(now, job);
         }

@@ -117,7 +117,8 @@ impl Jobs {
         let previous = run.previous.extract_if(.., is_this).next();
         let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
         if let Some(replaced) = replaced {
-            self.count_attempt(now, (job, index), &replaced, end.exit.used);
+            let until = self.held_until(now, &replaced, end.exited_at(now, &replaced));
+            self.count_attempt(until, (job, index), &replaced, end.exit.used);
             self.other_task_ended(now, (job, index), &replaced, end);
         }
     }
@@ -167,11 +168,9 @@ impl Jobs {
 }
 
 fn end(status: &TaskStatus) -> End {
-    End {
-        state: status.state(),
-        message: message(status),
-        exit: ExitReport::read(status),
-    }
+    let (exit, at) = (ExitReport::read(status), status.timestamp);
+    let at = at.map(Millis::from_seconds_f64);
+    End::reported(status.state(), message(status), exit, at)
 }
 
 /// Describes a terminal status. Agents report how a command exited, but not always why.

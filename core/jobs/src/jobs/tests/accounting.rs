@@ -1,6 +1,8 @@
 //! The usage totals equal the sum over all attempts, whatever happens to the leader.
 
+use caprock_model::exit::ExitReport;
 use caprock_model::{DurationMs, Millis};
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use proptest::prelude::*;
 
 use super::rollouts::{deploy, web};
@@ -124,6 +126,52 @@ fn instance_that_was_given_up_does_not_count_again_when_it_returns() {
     world.run(10);
     assert_eq!(world.ended.len(), 1);
     assert_eq!(totals(&world), (1, before + 10, None));
+}
+
+/// Runs a task for 100 s, and delivers its terminal status an hour later. Returns the totals and
+/// the recorded duration.
+fn late_exit(agent_clock: DurationMs) -> (i64, i64) {
+    let mut world = World::new(&[4]);
+    let id = world.submit("step", "ok 900000", |_| {});
+    world.run(100);
+    let task = world.lives()[0].clone();
+    let mut status = TaskStatus {
+        task_id: task.as_str().into(),
+        state: TaskState::TaskFinished as i32,
+        timestamp: Some((world.now + agent_clock).seconds_f64()),
+        ..TaskStatus::default()
+    };
+    let mut exit = ExitReport::default();
+    exit.used.ran_ms = Some(90_000);
+    exit.write(&mut status);
+    world.run_without_leader(3600);
+    world.jobs.update(world.now, &status);
+    let last = world.jobs.jobs[&id].runs[0].last.as_ref().unwrap();
+    let recorded = last.ended_at - last.started_at.unwrap();
+    (totals(&world).1, recorded.0 / 1000)
+}
+
+#[test]
+fn task_is_charged_until_its_exit_however_late_that_is_reported() {
+    let (charged, recorded) = late_exit(DurationMs::ZERO);
+    assert!((99..=100).contains(&charged), "{charged}");
+    assert!((90..=100).contains(&recorded), "{recorded}");
+    // The duration does not depend on the agent's clock.
+    assert_eq!(late_exit(DurationMs::from_secs(-86_400)), (90, 90));
+}
+
+#[test]
+fn task_that_is_lost_with_the_whole_site_is_not_charged_for_the_downtime() {
+    let mut world = World::new(&[1]);
+    deploy(&mut world, web("ok 9000000", 1));
+    world.run(2 * 3600);
+    let before = totals(&world).1;
+    world.now += DurationMs::from_secs(20 * 86_400);
+    world.restore();
+    world.jobs.reconcile(world.now, Vec::new());
+    let (attempts, charged, _) = totals(&world);
+    assert_eq!(attempts, 1);
+    assert!((0..=20 * 60).contains(&(charged - before)), "{charged}");
 }
 
 #[derive(Clone, Copy, Debug)]
