@@ -89,7 +89,7 @@ pub(crate) async fn run(checker: Arc<Checker>) {
 
 async fn compare(checker: &Checker, term: u64) -> Result<(), ProposeError> {
     // A member that is behind would not reach the checkpoint in time, and would delay the result.
-    let usable = checker.store.usable_members();
+    let usable = checker.store.storing_members();
     let nothing = Command::RecordUpdates(RecordUpdates::default());
     let mut entry = caprock_registry::entry(clock::now(), nothing);
     entry.checkpoint = true;

@@ -74,6 +74,7 @@ impl HealthSources {
                     Err(NotReady::NoLeader | NotReady::NoQuorum)
                 ),
                 differing: BTreeMap::new(),
+                lacks_ca_key: self.admin.secrets.keys.needs.lacks_key_of_used_ca(),
                 fsync_max_ms: config.leader_max_fsync_ms,
                 snapshot_damage: damage.map(|(_, error)| error),
             },

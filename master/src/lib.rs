@@ -53,6 +53,7 @@ mod http;
 mod idempotency;
 pub mod job_file;
 mod jobs;
+mod keys;
 mod leader_health;
 mod listen;
 mod machine;

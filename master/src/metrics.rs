@@ -305,7 +305,7 @@ fn log(from: &MetricSources, values: &mut Values) {
         f64::from(u8::from(status.leader.is_some())),
     );
     values.set("registrar/log/ensemble_size", status.members.len() as f64);
-    let is_ready = from.store.readiness().is_ok();
+    let is_ready = from.store.why_not_ready().is_none();
     values.set("caprock/ready", f64::from(u8::from(is_ready)));
     let voters = status.members.iter().filter(|member| member.voter).count();
     values.set("caprock/quorum/voters", voters as f64);

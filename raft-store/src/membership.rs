@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use caprock_quorum::{Survey, Unusable};
+use caprock_quorum::{Obstacle, Survey, Unusable};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
@@ -73,19 +73,22 @@ impl Node {
         }
         if !force {
             // A caller that waits for the member repeats this, and a probe would write each time.
-            self.check_learner(member_id, self.survey().as_ref())?;
+            self.check_learner(member_id, self.survey().as_ref(), Survey::check_log)?;
             let is_enough = |it: &Survey| it.check(member_id).is_ok() && it.can_change_to(&voters);
             let survey = self.probe(self.probe_timeout(), is_enough).await;
-            self.check_learner(member_id, survey.as_ref())?;
-            self.check_quorum(member_id, survey.as_ref(), &voters)?;
+            self.check_learner(member_id, survey.as_ref(), Survey::check)?;
+            let survey = survey.ok_or_else(|| self.not_leader())?;
+            if !survey.can_change_to(&voters) {
+                self.refuse_without_quorum(member_id, &survey, &voters)?;
+            }
         }
         let voters = BTreeSet::from([member_id]);
         self.change_members(ChangeMembers::AddVoterIds(voters))
             .await
     }
 
-    /// Removes a voter or a learner, but not the leader. Without `force`, a majority of the
-    /// remaining voters must be usable.
+    /// Removes a voter or a learner, but not the leader. Without `force`, that must lose neither
+    /// the quorum nor a key.
     pub(crate) async fn remove(&self, member_id: MemberId, force: bool) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
         let refuse = |reason: &str| {
@@ -111,13 +114,11 @@ impl Node {
                     "it is the leader; transfer leadership first, then ask the new leader",
                 );
             }
-            let mut left = voters;
-            left.remove(&member_id);
-            if !force {
-                let is_enough = |survey: &Survey| survey.can_change_to(&left);
-                let survey = self.probe(self.probe_timeout(), is_enough).await;
-                self.check_quorum(member_id, survey.as_ref(), &left)?;
-            }
+        }
+        if !force {
+            self.check_removal(member_id).await?;
+        }
+        if voters.contains(&member_id) {
             let removed = BTreeSet::from([member_id]);
             self.change_members(ChangeMembers::RemoveVoters(removed))
                 .await?;
@@ -145,13 +146,35 @@ impl Node {
         }
     }
 
-    /// Rejects the promotion of a learner that is not usable.
+    async fn check_removal(&self, member_id: MemberId) -> Result<(), MemberError> {
+        let mut left = self.voters();
+        let is_enough = |survey: &Survey| survey.check_removal(member_id).is_ok();
+        let survey = match left.remove(&member_id) {
+            true => self.probe(self.probe_timeout(), is_enough).await,
+            false => self.survey(),
+        };
+        let survey = survey.ok_or_else(|| self.not_leader())?;
+        let key = match survey.check_removal(member_id) {
+            Ok(()) => return Ok(()),
+            Err(Obstacle::Quorum) => return self.refuse_without_quorum(member_id, &survey, &left),
+            Err(Obstacle::LastKey(key)) => key,
+        };
+        let reason = format!(
+            "it may be the only member that has {key}. Let it run until the others have \
+             fetched the key, or restart them with its --unlock-key-file. If the key is lost for \
+             good, use --force"
+        );
+        Err(MemberError::Refused { member_id, reason })
+    }
+
+    /// Rejects the promotion of a learner that fails this `check`.
     fn check_learner(
         &self,
         member_id: MemberId,
         survey: Option<&Survey>,
+        check: fn(&Survey, MemberId) -> Result<(), Unusable>,
     ) -> Result<(), MemberError> {
-        let Err(problem) = survey.ok_or_else(|| self.not_leader())?.check(member_id) else {
+        let Err(problem) = check(survey.ok_or_else(|| self.not_leader())?, member_id) else {
             return Ok(());
         };
         let report = self.followers.replicas.reports().remove(&member_id);
@@ -163,22 +186,26 @@ impl Node {
                 "it {problem}, so its vote would be missing; start it and try again, or use --force"
             ),
             (Unusable::Differs, _) => format!("it {problem}; remove it"),
+            (Unusable::LacksKey(key), _) if key.needs_restart() => {
+                return Err(MemberError::LacksKey { member_id, key });
+            }
+            (Unusable::LacksKey(_), _) => format!("it {problem}"),
         };
         Err(MemberError::Refused { member_id, reason })
     }
 
-    /// Rejects a change to these `voters` unless a majority is usable before and after it.
-    fn check_quorum(
+    /// Rejects a change to these `voters` for which too few are usable, and names the others.
+    fn refuse_without_quorum(
         &self,
         member_id: MemberId,
-        survey: Option<&Survey>,
+        survey: &Survey,
         voters: &BTreeSet<MemberId>,
     ) -> Result<(), MemberError> {
-        let survey = survey.ok_or_else(|| self.not_leader())?;
-        if survey.can_change_to(voters) || faults::is(Fault::QuorumNotCounted) {
+        if faults::is(Fault::QuorumNotCounted) {
             return Ok(());
         }
         let (concerned, consequence) = match survey.can_commit() {
+            true if survey.can_change_to(voters) => (voters, "too few voters would have the keys"),
             true => (voters, "the cluster would lose its quorum"),
             false => (&self.voters(), "the change cannot be committed"),
         };

@@ -140,6 +140,15 @@ fn record_acknowledgements(node: &Node) {
     }
 }
 
+/// Decides, while this member leads, which members are told that they lack a key.
+pub(crate) async fn track_keys(node: Arc<Node>) {
+    let keys = &node.followers.keys;
+    loop {
+        let _elapsed = tokio::time::timeout(replication::TICK, keys.changed.notified()).await;
+        keys.judge(node.survey().as_ref());
+    }
+}
+
 /// Updates the reports on the other members while this member leads.
 pub(crate) async fn track_replication(node: Arc<Node>) {
     loop {

@@ -14,6 +14,7 @@ use crate::contradiction::Landmark;
 use crate::deferral::Deferral;
 use crate::differing::Differing;
 use crate::identity::MemberIdentity;
+use crate::keys::KeyReports;
 use crate::log::LogStore;
 use crate::log_sizes::LogSizes;
 use crate::network::{Channels, Lane};
@@ -54,6 +55,7 @@ pub(crate) struct Followers {
     /// When each follower last acknowledged this leader.
     pub(crate) acks: Arc<Acks>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) keys: Arc<KeyReports>,
 }
 
 impl Followers {
@@ -62,6 +64,7 @@ impl Followers {
             paused: Arc::default(),
             acks: Arc::default(),
             replicas: Arc::new(Replicas::new(options.recently())),
+            keys: Arc::new(KeyReports::new(options.keys.clone())),
         }
     }
 }

@@ -53,6 +53,16 @@ impl Node {
         }
     }
 
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        if let Err(reason) = self.readiness() {
+            return Some(reason.to_string());
+        }
+        match self.survey() {
+            Some(survey) => survey.key_for_readiness(self.id()).map(|it| it.to_string()),
+            None => self.followers.keys.own_verdict(),
+        }
+    }
+
     pub(crate) fn current_as_of(&self) -> Option<Instant> {
         let leads = self.published.leadership().leading_term().is_some();
         match leads && self.has_quorum_lease() {

@@ -100,6 +100,7 @@ impl Node {
             acks: followers.acks.clone(),
             timeouts: timeouts.clone(),
             replicas: followers.replicas.clone(),
+            keys: followers.keys.clone(),
             rollback: integrity.rollback.clone(),
             differing: integrity.differing.clone(),
         };
@@ -144,6 +145,9 @@ impl Node {
         self.spawn(supervision::stop_on_loss(self.clone()));
         self.spawn(monitor::track_replication(self.clone()));
         self.spawn(compaction::run(self.clone(), db));
+        if self.options.keys.is_some() {
+            self.spawn(monitor::track_keys(self.clone()));
+        }
     }
 
     pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
@@ -164,6 +168,7 @@ impl Node {
             timeouts: self.timeouts.clone(),
             rollback: self.integrity.rollback.clone(),
             differing: self.integrity.differing.clone(),
+            keys: self.followers.keys.clone(),
             syncs: self.storage.syncs.clone(),
             log: self.storage.log.clone(),
             cluster: self.cluster.clone(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_quorum::{KeyId, MissingKey, Unusable};
 use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -115,9 +116,43 @@ impl<S> Store<S> {
         self.node.published.watch_member_addresses()
     }
 
-    /// Succeeds if this member leads a usable majority, or is usable and has a current state.
+    /// Succeeds if this member leads a majority that stores entries, or stores them and has a
+    /// current state. It may still lack a key: see [`Store::why_not_ready`].
     pub fn readiness(&self) -> Result<(), NotReady> {
         self.node.readiness()
+    }
+
+    /// Returns the error of [`Store::readiness`], or else the key that this member lacks.
+    pub fn why_not_ready(&self) -> Option<String> {
+        self.node.why_not_ready()
+    }
+
+    /// Returns the members that are not usable only because they lack a key. Empty on followers.
+    pub fn missing_keys(&self) -> BTreeMap<MemberId, MissingKey> {
+        let Some(survey) = self.node.survey() else {
+            return BTreeMap::new();
+        };
+        let missing = |id: &MemberId| match survey.check(*id) {
+            Err(Unusable::LacksKey(key)) => Some((*id, key)),
+            _ => None,
+        };
+        survey.members.keys().filter_map(missing).collect()
+    }
+
+    /// Returns a key that this leader lacks, if a voter that has all keys could take over.
+    pub fn key_that_leader_lacks(&self) -> Option<MissingKey> {
+        self.node.survey()?.key_for_readiness(self.node.id())
+    }
+
+    /// Returns whether this leader knows that a majority of the voters has a key that is in use.
+    pub fn majority_has_key(&self, id: &KeyId) -> bool {
+        self.node.survey().is_some_and(|it| it.majority_has(id))
+    }
+
+    /// Returns the IDs of former members.
+    pub fn removed_members(&self) -> Vec<MemberId> {
+        let cluster = self.node.cluster.borrow();
+        cluster.used.difference(&cluster.members).copied().collect()
     }
 
     /// Returns how many more voters can fail before the quorum is lost. Only the leader knows.
@@ -141,6 +176,12 @@ impl<S> Store<S> {
 
     /// Returns the members that have recently stored the end of the log, and whose state is not
     /// known to differ. Empty on followers.
+    pub fn storing_members(&self) -> BTreeSet<MemberId> {
+        let survey = self.node.survey();
+        survey.map(|survey| survey.storing()).unwrap_or_default()
+    }
+
+    /// Returns those of [`Store::storing_members`] that also have the keys.
     pub fn usable_members(&self) -> BTreeSet<MemberId> {
         let survey = self.node.survey();
         survey.map(|survey| survey.usable()).unwrap_or_default()
@@ -285,8 +326,8 @@ impl<S> Store<S> {
         Box::pin(self.node.promote(id, force)).await
     }
 
-    /// Removes a member if a majority of the remaining voters is usable. `force` skips this check.
-    /// Only the leader can do this, and it cannot remove itself.
+    /// Removes a member if that loses neither the quorum nor a key. `force` skips this check. Only
+    /// the leader can do this, and it cannot remove itself.
     pub async fn remove(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
         Box::pin(self.node.remove(id, force)).await
     }

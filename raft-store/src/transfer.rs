@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use caprock_quorum::Survey;
+use caprock_quorum::{Survey, Unusable};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::node::Node;
@@ -38,6 +38,10 @@ impl Node {
         let survey = survey.ok_or_else(|| self.cannot_transfer())?;
         let refuse = |to, reason| Err(TransferError::BadTarget { to, reason });
         let Some(target) = successor(&survey) else {
+            let lacks_key = |id: &MemberId| {
+                *id != survey.leader && matches!(survey.check(*id), Err(Unusable::LacksKey(_)))
+            };
+            let to = to.or_else(|| survey.voters.last()?.iter().copied().find(lacks_key));
             return match to.map(|to| (to, survey.check(to))) {
                 Some((to, Err(problem))) => refuse(
                     to,

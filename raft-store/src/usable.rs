@@ -21,6 +21,7 @@ impl Node {
             stored: stored.get(&id).copied().flatten().map(|it| it.index()),
             silence: match id == self.id() {
                 true => Some(duration_ms(Duration::ZERO)),
+                false if self.followers.keys.is_pending(id) => None,
                 false => contacts.get(&id).copied().map(duration_ms),
             },
             differs: differing.contains_key(&id) || self.integrity.rollback.is_reported(id),
@@ -36,6 +37,7 @@ impl Node {
                 .collect(),
             due: self.followers.replicas.due(&metrics),
             silence_max: duration_ms(self.options.recently()),
+            keys: self.followers.keys.facts(self.id()),
         })
     }
 

@@ -22,6 +22,8 @@ pub struct Quorum {
     pub is_leaderless: bool,
     /// The members whose state differs, each with a description.
     pub differing: BTreeMap<u64, String>,
+    /// Whether certificates are in use, and the member cannot open the CA that renews them.
+    pub lacks_ca_key: bool,
     /// The member's `--leader-max-fsync`, or 0 for no limit.
     pub fsync_max_ms: u64,
     /// Why the member has recently found its stored snapshot damaged.
@@ -92,6 +94,19 @@ impl Quorum {
             let problem = Problem::new("state_differs", Critical, finding);
             check.add(problem.about(*id).with_alarm());
         }
+        // If another member has the key, the leader is reported like any member that lacks it.
+        let is_own = |it: &&Member| it.member_id == self.own_id();
+        if self.lacks_ca_key
+            && members
+                .iter()
+                .filter(is_own)
+                .all(|it| it.missing_key.is_empty())
+        {
+            let message = "no running master has the unlock key of the CA, so certificates cannot \
+                be issued or renewed; start the masters with the right --unlock-key-file or, if \
+                the key is lost, run `caprock cert rotate-ca`";
+            check.report(Problem::new("ca_locked", Warning, message).with_urgent_alarm(true));
+        }
         if let count @ 1.. = self.own.unreadable_secrets {
             let message =
                 format!("secrets that cannot be decrypted: {count}; {UNREADABLE_SECRETS_ADVICE}");
@@ -110,6 +125,11 @@ impl Quorum {
             }
             let problem = Problem::new("member_down", Warning, message);
             check.report(problem.about(id).with_urgent_alarm(tolerance == 0));
+        }
+        if !member.missing_key.is_empty() {
+            let message = format!("member {id} {}", member.missing_key);
+            let problem = Problem::new("member_lacks_key", Warning, message);
+            check.report(problem.about(id).with_alarm());
         }
         let (state, description) = replication(member);
         let (kind, status) = match state {

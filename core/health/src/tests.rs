@@ -119,6 +119,15 @@ fn members_that_are_down_or_stalled_are_warnings_and_catching_up_is_not() {
 }
 
 #[test]
+fn missing_key_is_reported_for_the_member_or_else_for_the_cluster() {
+    expect(Warning, "ca_locked!", |it| it.quorum.lacks_ca_key = true);
+    expect(Warning, "member_lacks_key!", |it| {
+        it.quorum.lacks_ca_key = true;
+        it.quorum.own.members[0].missing_key = "lacks a key".to_owned();
+    });
+}
+
+#[test]
 fn single_master_is_healthy_without_failure_tolerance() {
     expect(Ok, "", |it| {
         it.quorum.own.members.truncate(1);

@@ -1,21 +1,24 @@
 //! Decides which masters the quorum can rely on. `raft-store` supplies the facts.
 //!
-//! A member is *usable* if it has recently stored the end of the log durably, and its state is not
-//! known to differ. Answering heartbeats is not enough: a member whose disk hangs still answers.
+//! A member is *usable* if it has recently stored the end of the log durably, its state is not
+//! known to differ, and it has the encryption keys (see `keys`). Answering heartbeats is not
+//! enough: a member whose disk hangs still answers.
 //!
 //! Reading order: `survey` (the definition, and every decision that uses it), `log_ends` (what
 //! "recently" requires), `digests` (when a state is known to differ).
 
 mod digests;
 pub mod faults;
+mod keys;
 mod log_ends;
 mod survey;
 
 use std::collections::BTreeSet;
 
 pub use digests::{Finding, compare};
+pub use keys::{HeldKeys, Key, KeyId, Keys, MissingKey, Purpose, Remedy};
 pub use log_ends::LogEnds;
-pub use survey::{Member, Survey, Unusable};
+pub use survey::{Member, Obstacle, Survey, Unusable};
 
 /// Identifies a member permanently. The ID of a removed member is never reused.
 pub type MemberId = u64;

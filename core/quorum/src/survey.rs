@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::DurationMs;
 
 use crate::faults::{self, Fault};
-use crate::{MemberId, Members, is_majority};
+use crate::{KeyId, Keys, MemberId, Members, MissingKey, Purpose, is_majority};
 
 /// The facts about one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,18 @@ pub enum Unusable {
     /// It answers, but lacks the entry that is due.
     #[error("has not stored the end of the log")]
     Behind,
+    /// It stores entries, but could not serve as the leader.
+    #[error("{0}")]
+    LacksKey(MissingKey),
+}
+
+/// Why a member cannot be removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Too few voters are usable, now or afterwards.
+    Quorum,
+    /// It may be the only member that has this key.
+    LastKey(Purpose),
 }
 
 /// A leader's knowledge of all members, including itself.
@@ -47,11 +59,20 @@ pub struct Survey {
     pub due: u64,
     /// The longest silence of a usable member.
     pub silence_max: DurationMs,
+    /// The keys that the state needs, and those that the members have.
+    pub keys: Keys,
 }
 
 impl Survey {
     /// Succeeds if the member is usable. This is the only definition.
     pub fn check(&self, id: MemberId) -> Result<(), Unusable> {
+        self.check_log(id)?;
+        let missing = self.keys.missing(id, &self.responding());
+        missing.map_or(Ok(()), |key| Err(Unusable::LacksKey(key)))
+    }
+
+    /// Succeeds if the member helps to commit entries, for which it needs no key.
+    pub fn check_log(&self, id: MemberId) -> Result<(), Unusable> {
         let member = self.members.get(&id).copied().unwrap_or_default();
         if member.differs {
             Err(Unusable::Differs)
@@ -70,21 +91,75 @@ impl Survey {
         ids.filter(|id| self.check(*id).is_ok()).collect()
     }
 
-    /// Returns whether the usable members are a majority, so that entries are committed.
+    /// Returns the voters and learners that are usable, or would be if they had the keys.
+    pub fn storing(&self) -> Members {
+        let ids = self.members.keys().copied();
+        ids.filter(|id| self.check_log(*id).is_ok()).collect()
+    }
+
+    /// Returns the members from which a key could be fetched.
+    fn responding(&self) -> Members {
+        let responds =
+            |id: &MemberId| matches!(self.check_log(*id), Ok(()) | Err(Unusable::Behind));
+        self.members.keys().copied().filter(responds).collect()
+    }
+
+    /// Returns whether a majority stores entries, so that they are committed.
     pub fn can_commit(&self) -> bool {
-        is_majority(&self.usable(), &self.voters)
+        is_majority(&self.storing(), &self.voters)
     }
 
     /// Returns whether the other members could commit entries without the leader.
     pub fn can_commit_without_leader(&self) -> bool {
-        let mut usable = self.usable();
-        usable.remove(&self.leader);
-        is_majority(&usable, &self.voters)
+        let mut storing = self.storing();
+        storing.remove(&self.leader);
+        is_majority(&storing, &self.voters)
     }
 
     /// Returns whether a change to these voters can be committed, and entries after it too.
     pub fn can_change_to(&self, voters: &Members) -> bool {
-        self.can_commit() && is_majority(&self.usable(), std::slice::from_ref(voters))
+        self.can_commit() && is_majority(&self.storing(), std::slice::from_ref(voters))
+    }
+
+    /// Succeeds if removing this member loses neither the quorum nor a key. A usable voter must
+    /// leave a usable majority behind, so that the keys survive the loss of any minority. Removing
+    /// another voter makes nothing worse, and is how a cluster is repaired.
+    pub fn check_removal(&self, id: MemberId) -> Result<(), Obstacle> {
+        let mut left = self.voters.last().cloned().unwrap_or_default();
+        let is_voter = left.remove(&id);
+        if is_voter && !self.can_change_to(&left) {
+            return Err(Obstacle::Quorum);
+        }
+        let responding = self.responding();
+        let is_reported = responding.contains(&id);
+        // A learner that is down has often never been started.
+        if (is_voter || is_reported)
+            && let Some(key) = self.keys.lost_with(id, is_reported, &(&left & &responding))
+        {
+            return Err(Obstacle::LastKey(key));
+        }
+        let usable = self.usable();
+        match is_voter && usable.contains(&id) && !is_majority(&usable, &[left]) {
+            true => Err(Obstacle::Quorum),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether a majority is known to have a key that is in use, so that more data can be
+    /// encrypted with it. Members may delete other keys at any time.
+    pub fn majority_has(&self, id: &KeyId) -> bool {
+        let responding = self.responding();
+        let needed = self.keys.needed.iter().filter(|key| key.id == *id);
+        let holders = needed.flat_map(|key| self.keys.holders(key, &responding));
+        is_majority(&holders.map(|(id, _)| id).collect(), &self.voters)
+    }
+
+    /// Returns the key for whose lack this member is not ready and, if it leads, must transfer
+    /// leadership. There is none while no voter is usable, because some member has to serve.
+    pub fn key_for_readiness(&self, id: MemberId) -> Option<MissingKey> {
+        let missing = self.keys.missing(id, &self.responding())?;
+        let mut voters = self.voters.last()?.iter();
+        voters.any(|id| self.check(*id).is_ok()).then_some(missing)
     }
 
     /// Returns how many more usable voters can fail.
@@ -114,7 +189,7 @@ impl Survey {
     /// longest log and would refuse its vote.
     pub fn leader_must_step_down(&self) -> bool {
         let could_commit = |(id, member): &(&MemberId, &Member)| match self.check(**id) {
-            Ok(()) => true,
+            Ok(()) | Err(Unusable::LacksKey(_)) => true,
             Err(Unusable::Behind) => member.is_starved,
             Err(Unusable::Differs | Unusable::Silent) => false,
         };
@@ -146,6 +221,7 @@ mod tests {
             members,
             due: 10,
             silence_max: DurationMs(2_000),
+            keys: Keys::default(),
         }
     }
 

@@ -13,7 +13,9 @@ use caprock_proto::caprock::admin::{
     RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece, TransferLeaderRequest,
     TransferLeaderResponse, WatchLeaderRequest,
 };
-use caprock_raft_store::{Leader, Leadership, MemberError, MemberStatus, Role, TransferError};
+use caprock_raft_store::{
+    Leader, Leadership, MemberError, MemberStatus, Remedy, Role, TransferError,
+};
 use caprock_tls::Tls;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -45,7 +47,6 @@ impl AdminService {
     pub fn status(&self) -> QuorumStatusResponse {
         let status = self.store.status();
         let reading = self.health.reading(&self.store);
-        let not_ready = self.store.readiness().err();
         QuorumStatusResponse {
             member: Some(Member {
                 member_id: self.member.id,
@@ -70,7 +71,8 @@ impl AdminService {
             agent_sessions: Some(self.published.open().agent_streams as u64),
             unreadable_secrets: secrets::count_unreadable(&self.secrets),
             epoch: status.epoch,
-            not_ready: Some(not_ready.map(|it| it.to_string()).unwrap_or_default()),
+            not_ready: Some(self.store.why_not_ready().unwrap_or_default()),
+            removed_member_ids: self.store.removed_members(),
             failure_tolerance: self.store.failure_tolerance(),
         }
     }
@@ -89,7 +91,10 @@ impl AdminService {
         };
         let reports = self.store.replication();
         let differing = events::differing_members(&self.published.registry_to_keep());
+        let mut missing = self.store.missing_keys();
+        missing.retain(|_, key| key.remedy != Remedy::Wait);
         let members = members.into_iter().map(|status| Member {
+            missing_key: (missing.get(&status.id).map(ToString::to_string)).unwrap_or_default(),
             state_differs: differing.contains(&status.id),
             replication: reports.get(&status.id).map(replication),
             last_contact_ms: contact(status.id),
@@ -239,6 +244,10 @@ impl Admin for AdminService {
         let PromoteMemberRequest {
             member_id, force, ..
         } = request.into_inner();
+        if !force {
+            let equipped = Box::pin(self.secrets.keys.equip_older_learner(member_id)).await;
+            equipped.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        }
         if let Err(error) = self.store.promote(member_id, force).await {
             return Err(member_error(&self.with_mismatch(error).await));
         }
@@ -303,6 +312,7 @@ fn member(status: MemberStatus) -> Member {
         state_differs: false,
         rolled_back: false,
         replication: None,
+        missing_key: String::new(),
     }
 }
 
@@ -334,6 +344,8 @@ fn member_error(error: &MemberError) -> Status {
     match error {
         MemberError::NotLeader { .. } | MemberError::Stopped => Status::unavailable(text),
         MemberError::Refused { .. } => Status::failed_precondition(text),
+        // Clients repeat a promotion while its precondition fails.
+        MemberError::LacksKey { .. } => Status::invalid_argument(text),
         MemberError::InProgress => Status::aborted(text),
         MemberError::Unknown { .. } => Status::unknown(text),
     }

@@ -20,6 +20,7 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
     AuthorityRecord, CreateJoinToken, JoinTokenRecord, RevokeCertificates, RevokeJoinToken,
 };
+use caprock_raft_store::Purpose;
 use caprock_registry::CERTIFIED_NAMES_REVISION;
 use caprock_tls::{Identity, Peer, Role};
 use futures::{Stream, StreamExt};
@@ -28,7 +29,7 @@ use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
 use crate::pki::{self, Pki, enrollment, names};
-use crate::secrets::{self, SecretStore};
+use crate::secrets::{self, SecretError, SecretStore};
 
 /// The maximum lifetime of a join token.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
@@ -82,6 +83,18 @@ fn principal(identity: &Identity) -> String {
     match identity.role() {
         Role::Operator => identity.id().to_owned(),
         role => format!("{role}-{}", identity.id()),
+    }
+}
+
+/// Reports an incomplete rotation. The client repeats it by itself only if that can help.
+fn rotated_in_part(what: &str, error: &SecretError) -> Status {
+    let text = format!(
+        "the CA was rotated, but the key of the {what} was not, so run the command again: {error}"
+    );
+    match error {
+        SecretError::Log(_) => Status::unavailable(text),
+        SecretError::Sharing(error) if error.is_temporary() => Status::unavailable(text),
+        _ => Status::invalid_argument(text),
     }
 }
 
@@ -221,8 +234,7 @@ impl identities_server::Identities for CertificateService {
                 peer.address.ip()
             )));
         }
-        let keys = self.pki.keystore.unlock_keys_for_others();
-        let keys = keys.map_err(refused)?;
+        let keys = self.pki.keys.keyring.stored(Purpose::Ca);
         if keys.is_empty() {
             return Err(Status::failed_precondition(
                 "this master stores no unlock key; if it is held externally, start every master \
@@ -242,7 +254,7 @@ impl identities_server::Identities for CertificateService {
         let principal = operator(&request)?;
         let (peer, request) = (peer(&request)?, request.get_ref());
         let sealed_key = &request.sealed_key;
-        let wants_ca = !sealed_key.is_empty() && !self.secrets.keyring.is_stand_in(sealed_key);
+        let wants_ca = !sealed_key.is_empty() && !self.pki.keys.keyring.is_stand_in(sealed_key);
         // A cluster without TLS has no CA, but may have secrets.
         if !peer.is_encrypted && (wants_ca || !peer.is_local) {
             return Err(Status::permission_denied(
@@ -290,7 +302,11 @@ impl identities_server::Identities for CertificateService {
             }
         }
         let authority = self.pki.keystore.signing(&self.pki).await;
-        let authority = authority.map_err(refused)?;
+        let authority = authority.map_err(|error| match self.pki.keys.needs.is_stuck() {
+            // The client would retry, and report only the last master that it asked.
+            true => Status::invalid_argument(error.to_string()),
+            false => refused(error),
+        })?;
         let lifetime = i64::try_from(lifetime_ms).map_or(TOKEN_LIFETIME_MAX, DurationMs);
         if lifetime > TOKEN_LIFETIME_MAX || lifetime <= DurationMs::ZERO || uses == 0 {
             let text = "a token needs at least one use and a lifetime between 1 ms and one year";
@@ -395,17 +411,13 @@ impl identities_server::Identities for CertificateService {
             .keystore
             .rotate(&self.pki, &principal, DurationMs(keep));
         Box::pin(rotated).await?;
-        secrets::rotate_key(&self.secrets).await.map_err(|error| {
-            let text = format!("the CA was rotated, but the key of the secrets was not: {error}");
-            Status::failed_precondition(text)
-        })?;
+        let rotated = secrets::rotate_key(&self.secrets).await;
+        rotated.map_err(|error| rotated_in_part("secrets", &error))?;
         // The new signing key must not be encrypted with the old key of the secrets.
         let keep = std::time::Duration::from_millis(keep.unsigned_abs());
         let rotated = secrets::identity::rotate(&self.secrets, keep, &principal);
-        Box::pin(rotated).await.map_err(|error| {
-            let text = format!("the CA was rotated, but the key of the tokens was not: {error}");
-            Status::failed_precondition(text)
-        })?;
+        let rotated = Box::pin(rotated).await;
+        rotated.map_err(|error| rotated_in_part("tokens", &error))?;
         let registry = self.pki.published.registry_to_keep();
         let authority = registry.pki().authorities().last().map(without_key);
         Ok(Response::new(RotateAuthorityResponse {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use caprock_proto::caprock::admin::QuorumStatusRequest;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
-use caprock_raft_store::MemberStatus;
+use caprock_raft_store::{MemberStatus, Remedy};
 use caprock_tls::{Role, Tls};
 use futures::future::join_all;
 use tonic::transport::{Channel, Endpoint};
@@ -27,6 +27,7 @@ pub async fn monitor(context: Arc<LeaderHealth>, limits: Limits) {
     let mut reach = Reach::new(limits.tenure);
     loop {
         tokio::time::sleep(TICK).await;
+        check_keys(&context).await;
         check_reach(&context, &mut reach).await;
         let reading = context.health.reading_of_stalls(&context.store);
         let now = context.health.now();
@@ -67,6 +68,20 @@ pub async fn monitor(context: Arc<LeaderHealth>, limits: Limits) {
         if let Err(error) = transfer(&context, Some(target), &reason).await {
             tracing::warn!(%error, "leadership transfer failed");
         }
+    }
+}
+
+/// Transfers leadership if this leader cannot get a key that another voter has. An election does
+/// not consider keys, because only the log decides who may win it.
+async fn check_keys(context: &LeaderHealth) {
+    let missing = context.store.key_that_leader_lacks();
+    let Some(key) = missing.filter(|it| it.remedy != Remedy::Wait && context.store.leads()) else {
+        return;
+    };
+    let reason = format!("it {key}");
+    tracing::warn!(reason, "this leader lacks a key; transferring leadership");
+    if let Err(error) = transfer(context, None, &reason).await {
+        tracing::warn!(%error, "leadership transfer failed");
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::parts::Master;
 use super::settings::limits;
 use crate::{alarm_checks, backups, consistency, discovery, events, freshness};
-use crate::{leader_health, pki, secrets, watchdog};
+use crate::{keys, leader_health, pki, secrets, watchdog};
 
 /// Starts the tasks that stop before this member transfers leadership.
 pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
@@ -45,6 +45,7 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
     chores.spawn(restarting("keys of issuers", master, |master| async move {
         master.server.authenticator.logins.keep_keys().await;
     }));
+    chores.spawn(restarting("keys", &master.keys, keys::keep));
     chores.spawn(restarting("certificates", &master.pki, pki::keep));
     chores.spawn(restarting(
         "keys of secrets",

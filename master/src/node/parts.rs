@@ -1,6 +1,7 @@
 //! Creates the parts of a master, and gives each of them the others that it uses.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use caprock_gateway::Gateway;
@@ -32,6 +33,7 @@ use crate::grpc::{AccessService, AdminService, AgentService};
 use crate::health_facts::HealthSources;
 use crate::http::{Migration, OperatorApi, OwnRoutes, SchedulerApi, Server};
 use crate::jobs::{self, JobContext, JobsHandle};
+use crate::keys::{Keys, Needs};
 use crate::leader_health::{Health, LeaderHealth};
 use crate::machine::{RegistryMachine, RegistryStore};
 use crate::member::MemberInfo;
@@ -43,7 +45,7 @@ use crate::published::Published;
 use crate::raft_threads::RaftThreads;
 use crate::reads::Answers;
 use crate::requests::Requests;
-use crate::secrets::{Keyring, SecretStore};
+use crate::secrets::SecretStore;
 use crate::subscribers::Subscribers;
 
 /// Creates a shared part. A field without a value gets a clone of the variable with its name.
@@ -83,6 +85,7 @@ pub(super) struct Master {
     pub health: Arc<Health>,
     pub health_sources: Arc<HealthSources>,
     pub job_context: Arc<JobContext>,
+    pub keys: Arc<Keys>,
     pub leader_health: Arc<LeaderHealth>,
     pub mesos_host: Arc<Host>,
     pub pki: Arc<Pki>,
@@ -102,11 +105,15 @@ pub(super) async fn assemble(
     let (config, authenticator) = (Arc::new(config), Arc::new(authenticator));
     let admission = Arc::new(Admission::new(&config)?);
     let member = MemberInfo::new(&config, config.listen);
-    let keyring = Keyring::load(&config.data_dir, keystore.external_keys())?;
+    let keyring = Arc::clone(&keystore.keyring);
     let published = Arc::new(Published::new(shown(&config)));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
-    let (raft_threads, store) = open_store(&config, &tls, &keystore, &published).await?;
+    let needs = part! {
+        Needs: published, tls, keyring, manages_certificates = keystore.are_managed(),
+        cannot_fetch = AtomicBool::default()
+    };
+    let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
     // This starts the proposer, whose batches stay intact only on the Raft threads.
@@ -148,9 +155,10 @@ pub(super) async fn assemble(
         framework_metrics
     };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
-    let pki = part! { Pki: config, store, published, authenticator, keystore = keystore };
+    let keys = part! { Keys: config, store, tls, keyring, needs };
+    let pki = part! { Pki: config, store, published, authenticator, keys, keystore = keystore };
     let secrets = part! {
-        SecretStore: config, store, published, tls, acls, access, jobs, keyring = keyring
+        SecretStore: config, store, published, tls, acls, access, jobs, keys
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets
@@ -205,7 +213,7 @@ pub(super) async fn assemble(
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
         answers, backup_task, checker, discovery, freshness, health, health_sources, job_context,
-        leader_health, mesos_host, pki, secrets, server, takeover, access_service
+        leader_health, mesos_host, pki, secrets, server, takeover, access_service, keys
     };
     Ok(Parts {
         raft_threads,
@@ -220,12 +228,13 @@ async fn open_store(
     config: &MasterConfig,
     tls: &Tls,
     keystore: &Keystore,
-    published: &Arc<Published>,
+    needs: &Arc<Needs>,
 ) -> anyhow::Result<(RaftThreads, RegistryStore)> {
-    let machine = RegistryMachine::new(Arc::clone(published));
+    let machine = RegistryMachine::new(Arc::clone(&needs.published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;
     let options = Options {
         new_cluster_id: keystore.new_cluster_id(),
+        keys: Some(Arc::<Needs>::clone(needs)),
         ..store_options(config, tls)
     };
     let opening = Store::open(options, machine);

@@ -13,11 +13,14 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
     AuthorityRecord, CertificateRecord, IdentityRole, ReplaceAuthorities,
 };
+use caprock_raft_store::Purpose;
 use caprock_registry::Registry;
 use tonic::Status;
 
 use super::issue::{propose, refused};
+use super::unlock::status_of;
 use super::{Keystore, Pki};
+use crate::keys::Holders;
 
 impl Keystore {
     /// Returns the signing CA, with its private key.
@@ -44,6 +47,7 @@ impl Keystore {
 
     /// Creates the first CA.
     pub(super) async fn make_authority(&self, pki: &Pki) -> Result<(), Status> {
+        let _writing = self.keyring.writing.lock().await;
         let mut previous = Vec::new();
         let mut before = None;
         if let Some(forming) = &self.forming {
@@ -68,6 +72,7 @@ impl Keystore {
         principal: &str,
         keep_old: DurationMs,
     ) -> Result<(), Status> {
+        let _writing = self.keyring.writing.lock().await;
         let now = clock::wall();
         let registry = pki.published.registry_to_keep();
         let mut previous = registry.pki().authorities().to_vec();
@@ -86,7 +91,9 @@ impl Keystore {
         };
         self.put_authority(pki, principal, previous, before.as_deref())
             .await?;
-        self.await_key_replication(pki).await;
+        if pki.keys.has_older_members() {
+            self.await_key_replication(pki).await;
+        }
         Ok(())
     }
 
@@ -101,7 +108,7 @@ impl Keystore {
         let cluster = registry.cluster_id().unwrap_or_default();
         let authority = Authority::new(cluster, before, SystemTime::now()).map_err(refused)?;
         let cross = authority.cross_certificate();
-        let unlock = self.next_unlock_key().map_err(refused)?;
+        let unlock = self.next_unlock_key(pki).await.map_err(status_of)?;
         let record = AuthorityRecord {
             certificate: Bytes::copy_from_slice(authority.certificate()),
             cross_certificate: cross.map_or_else(Bytes::new, |der| Bytes::copy_from_slice(der)),
@@ -117,19 +124,21 @@ impl Keystore {
         propose(pki, principal, command).await
     }
 
-    /// Seals the CA's private key again after the masters were given `--unlock-key-file`.
+    /// Seals the CA's private key again after all masters were given `--unlock-key-file`.
     pub(super) async fn seal_outside(&self, pki: &Pki) -> Result<(), Status> {
         let registry = pki.published.registry_to_keep();
         let mut authorities = registry.pki().authorities().to_vec();
         let Some(record) = authorities.last_mut() else {
             return Ok(());
         };
-        if !self.is_sealed_inside(record) {
-            return self.forget_unlock_keys().map_err(refused);
-        }
+        let external = self.keyring.external();
+        let Some(unlock) = external.filter(|key| key.open(&record.sealed_key).is_err()) else {
+            return Ok(());
+        };
         let authority = self.open(pki, record).await.map_err(refused)?;
-        let unlock = self.next_unlock_key().map_err(refused)?;
-        record.sealed_key = authority.sealed_key(&unlock).map_err(refused)?.into();
+        let shared = pki.keys.replicate(Purpose::Ca, unlock, Holders::AllRunning);
+        Box::pin(shared).await.map_err(status_of)?;
+        record.sealed_key = authority.sealed_key(unlock).map_err(refused)?.into();
         let command = Command::ReplaceAuthorities(ReplaceAuthorities {
             generation: registry.pki().generation(),
             authorities,

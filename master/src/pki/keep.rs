@@ -89,27 +89,23 @@ impl Keystore {
             return Ok(());
         };
         self.reissue_if_unusable(pki).await?;
-        // Fetch the unlock key first, while the master that created it is still available. A master
-        // that cannot get it must still renew its certificate.
-        let signing_key = self.signing(pki).await;
         let signing = CertificateDer::from(record.certificate.to_vec());
         if self.needs_renewal(registry.pki(), &signing) {
+            // An older leader takes the renewal as proof that this master has the unlock key. A
+            // master that cannot get it must still renew, and `keys::keep` reports that.
+            drop(self.signing(pki).await);
             self.renew(pki, &signing).await?;
         }
         if leads {
             let sealed = self.seal_outside(pki).await;
-            sealed.map_err(|status| failure(&status))?;
             let retired = self.retire_authorities(pki).await;
-            retired.map_err(|status| failure(&status))?;
-        } else if !self.is_sealed_inside(&record) {
-            self.forget_unlock_keys()?;
+            sealed.and(retired).map_err(|status| failure(&status))?;
         }
-        signing_key?;
         Ok(())
     }
 
     /// Waits until a majority of the members has a certificate from the newest CA, and has
-    /// therefore fetched its unlock key. Until then the key would be lost with this master.
+    /// therefore fetched its unlock key. Masters up to 0.5.0 cannot be asked to fetch it earlier.
     pub(super) async fn await_key_replication(&self, pki: &Pki) {
         let members = pki.store.status().members;
         let is_replicated = |logged: &caprock_registry::PkiState| {

@@ -7,8 +7,8 @@
 //!    └── issue ◄── enrollment ◄─ grpc ◄─┴─ other processes request certificates
 //! ```
 //!
-//! `names` decides which host names a certificate contains, `unlock` holds the key that encrypts
-//! the CA's private key, and [`restore`] prepares both for a restored cluster.
+//! `names` decides which host names a certificate contains, `unlock` opens and seals the
+//! CA's private key, and [`restore`] prepares both for a restored cluster.
 
 pub(crate) mod authority;
 pub(crate) mod enrollment;
@@ -38,6 +38,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::auth::Authenticator;
 use crate::config::MasterConfig;
+use crate::keys::{Keyring, Keys};
 use crate::machine::RegistryStore;
 use crate::published::Published;
 pub(crate) use keep::keep;
@@ -55,6 +56,7 @@ pub(crate) struct Pki {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub authenticator: Arc<Authenticator>,
+    pub keys: Arc<Keys>,
     pub keystore: Keystore,
 }
 
@@ -66,10 +68,7 @@ pub struct Keystore {
     member: u64,
     /// Host names and addresses at which clients reach this master.
     names: BTreeSet<String>,
-    /// The key of `--unlock-key-file`.
-    outside: Option<UnlockKey>,
-    /// The key of `--previous-unlock-key-file`, which only decrypts.
-    previous_outside: Option<UnlockKey>,
+    pub(crate) keyring: Arc<Keyring>,
     /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
     lifetime: Duration,
@@ -88,8 +87,6 @@ struct State {
     /// When the leader last issued a certificate whose validity period disagrees with this
     /// machine's clock.
     skew_seen_at: Option<Instant>,
-    /// The unlock keys, newest first.
-    unlock: Vec<UnlockKey>,
     /// The signing CA, with its certificate.
     opened: Option<(Bytes, Arc<Authority>)>,
     /// What TLS was last configured with: the registry's state and this master's certificate.
@@ -114,13 +111,15 @@ impl Keystore {
             "--previous-unlock-key-file needs the new key in --unlock-key-file"
         );
         let previous = previous.map(UnlockKey::from_file).transpose();
+        let outside = outside.context("--unlock-key-file")?;
+        let previous = previous.context("--previous-unlock-key-file")?;
+        let given = outside.into_iter().chain(previous).collect();
         let mut keystore = Self {
             tls,
             directory: directory_in(&config.data_dir),
             member: config.id,
             names: names::of_master(config)?,
-            outside: outside.context("--unlock-key-file")?,
-            previous_outside: previous.context("--previous-unlock-key-file")?,
+            keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
@@ -198,7 +197,7 @@ impl Keystore {
     ) -> anyhow::Result<Option<LocalCertificate>> {
         let has_log = config.data_dir.join("raft").exists();
         let can_reissue =
-            has_log && (self.outside.is_some() || self.directory.unlock_key().exists());
+            has_log && (self.keyring.external().is_some() || self.directory.unlock_key().exists());
         let cluster = match token {
             Some(AnyToken::Join(token)) if !can_reissue => {
                 return self.join(config, &token, None).await.map(Some);
@@ -253,12 +252,6 @@ impl Keystore {
     pub fn new_cluster_id(&self) -> Option<String> {
         let forming = self.forming.as_ref()?;
         Some(forming.cluster())
-    }
-
-    /// Returns the key of `--unlock-key-file`, followed by that of `--previous-unlock-key-file`.
-    pub(crate) fn external_keys(&self) -> Vec<UnlockKey> {
-        let keys = self.outside.iter().chain(&self.previous_outside);
-        keys.cloned().collect()
     }
 
     /// Returns whether this master uses the cluster's own CA.

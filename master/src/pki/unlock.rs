@@ -1,63 +1,49 @@
-//! The unlock key, which encrypts the CA's private key. It comes from `--unlock-key-file`, or each
-//! master stores it in its data directory and shares it with the other masters.
+//! Opens and seals the CA's private key with the unlock key. `crate::keys` stores and shares that.
 
-use caprock_pki::{Authority, IdentityError, Masters, UnlockKey};
-use caprock_process::threads;
-use caprock_proto::caprock::identity::UnlockKeyRequest;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use caprock_pki::{Authority, IdentityError, UnlockKey};
 use caprock_proto::caprock::registry::AuthorityRecord;
+use caprock_raft_store::Purpose;
+use tonic::Status;
 
 use super::{Keystore, Pki};
+use crate::keys::{Holders, KeyError, Wanted};
 
 impl Keystore {
-    /// Returns this master's unlock keys, starting with the one for the next CA.
-    fn unlock_keys(&self) -> Result<Vec<UnlockKey>, IdentityError> {
-        let mut state = self.state();
-        if state.unlock.is_empty() {
-            state.unlock = UnlockKey::load(&self.directory.unlock_key())?;
-        }
-        Ok([self.external_keys(), state.unlock.clone()].concat())
-    }
-
-    /// Returns the keys to share with another master. There are none with `--unlock-key-file`.
-    pub(crate) fn unlock_keys_for_others(&self) -> Result<Vec<UnlockKey>, IdentityError> {
-        match self.outside {
-            Some(_) => Ok(Vec::new()),
-            None => self.unlock_keys(),
-        }
-    }
-
     /// Returns the key that decrypts this sealed CA key, for a backup. Returns `Ok(None)` if that
     /// is the key from `--unlock-key-file`, which never leaves this process.
     pub(crate) fn key_for_backup(&self, sealed: &[u8]) -> Result<Option<UnlockKey>, IdentityError> {
-        let key = self
-            .unlock_keys()?
-            .into_iter()
-            .find(|key| key.open(sealed).is_ok());
-        let key = key.ok_or(IdentityError::OtherUnlockKey)?;
-        Ok((!self.external_keys().contains(&key)).then_some(key))
-    }
-
-    /// Returns the unlock key for a new CA. It differs from the previous key, which may have been
-    /// stolen. It is stored before it is used, and the previous key is kept in case the rotation
-    /// fails.
-    pub(super) fn next_unlock_key(&self) -> Result<UnlockKey, IdentityError> {
-        if let Some(key) = &self.outside {
-            return Ok(key.clone());
+        let wanted = Wanted::Ca(Bytes::copy_from_slice(sealed));
+        match self.keyring.find(&wanted) {
+            Some(_) => Ok(self.keyring.find_stored(&wanted)),
+            None => Err(IdentityError::OtherUnlockKey),
         }
-        let key = UnlockKey::new()?;
-        let mut keys = self.unlock_keys()?;
-        keys.insert(0, key.clone());
-        keys.truncate(2);
-        self.keep_unlock_keys(keys)?;
-        Ok(key)
     }
 
-    fn keep_unlock_keys(&self, keys: Vec<UnlockKey>) -> Result<(), IdentityError> {
-        threads::compute(true, || {
-            UnlockKey::store(&keys, &self.directory.unlock_key())
-        })?;
-        self.state().unlock = keys;
-        Ok(())
+    /// Returns the unlock key for a new CA, once a majority has it. A generated key differs from
+    /// the previous one, which may have been stolen.
+    pub(super) async fn next_unlock_key(&self, pki: &Pki) -> Result<UnlockKey, KeyError> {
+        let (key, can_replicate) = match self.keyring.external() {
+            // The first CA does not wait for masters that lack the flag, so that they are reported.
+            Some(key) => {
+                let is_first = pki.published.registry().pki().authorities().is_empty();
+                (key.clone(), !is_first)
+            }
+            // The key is sent over TLS only, so a master without a certificate can share it only
+            // afterwards. Older masters also fetch it only once the CA is in their log.
+            None => {
+                let own = self.state().own.clone();
+                let has_tls = own.is_some_and(|own| own.is_valid(SystemTime::now()));
+                let key = pki.keys.generate(Purpose::Ca)?;
+                (key, has_tls && !pki.keys.has_older_members())
+            }
+        };
+        if can_replicate {
+            Box::pin(pki.keys.replicate(Purpose::Ca, &key, Holders::Majority)).await?;
+        }
+        Ok(key)
     }
 
     /// Opens the private key of a CA from the log.
@@ -66,72 +52,33 @@ impl Keystore {
         pki: &Pki,
         record: &AuthorityRecord,
     ) -> Result<Authority, IdentityError> {
-        for key in self.unlock_keys()? {
-            if let Ok(authority) = open(record, &key) {
-                return Ok(authority);
-            }
-        }
-        let keys = self.fetch_unlock_keys(pki, record).await?;
-        let authority = keys.iter().find_map(|key| open(record, key).ok());
-        self.keep_unlock_keys(keys)?;
-        authority.ok_or(IdentityError::OtherUnlockKey)
-    }
-
-    /// Fetches the key that opens a CA from the other masters.
-    async fn fetch_unlock_keys(
-        &self,
-        pki: &Pki,
-        record: &AuthorityRecord,
-    ) -> Result<Vec<UnlockKey>, IdentityError> {
-        let masters = Masters {
-            addresses: Vec::new(),
-            tls: self.tls.clone(),
+        let wanted = Wanted::Ca(record.sealed_key.clone());
+        let error = match Box::pin(pki.keys.obtain(&wanted)).await {
+            Ok(key) => return open(record, &key),
+            Err(KeyError::Disk(error)) => return Err(error),
+            Err(error) => error,
         };
-        let mut last = "there is no other master".to_owned();
-        for member in pki.store.status().members {
-            if member.id == self.member {
-                continue;
-            }
-            let answer = async {
-                let mut client = masters.connect(&member.address).await?;
-                client.unlock_key(UnlockKeyRequest {}).await
-            };
-            match answer.await {
-                Ok(answer) => {
-                    let keys = answer.into_inner().keys;
-                    let keys = keys.iter().filter_map(|key| UnlockKey::from_bytes(key));
-                    let keys: Vec<_> = keys.collect();
-                    if keys.iter().any(|key| key.open(&record.sealed_key).is_ok()) {
-                        return Ok(keys);
-                    }
-                    last = format!("member {} has a different key", member.id);
-                }
-                Err(status) => last = format!("member {}: {}", member.id, status.message()),
-            }
-        }
-        let cause = match self.outside {
+        let cause = match self.keyring.external() {
             Some(_) => {
                 "--unlock-key-file is not the key that the CA was sealed with; to change the key, \
                  give the old one in --previous-unlock-key-file"
             }
-            None => "this master lacks the CA's unlock key and could not fetch it",
+            None => {
+                "this master lacks the CA's unlock key; start it with the --unlock-key-file of the \
+                 others or, if the key is lost, run `caprock cert rotate-ca`"
+            }
         };
-        Err(IdentityError::Refused(format!("{cause} ({last})")))
+        Err(IdentityError::Refused(format!("{cause}: {error}")))
     }
+}
 
-    /// Returns whether a CA is still sealed with another key than that of `--unlock-key-file`.
-    pub(super) fn is_sealed_inside(&self, record: &AuthorityRecord) -> bool {
-        let outside = self.outside.as_ref();
-        outside.is_some_and(|key| key.open(&record.sealed_key).is_err())
-    }
-
-    /// Deletes the stored keys once `--unlock-key-file` has replaced them.
-    pub(super) fn forget_unlock_keys(&self) -> Result<(), IdentityError> {
-        if self.outside.is_some() && !UnlockKey::load(&self.directory.unlock_key())?.is_empty() {
-            self.keep_unlock_keys(Vec::new())?;
-            tracing::info!("removed the stored unlock key in favour of --unlock-key-file");
-        }
-        Ok(())
+/// Converts the error of a request that needs a key.
+#[allow(clippy::needless_pass_by_value, reason = "`map_err` hands it over")]
+pub(super) fn status_of(error: KeyError) -> Status {
+    match error.is_temporary() {
+        true => Status::unavailable(error.to_string()),
+        // Clients repeat a request whose precondition fails.
+        false => Status::invalid_argument(error.to_string()),
     }
 }
 

@@ -15,8 +15,9 @@ use caprock_registry::Registry;
 use caprock_tls::Peer;
 use tonic::{Request, Response, Status};
 
-use super::{SecretError, SecretStore, identity, keyring, sharing};
+use super::{SecretStore, cipher, identity};
 use crate::access;
+use crate::keys::{KeyError, Wanted};
 use crate::pki::names::member_hosts;
 
 /// Serves `caprock.secrets.Secrets`.
@@ -123,8 +124,8 @@ impl Secrets for SecretService {
                     format!("there is no secret '{name}': create it with 'caprock secret set'");
                 Status::not_found(text)
             })?;
-            let key = Box::pin(sharing::key(secrets, &record.key_id)).await;
-            let value = key.and_then(|key| keyring::open(&key, record));
+            let key = Box::pin(cipher::key(secrets, &record.key_id)).await;
+            let value = key.and_then(|key| cipher::open(&key, record));
             let value = value.map_err(|error| {
                 Status::failed_precondition(format!("cannot decrypt the secret '{name}': {error}"))
             })?;
@@ -142,10 +143,15 @@ impl Secrets for SecretService {
         request: Request<KeyRequest>,
     ) -> Result<Response<HoldKeyResponse>, Status> {
         self.check_member(request.extensions().get()).await?;
-        self.0.keyring.postpone_discarding();
-        match Box::pin(sharing::key(&self.0, &request.get_ref().key_id)).await {
+        let KeyRequest { key_id, is_for_ca } = request.into_inner();
+        let wanted = match is_for_ca {
+            true => Wanted::NextCa(key_id),
+            false => Wanted::Secrets(key_id),
+        };
+        self.0.keys.keyring.postpone_discarding();
+        match Box::pin(self.0.keys.obtain(&wanted)).await {
             Ok(_) => Ok(Response::new(HoldKeyResponse {})),
-            Err(SecretError::KeyMissing) => Err(Status::not_found("it cannot obtain the key")),
+            Err(KeyError::Missing(_)) => Err(Status::not_found("it cannot obtain the key")),
             Err(error) => Err(Status::internal(error.to_string())),
         }
     }
@@ -155,7 +161,8 @@ impl Secrets for SecretService {
         request: Request<KeyRequest>,
     ) -> Result<Response<FetchKeyResponse>, Status> {
         self.check_member(request.extensions().get()).await?;
-        let key = self.0.keyring.find_stored(&request.get_ref().key_id);
+        let wanted = Wanted::Secrets(request.into_inner().key_id);
+        let key = self.0.keys.keyring.find_stored(&wanted);
         let key = key.ok_or_else(|| Status::not_found("this master does not store that key"))?;
         let key = Bytes::copy_from_slice(key.as_bytes());
         Ok(Response::new(FetchKeyResponse { key }))

@@ -18,10 +18,11 @@ use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{SecretError, SecretStore, keyring, propose, sharing};
+use super::{SecretError, SecretStore, cipher, propose};
 use crate::acl::Selection;
 use crate::acl::selection::check_exists;
 use crate::audit::Requester;
+use crate::keys::KeyError;
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
@@ -93,7 +94,10 @@ fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
 fn failed(name: &str, error: &SecretError) -> Box<Reply> {
     let status = match error {
         SecretError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
-        SecretError::Rejected(_) | SecretError::KeyNotShared(_) => StatusCode::CONFLICT,
+        SecretError::Sharing(error) if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
+        SecretError::Rejected(_) | SecretError::Sharing(KeyError::Refused(_)) => {
+            StatusCode::CONFLICT
+        }
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     refuse(
@@ -117,7 +121,7 @@ impl Request<'_> {
         );
         let mut readable = Vec::new();
         for id in registry.secret_key_ids() {
-            if sharing::key(self.secrets, &id).await.is_ok() {
+            if cipher::key(self.secrets, &id).await.is_ok() {
                 readable.push(id);
             }
         }
@@ -168,14 +172,14 @@ impl Request<'_> {
                         when all masters are upgraded";
             return Err(refuse(StatusCode::CONFLICT, text));
         }
-        let _writing = secrets.keyring.writing.lock().await;
+        let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
         if registry.secret(name).is_none() {
             self.admit(&registry, name, value.len())?;
         }
-        let key = sharing::current_key(secrets).await;
+        let key = cipher::current_key(secrets).await;
         let key = key.map_err(|error| failed(name, &error))?;
-        let mut secret = keyring::seal(&key, name, value).map_err(|error| failed(name, &error))?;
+        let mut secret = cipher::seal(&key, name, value).map_err(|error| failed(name, &error))?;
         secret.updated_ms = clock::wall().0;
         self.principal
             .unwrap_or_default()
@@ -194,7 +198,7 @@ impl Request<'_> {
         let secret = Some(secret);
         let mut entry = self.entry(name, Command::PutSecret(PutSecret { secret }), &expected)?;
         for receipt in &mut entry.receipts {
-            receipt.request_digest = keyring::fingerprint(&key, value);
+            receipt.request_digest = cipher::fingerprint(&key, value);
         }
         propose(secrets, entry)
             .await
@@ -235,7 +239,7 @@ impl Request<'_> {
         };
         let answer = encode(&DeletedSecret { name });
         let entry = self.entry(name, Command::DeleteSecret(delete), &answer)?;
-        let _writing = secrets.keyring.writing.lock().await;
+        let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
         // A retry gets here only while an older master prevents receipts.
         let is_retry =

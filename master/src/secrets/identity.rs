@@ -14,7 +14,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::PutSecret;
 use caprock_proto::caprock::registry::entry::Command;
 
-use super::{SecretError, SecretStore, keyring, propose, sharing};
+use super::{SecretError, SecretStore, cipher, propose};
 use crate::machine::Leading;
 use keys::SigningKeys;
 pub(super) use tokens::issue;
@@ -36,8 +36,8 @@ async fn load(secrets: &SecretStore) -> Result<SigningKeys, SecretError> {
     let Some(record) = record else {
         return Ok(SigningKeys::default());
     };
-    let key = Box::pin(sharing::key(secrets, &record.key_id)).await?;
-    SigningKeys::decode(&keyring::open(&key, &record)?).ok_or(SecretError::Corrupt)
+    let key = Box::pin(cipher::key(secrets, &record.key_id)).await?;
+    SigningKeys::decode(&cipher::open(&key, &record)?).ok_or(SecretError::Corrupt)
 }
 
 /// Stores the keys with a new one. The caller holds the lock for writing.
@@ -48,8 +48,8 @@ async fn add_key(
     principal: &str,
 ) -> Result<(), SecretError> {
     keys.rotate(now(), keep_old.as_secs())?;
-    let key = Box::pin(sharing::current_key(secrets)).await?;
-    let mut secret = keyring::seal(&key, SIGNING_KEYS, &keys.encode())?;
+    let key = Box::pin(cipher::current_key(secrets)).await?;
+    let mut secret = cipher::seal(&key, SIGNING_KEYS, &keys.encode())?;
     secret.updated_ms = clock::wall().0;
     let secret = Some(secret);
     let mut entry = caprock_registry::entry(clock::now(), Command::PutSecret(PutSecret { secret }));
@@ -63,7 +63,7 @@ async fn add_key(
 async fn load_or_create(secrets: &SecretStore) -> Result<SigningKeys, SecretError> {
     let is_missing = || secrets.published.registry().secret(SIGNING_KEYS).is_none();
     if is_missing() && secrets.store.leads() {
-        let _writing = secrets.keyring.writing.lock().await;
+        let _writing = secrets.keys.keyring.writing.lock().await;
         if is_missing() {
             add_key(secrets, SigningKeys::default(), Duration::ZERO, "").await?;
         }
@@ -77,7 +77,7 @@ pub(crate) async fn rotate(
     keep_old: Duration,
     principal: &str,
 ) -> Result<(), SecretError> {
-    let _writing = secrets.keyring.writing.lock().await;
+    let _writing = secrets.keys.keyring.writing.lock().await;
     match load(secrets).await {
         Ok(keys) if !keys.is_empty() => add_key(secrets, keys, keep_old, principal).await,
         // The leader replaces lost keys by itself.
@@ -103,7 +103,7 @@ impl Upkeep {
             Ok(_) => Ok(()),
             Err(error) if since.is_some_and(|it| it.elapsed() > LOST_AFTER) => {
                 tracing::warn!(%error, "replacing the lost key that signs the tokens of tasks");
-                let _writing = secrets.keyring.writing.lock().await;
+                let _writing = secrets.keys.keyring.writing.lock().await;
                 add_key(secrets, SigningKeys::default(), Duration::ZERO, "").await
             }
             Err(error) => {

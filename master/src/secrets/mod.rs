@@ -4,20 +4,18 @@
 //! ```text
 //!   PUT /secrets/NAME ──► http ──► encrypt ──► the log
 //!                                     ▲           │
-//!   other masters ◄──► sharing ──► keyring ──► decrypt ──► grpc ──► the agent of the task
+//!                          crate::keys ──► decrypt ──► grpc ──► the agent of the task
 //! ```
 //!
-//! A key is used only after a majority of the members has stored it, so it is as durable as the
-//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys.
-//! `identity` keeps the keys that sign the tokens of tasks in a secret of its own.
+//! `cipher` chooses the key, `rotation` re-encrypts secrets, and [`restore`] gives a restored member
+//! its keys. `identity` keeps the keys that sign the tokens of tasks in a secret of its own.
 
+mod cipher;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod identity;
-mod keyring;
 pub mod restore;
 mod rotation;
-mod sharing;
 
 use std::sync::Arc;
 
@@ -31,16 +29,16 @@ use crate::access::Access;
 use crate::acl::Acls;
 use crate::config::MasterConfig;
 use crate::jobs::JobsHandle;
+use crate::keys::{KeyError, Keys};
 use crate::machine::RegistryStore;
 use crate::published::Published;
 
+pub use crate::keys::key_id;
+pub(crate) use cipher::keys_for_backup;
 pub(crate) use grpc::disown_references;
-pub(crate) use keyring::Keyring;
-pub use keyring::key_id;
 pub(crate) use rotation::{keep, rotate_key};
-pub(crate) use sharing::keys_for_backup;
 
-/// The keyring, with the parts of the master that secrets use.
+/// The parts of the master that secrets use.
 #[derive(Debug)]
 pub(crate) struct SecretStore {
     pub config: Arc<MasterConfig>,
@@ -50,7 +48,7 @@ pub(crate) struct SecretStore {
     pub acls: Arc<Acls>,
     pub access: Arc<Access>,
     pub jobs: JobsHandle,
-    pub keyring: Keyring,
+    pub keys: Arc<Keys>,
 }
 
 /// Why a secret cannot be stored or decrypted. No variant contains a value.
@@ -61,11 +59,8 @@ pub(crate) enum SecretError {
          --unlock-key-file or --previous-unlock-key-file, or set the secret again"
     )]
     KeyMissing,
-    #[error(
-        "the encryption key could not be stored on a majority of the masters ({0}): all masters \
-         need the same --unlock-key-file, or none"
-    )]
-    KeyNotShared(String),
+    #[error(transparent)]
+    Sharing(#[from] KeyError),
     #[error("its record is corrupt: set the secret again")]
     Corrupt,
     #[error(transparent)]
@@ -88,7 +83,7 @@ pub(crate) fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecor
 pub(crate) fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();
     let mut missing = registry.secret_key_ids();
-    missing.retain(|id| secrets.keyring.find(id).is_none());
+    missing.retain(|id| cipher::find(secrets, id).is_none());
     let unreadable = of_users(&registry).filter(|it| missing.contains(&it.key_id));
     unreadable.count() as u64
 }
@@ -100,8 +95,8 @@ pub(crate) async fn has_fingerprint(
     expected: &[u8],
 ) -> Result<bool, SecretError> {
     let id = bytes::Bytes::copy_from_slice(&expected[..expected.len() / 2]);
-    let key = Box::pin(sharing::key(secrets, &id)).await?;
-    Ok(keyring::fingerprint(&key, value) == expected)
+    let key = Box::pin(cipher::key(secrets, &id)).await?;
+    Ok(cipher::fingerprint(&key, value) == expected)
 }
 
 async fn propose(secrets: &SecretStore, entry: Entry) -> Result<(), SecretError> {

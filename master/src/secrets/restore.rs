@@ -5,7 +5,7 @@ use std::path::Path;
 use caprock_pki::{IdentityError, UnlockKey};
 use caprock_registry::Registry;
 
-use super::{key_id, keyring};
+use crate::keys::{SECRETS_FILE, key_id};
 use crate::pki::restore::Keys;
 
 /// A snapshot has secrets that none of the given keys decrypts. Nothing has been written.
@@ -39,6 +39,6 @@ pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>,
 pub(crate) fn write(keys: &[UnlockKey], data_dir: &Path) -> Result<(), IdentityError> {
     match keys.is_empty() {
         true => Ok(()),
-        false => UnlockKey::store(keys, &data_dir.join(keyring::FILE)),
+        false => UnlockKey::store(keys, &data_dir.join(SECRETS_FILE)),
     }
 }

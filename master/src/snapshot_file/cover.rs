@@ -41,7 +41,7 @@ pub(crate) fn with_cover(secrets: Arc<SecretStore>, pieces: Pieces) -> Pieces {
             );
             let file = SnapshotFile::parse(Path::new("of this member"), &bytes)?;
             let summary = summary(&file.chunks, |id| {
-                Ok(secrets.keyring.stand_in_for_ca(id)?)
+                Ok(secrets.keys.keyring.stand_in_for_ca(id)?)
             })?;
             Ok(file.enclose(bytes, &summary))
         });

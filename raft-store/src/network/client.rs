@@ -35,6 +35,7 @@ use crate::convert::{
 };
 use crate::differing::Differing;
 use crate::identity::MemberIdentity;
+use crate::keys::KeyReports;
 use crate::replication::{Heartbeat, Replicas};
 use crate::rollback::Rollback;
 use crate::snapshot::Generation;
@@ -67,6 +68,7 @@ pub(crate) struct Network {
     pub(crate) acks: Arc<Acks>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) keys: Arc<KeyReports>,
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) differing: Arc<Differing>,
 }
@@ -384,11 +386,13 @@ impl Peer {
         // A heartbeat names the last entry that the member has stored.
         let (replicas, stored) = (&self.network.replicas, message.previous.map(|id| id.index));
         message.is_behind = stored < replicas.overdue(stamp.term);
+        message.missing_key = self.network.keys.verdict_on(self.target);
         let exchange = async {
             let mut client = self.client(Lane::Control)?;
             let mut responses = client.append(stream::iter([message])).await?.into_inner();
             let response = responses.message().await?.ok_or(Failure::Closed)?;
             let outcome = self.answered(stamp, &response)?;
+            self.network.keys.note(self.target, response.keys.as_ref());
             // Reading the stream to its end closes it cleanly.
             responses.message().await?;
             let heartbeat = Heartbeat::Answered {

@@ -26,6 +26,7 @@ use crate::convert::{
 use crate::differing::Differing;
 use crate::faults::{self, Fault};
 use crate::identity::{Loss, MemberIdentity};
+use crate::keys::KeyReports;
 use crate::log::{LogView, Syncs};
 use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
@@ -64,6 +65,7 @@ pub(crate) struct Service {
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) differing: Arc<Differing>,
+    pub(crate) keys: Arc<KeyReports>,
     pub(crate) syncs: Syncs,
     pub(crate) log: LogView,
     pub(crate) cluster: watch::Receiver<ClusterState>,
@@ -431,9 +433,11 @@ impl pb::raft_server::Raft for Service {
             departures.arrived(leader_id.term, leader_id.voted_for);
         }
         let (arrivals, wants_receipts) = (Arrivals::default(), first.wants_receipts);
+        let mut keys = None;
         if !wants_receipts {
             // Only a heartbeat reports this, and only a stream of entries wants receipts.
             self.contact.set_behind(first.is_behind);
+            keys = self.keys.answer(&first.missing_key);
         }
         let receipts = arrivals.receipts();
         let requests = decode_stream(first, messages, arrivals.clone(), self);
@@ -446,6 +450,7 @@ impl pb::raft_server::Raft for Service {
                 takes_pieces,
                 received_messages: arrivals.count(),
                 is_syncing: !wants_receipts && syncs.in_flight().is_some(),
+                keys: keys.take(),
                 ..append_response(result.map_err(stopped)?)
             })
         });

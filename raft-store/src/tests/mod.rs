@@ -8,6 +8,7 @@ mod damage;
 mod formation;
 mod full_disk;
 mod joint;
+mod keys;
 mod leadership;
 mod partition;
 mod recovery;

@@ -53,6 +53,8 @@ struct MemberRow {
     rolled_back: bool,
     /// The member's digest differs from that of the others.
     state_differs: bool,
+    /// A key that the member lacks, and the remedy.
+    missing_key: Option<String>,
     /// How many more voters can fail before the quorum is lost. Only the leader's row has it.
     failure_tolerance: Option<u32>,
     error: Option<String>,
@@ -119,6 +121,9 @@ impl MemberRow {
         }
         if self.role == DEPOSED {
             return "led an earlier term, and is unaware of the current one".to_owned();
+        }
+        if let Some(key) = &self.missing_key {
+            return key.clone();
         }
         if let Some(report) = self.replication.as_ref().filter(|it| it.state != "current") {
             return report.description.clone();
@@ -299,6 +304,7 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         row.vote_changes = member.vote_changes;
         row.rolled_back = member.rolled_back;
         row.state_differs = member.state_differs;
+        row.missing_key = Some(member.missing_key.clone()).filter(|it| !it.is_empty());
         if !row.serving {
             row.lag_entries = member.lag_entries;
             row.last_contact_ms = member.last_contact_ms;

@@ -26,12 +26,12 @@ pub(super) fn flags(api: &OperatorApi) -> Value {
     json!({"flags": api.config.flags()})
 }
 
-/// Responds with 200 if this member is in contact with a leader and caught up, and otherwise with
-/// 503 and the reason.
+/// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
+/// otherwise with 503 and the reason.
 pub(super) fn ready(api: &OperatorApi) -> Reply {
-    match api.store.readiness() {
-        Ok(()) => reply::text(StatusCode::OK, "ready\n"),
-        Err(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    match api.store.why_not_ready() {
+        None => reply::text(StatusCode::OK, "ready\n"),
+        Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
