@@ -53,6 +53,7 @@ mod job_services;
 mod job_templates;
 mod jobs;
 mod jobs_api;
+mod keys;
 mod launch;
 mod leader_health;
 mod libmesos;

@@ -36,8 +36,9 @@ pub enum QuorumCommand {
     /// Add a member as a learner, and promote it to voter once it has caught up
     ///
     /// First start the new master with an empty --data-dir, an --id that has never been used, and a
-    /// --quorum that lists the current members and itself. Then run this command. Progress is
-    /// reported on stderr.
+    /// --quorum that lists the current members and itself. `caprock token create --role master`
+    /// prints these flags. The member gets a vote once it has the log and the encryption keys. If
+    /// the command is interrupted, run it again to resume.
     Add(AddFlags),
     /// Promote a learner to voter, waiting until it has caught up
     Promote {
@@ -52,16 +53,16 @@ pub enum QuorumCommand {
     },
     /// Remove a member permanently; its ID cannot be reused
     ///
-    /// Fails unless a majority of the remaining members is reachable. If the member is the leader,
-    /// it transfers leadership first.
+    /// Fails unless a majority of the remaining members is usable and has the encryption keys. If
+    /// the member is the leader, it transfers leadership first. The command is safe to repeat.
     Remove {
         #[command(flatten)]
         query: QueryFlags,
         /// ID of the member to remove
         #[arg(value_name = "MEMBER ID")]
         id: u64,
-        /// Remove the member even if a majority of the remaining members is unreachable; the
-        /// cluster may lose quorum
+        /// Remove the member even if a majority of the remaining members is not usable; the
+        /// cluster may lose its quorum or an encryption key
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -88,9 +89,9 @@ pub enum QuorumCommand {
 pub struct AddFlags {
     #[command(flatten)]
     pub query: QueryFlags,
-    /// ID and address of the new member, such as 4=10.0.0.4:5050
-    #[arg(value_name = "ID=HOST:PORT", value_parser = member)]
-    pub member: (u64, String),
+    /// Address of the new master, such as 10.0.0.4:5050; the ID is needed if it is not running yet
+    #[arg(value_name = "[ID=]HOST:PORT", value_parser = new_member)]
+    pub member: (Option<u64>, String),
     /// Keep the member as a learner, which replicates the log but does not vote
     #[arg(long, conflicts_with = "wait")]
     pub learner: bool,

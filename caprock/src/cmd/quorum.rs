@@ -1,7 +1,7 @@
 //! `caprock quorum`: shows and changes the members, transfers leadership, and recovers a cluster
 //! that has lost its quorum.
 
-mod members;
+pub mod members;
 mod recover;
 mod replace;
 mod status;
@@ -9,7 +9,8 @@ mod survey;
 
 use std::process::ExitCode;
 
-use caprock_client::Admin;
+use caprock_client::{Admin, ClientError};
+use caprock_proto::caprock::admin::TransferLeaderResponse;
 
 use crate::block_on;
 use crate::cli::{QueryFlags, QuorumCommand, QuorumFlags};
@@ -28,8 +29,15 @@ pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
         }
         QuorumCommand::Add(flags) => {
             let ((id, address), query) = (&flags.member, &flags.query);
+            let id = match id {
+                Some(id) => *id,
+                None => block_on(async {
+                    let leader = members::leader_status(&query.target).await?;
+                    members::identify(&query.target, &leader, address).await
+                })??,
+            };
             let wait = Some(flags.wait).filter(|_| !flags.learner);
-            let added = block_on(members::add(&query.target, (*id, address), wait))??;
+            let added = block_on(members::add(&query.target, (id, address), wait))??;
             members::print(query.output, &added)
         }
         QuorumCommand::Promote { query, id, force } => {
@@ -69,7 +77,20 @@ fn membership_change(command: &QuorumCommand) -> Option<&QueryFlags> {
 fn transfer_leader(query: &QueryFlags, to: Option<u64>) -> anyhow::Result<ExitCode> {
     let target = &query.target;
     let admin = Admin::new(target.masters.clone());
-    let answer = with_retries(target, async || admin.transfer_leader(to).await);
+    let answer = with_retries(target, async || match admin.transfer_leader(to).await {
+        // An earlier run or attempt may have succeeded.
+        Err(error @ ClientError::Status { status: 400, .. }) => {
+            let status = admin.status(&admin.leader_address().await?).await?;
+            let leader = status.leader.filter(|it| Some(it.member_id) == to);
+            let leader = leader.ok_or(error)?;
+            eprintln!("member {} is already the leader", leader.member_id);
+            Ok(TransferLeaderResponse {
+                leader: Some(leader),
+                term: status.term,
+            })
+        }
+        answer => answer,
+    });
     let answer = block_on(answer)??;
     match answer.leader {
         Some(leader) if query.output == Format::Json => {

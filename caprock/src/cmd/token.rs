@@ -4,13 +4,18 @@ use std::process::ExitCode;
 
 use caprock_pki::client::{role_from_proto, role_to_proto};
 use caprock_pki::{AnyToken, NewCluster};
+use caprock_proto::caprock::admin::Member;
 use caprock_proto::caprock::identity::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest};
 use caprock_proto::caprock::registry::JoinTokenRecord;
 use serde::Serialize;
 
 use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
-use crate::operator;
+use crate::cmd::quorum::members;
 use crate::output::{self, Format, Row};
+use crate::{block_on, operator};
+
+/// A member that has answered the leader within this time is running.
+const UP_WITHIN_MS: u64 = 2_000;
 
 #[derive(Serialize)]
 struct TokenRow {
@@ -111,10 +116,46 @@ fn create(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
         row: answer.record.map(TokenRow::from),
     };
     let hint = match role {
+        caprock_tls::Role::Master if flags.output == Format::Table => &hint_for_master(flags)?,
         caprock_tls::Role::Operator => "Log in with it: caprock login --join-token-file FILE",
         _ => "Start the process with it: --join-token-file FILE. It is shown only here.",
     };
     print(flags.output, &created, hint)
+}
+
+/// Returns the commands that start a new master with an unused ID.
+fn hint_for_master(flags: &CreateTokenFlags) -> anyhow::Result<String> {
+    // The token exists already, and must be printed even if the leader has just failed.
+    let leader = match block_on(members::leader_status(&flags.target))? {
+        Ok(leader) => leader,
+        Err(error) => {
+            return Ok(format!(
+                "Start the master with it: --join-token-file FILE. Cannot suggest its ID: {error}"
+            ));
+        }
+    };
+    let next = members::next_id(&leader).to_string();
+    let id = flags.name.as_ref().unwrap_or(&next);
+    // The new master may take the address of one that is down.
+    let is_up = |it: &&Member| {
+        leader
+            .member
+            .as_ref()
+            .is_some_and(|own| own.member_id == it.member_id)
+            || it.last_contact_ms.is_some_and(|ms| ms < UP_WITHIN_MS)
+    };
+    let entry = |it: &Member| format!("{}={}", it.member_id, it.address);
+    let mut quorum: Vec<_> = leader.members.iter().filter(is_up).map(entry).collect();
+    quorum.push(format!("{id}=HOST:5050"));
+    Ok(format!(
+        "The token is shown only here. Run one of these on the new master, HOST:\n  \
+         sudo caprock-setup master {}\n  \
+         caprock master --id {id} --listen 0.0.0.0:5050 --quorum {} --data-dir DIR --tls require \
+         --join-token-file FILE\n\
+         Then run `caprock quorum add HOST:5050` or `caprock quorum replace OLD --with HOST:5050`.",
+        quorum.join(" "),
+        quorum.join(",")
+    ))
 }
 
 fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {

@@ -3,8 +3,10 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, bail};
 use caprock_client::{Admin, ClientError};
-use caprock_proto::caprock::admin::Member;
+use caprock_master::peer_identity::Mismatch;
+use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 
 use super::status::vote_change;
 use crate::cli::Target;
@@ -37,6 +39,49 @@ pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns the leader's view of the quorum.
+pub async fn leader_status(target: &Target) -> Result<QuorumStatusResponse, ClientError> {
+    let admin = Admin::new(target.masters.clone());
+    with_retries(target, async || {
+        admin.status(&admin.leader_address().await?).await
+    })
+    .await
+}
+
+/// Returns the lowest ID above all that the cluster has used.
+pub fn next_id(leader: &QuorumStatusResponse) -> u64 {
+    let current = leader.members.iter().map(|member| member.member_id);
+    let highest = current
+        .chain(leader.removed_member_ids.iter().copied())
+        .max();
+    highest.unwrap_or(0) + 1
+}
+
+/// Returns the ID of the running master that is to join the cluster of this leader.
+pub async fn identify(
+    target: &Target,
+    leader: &QuorumStatusResponse,
+    address: &str,
+) -> anyhow::Result<u64> {
+    let admin = Admin::new(target.masters.clone());
+    let status = with_retries(target, async || admin.status(address).await).await;
+    let status = status.with_context(|| {
+        format!(
+            "cannot reach the new master at {address}: start it first, with an unused --id such \
+             as {}",
+            next_id(leader)
+        )
+    })?;
+    if let Some(mismatch) = Mismatch::of_cluster(leader, &status) {
+        bail!(
+            "{}: start it with an empty --data-dir and a --quorum that lists the current members \
+             and itself",
+            mismatch.describe(address)
+        );
+    }
+    Ok(status.member.map_or(0, |member| member.member_id))
+}
+
 /// Adds a member, and retries its promotion for up to `wait`. Only the leader decides whether it is
 /// ready. Without `wait` it stays a learner.
 pub async fn add(
@@ -59,9 +104,9 @@ pub async fn add(
         match admin.promote_member(id, false).await {
             Ok(members) => return Ok(members),
             Err(error) if started.elapsed() >= wait => {
-                anyhow::bail!(
+                bail!(
                     "member {id} has no vote after {} s ({}); it remains a learner: when that is \
-                     resolved, run `caprock quorum promote {id}`",
+                     resolved, run this again or `caprock quorum promote {id}`",
                     wait.as_secs(),
                     text(&error)
                 );
@@ -99,6 +144,10 @@ pub async fn remove(target: &Target, id: u64, force: bool) -> anyhow::Result<Vec
         let status = admin.status(&admin.leader_address().await?).await?;
         let is_member = status.members.iter().any(|member| member.member_id == id);
         if was_member && !is_member && status.serving {
+            return Ok(status.members);
+        }
+        if status.removed_member_ids.contains(&id) && status.serving {
+            eprintln!("member {id} was removed already");
             return Ok(status.members);
         }
         was_member |= is_member;

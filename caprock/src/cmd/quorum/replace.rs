@@ -2,41 +2,23 @@
 //! step follows from the current members, so running the command again resumes it.
 
 use anyhow::{Context, bail, ensure};
-use caprock_client::Admin;
-use caprock_master::peer_identity::Mismatch;
-use caprock_proto::caprock::admin::Member;
+use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 
 use super::members;
 use crate::cli::ReplaceFlags;
 use crate::cmd::interaction::confirm;
-use crate::cmd::retry::with_retries;
 
 pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     let target = &flags.query.target;
-    let admin = Admin::new(target.masters.clone());
-    let leader = with_retries(target, async || {
-        admin.status(&admin.leader_address().await?).await
-    });
-    let leader = leader.await?;
+    let leader = members::leader_status(target).await?;
     let (given_id, address) = &flags.with;
     // Check that the new member is running, so that the old one is never removed without a
     // replacement.
-    let status = with_retries(target, async || admin.status(address).await).await;
-    let status = status.with_context(|| {
-        format!("cannot reach the new master at {address}: start it first, with an unused --id")
-    })?;
-    if let Some(mismatch) = Mismatch::of_cluster(&leader, &status) {
-        bail!(
-            "{}: start it with an empty --data-dir and a --quorum that lists the current members \
-             and itself",
-            mismatch.describe(address)
-        );
-    }
-    let id = status.member.map_or(0, |member| member.member_id);
+    let id = members::identify(target, &leader, address).await?;
     if let Some(given) = given_id.filter(|given| *given != id) {
         bail!("the master at {address} has the id {id}, not {given}");
     }
-    let old = find_old(&leader.members, &flags.old, id)?;
+    let old = find_old(&leader, &flags.old, (id, address))?;
     let voters = leader.members.iter().filter(|member| member.voter);
     let has_vote = voters.clone().any(|member| member.member_id == id);
     if let Some(old) = old {
@@ -78,24 +60,38 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
 }
 
 /// Returns the member to remove, or `None` if an earlier run has removed it.
-fn find_old<'a>(members: &'a [Member], word: &str, new: u64) -> anyhow::Result<Option<&'a Member>> {
+fn find_old<'a>(
+    leader: &'a QuorumStatusResponse,
+    word: &str,
+    (new, new_address): (u64, &str),
+) -> anyhow::Result<Option<&'a Member>> {
     ensure!(
         word != new.to_string(),
         "member {new} cannot replace itself: start the new master with an id that was never used"
     );
-    let is_named = |member: &&Member| {
-        let host = member.address.rsplit_once(':').map(|(host, _)| host);
-        member.member_id.to_string() == word || member.address == word || host == Some(word)
+    let names = |address: &str| {
+        address == word || address.rsplit_once(':').map(|(host, _)| host) == Some(word)
     };
-    let others = members.iter().filter(|member| member.member_id != new);
-    let joined = members.iter().find(|member| member.member_id == new);
-    match (&others.filter(is_named).collect::<Vec<_>>()[..], joined) {
+    let is_named =
+        |member: &&Member| member.member_id.to_string() == word || names(&member.address);
+    let others = leader
+        .members
+        .iter()
+        .filter(|member| member.member_id != new);
+    // An old member at the new one's address is removed before the new one is added.
+    let has_begun = leader.members.iter().any(|member| member.member_id == new)
+        || leader
+            .removed_member_ids
+            .iter()
+            .any(|id| id.to_string() == word)
+        || names(new_address);
+    match (&others.filter(is_named).collect::<Vec<_>>()[..], has_begun) {
         ([old], _) => Ok(Some(old)),
-        ([], Some(_)) => {
+        ([], true) => {
             eprintln!("'{word}' is not a member, so there is nothing to remove");
             Ok(None)
         }
-        ([], None) => bail!(
+        ([], false) => bail!(
             "'{word}' is not a member: see `caprock quorum status`. If it has been removed \
              already, add member {new} with `caprock quorum add`"
         ),
