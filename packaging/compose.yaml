@@ -10,12 +10,15 @@ x-cluster: &cluster
   image: caprock:0.6.0
   restart: unless-stopped
   environment: &environment
+    # A master that has lost its volume needs a new ID here: see docs/operating/members.md.
     CAPROCK_QUORUM: 1=master-1:5050,2=master-2:5050,3=master-3:5050
     CAPROCK_MASTERS: master-1:5050,master-2:5050,master-3:5050
     CAPROCK_TLS: require
 
 x-master: &master
   <<: *cluster
+  # 0 selects the entry of this container in CAPROCK_QUORUM.
+  command: [master, --id=0]
   environment:
     <<: *environment
     CAPROCK_JOIN_TOKEN_FILE: /run/secrets/token
@@ -45,16 +48,13 @@ services:
 
   master-1:
     <<: *master
-    command: [master, --id=1]
     volumes: ["master-1:/var/lib/caprock", "secrets:/run/secrets:ro"]
     ports: ["127.0.0.1:5050:5050"]
   master-2:
     <<: *master
-    command: [master, --id=2]
     volumes: ["master-2:/var/lib/caprock", "secrets:/run/secrets:ro"]
   master-3:
     <<: *master
-    command: [master, --id=3]
     volumes: ["master-3:/var/lib/caprock", "secrets:/run/secrets:ro"]
 
   # Logs in with the certificate of a master and creates join tokens for the agent and the gateway.

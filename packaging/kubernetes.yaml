@@ -48,6 +48,19 @@ spec:
   selector:
     matchLabels: {app: caprock-master}
 ---
+# The ID of each master. A pod that has lost its volume needs a new one: see "Replacing a master" in
+# docs/operating/members.md. A change of this list restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: caprock-quorum
+  namespace: caprock
+data:
+  quorum: >-
+    1=caprock-master-1.caprock-masters.caprock.svc:5050,
+    2=caprock-master-2.caprock-masters.caprock.svc:5050,
+    3=caprock-master-3.caprock-masters.caprock.svc:5050
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -55,9 +68,8 @@ metadata:
   namespace: caprock
   labels: {app: caprock-master}
 spec:
-  # For five masters, also add two entries to CAPROCK_QUORUM and run `caprock quorum add`.
+  # For five masters, also add two entries to caprock-quorum and run `caprock quorum add`.
   replicas: 3
-  # Member ids start at 1.
   ordinals: {start: 1}
   serviceName: caprock-masters
   # The first master needs the second to form a cluster.
@@ -96,14 +108,12 @@ spec:
             - --credentials=/etc/caprock/credentials
             - --tls-extra-names=caprock.caprock.svc
           env:
+            # 0 selects the entry of this pod.
             - name: CAPROCK_ID
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+              value: "0"
             - name: CAPROCK_QUORUM
-              value: >-
-                1=caprock-master-1.caprock-masters.caprock.svc:5050,
-                2=caprock-master-2.caprock-masters.caprock.svc:5050,
-                3=caprock-master-3.caprock-masters.caprock.svc:5050
+              valueFrom:
+                configMapKeyRef: {name: caprock-quorum, key: quorum}
           ports:
             - {name: http, containerPort: 5050}
           startupProbe:

@@ -53,6 +53,8 @@ def of_compose(services: dict[str, Any]) -> Iterator[Service]:
 
 def of_kubernetes(resources: list[Any], addresses: Iterator[str]) -> Iterator[Service]:
     """Every pod of the StatefulSet, and one of the DaemonSet."""
+    maps = [it["data"] for it in resources if it["kind"] == "ConfigMap"]
+    settings = {key: value for data in maps for key, value in data.items()}
     for resource in resources:
         name, spec = resource["metadata"]["name"], resource.get("spec", {})
         if resource["kind"] == "StatefulSet":
@@ -60,12 +62,18 @@ def of_kubernetes(resources: list[Any], addresses: Iterator[str]) -> Iterator[Se
             domain = f"{spec['serviceName']}.{resource['metadata']['namespace']}.svc"
             for ordinal in range(first, first + spec["replicas"]):
                 pod = f"{name}-{ordinal}"
-                fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
                 next(addresses)
-                yield of_pod(pod, [f"{pod}.{domain}"], spec["template"]["spec"], fields)
+                yield of_pod(pod, [f"{pod}.{domain}"], spec["template"]["spec"], settings)
         elif resource["kind"] == "DaemonSet":
             fields = {"status.hostIP": next(addresses), "spec.nodeName": "node"}
             yield of_pod(name, [], spec["template"]["spec"], fields)
+
+
+def source_of(value_from: dict[str, dict[str, str]]) -> str:
+    """The pod's field, or the key of a ConfigMap, that a variable refers to."""
+    if "configMapKeyRef" in value_from:
+        return value_from["configMapKeyRef"]["key"]
+    return value_from["fieldRef"]["fieldPath"]
 
 
 def of_pod(name: str, aliases: list[str], pod: dict[str, Any], fields: dict[str, str]) -> Service:
@@ -78,8 +86,7 @@ def of_pod(name: str, aliases: list[str], pod: dict[str, Any], fields: dict[str,
         aliases=aliases,
         arguments=container["args"],
         environment={
-            variable["name"]: variable.get("value")
-            or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            variable["name"]: variable.get("value") or fields[source_of(variable["valueFrom"])]
             for variable in container["env"]
         },
         user=security["runAsUser"],

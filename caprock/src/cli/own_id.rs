@@ -4,17 +4,25 @@
 use std::net::{ToSocketAddrs, UdpSocket};
 
 use caprock_master::config::{MemberId, Quorum};
+use caprock_process::hostname;
 
 /// Finds the member whose quorum address belongs to this machine.
 pub fn find(quorum: &Quorum, port: u16) -> anyhow::Result<MemberId> {
-    let is_here = |address: &str| {
-        let Some((host, member_port)) = address.rsplit_once(':') else {
-            return false;
-        };
-        // A test cluster can have several members on one machine, so the port must match too.
-        member_port.parse() == Ok(port) && is_local(host)
-    };
-    let mut found = quorum.iter().filter(|(_, address)| is_here(address));
+    find_on(&hostname::of_this_machine(), quorum, port)
+}
+
+fn find_on(machine: &str, quorum: &Quorum, port: u16) -> anyhow::Result<MemberId> {
+    // A test cluster can have several members on one machine, so the port must match too.
+    let hosts = quorum.iter().filter_map(|(id, address)| {
+        let (host, member_port) = address.rsplit_once(':')?;
+        (member_port.parse() == Ok(port)).then_some((id, host))
+    });
+    let mut found: Vec<_> = hosts.clone().filter(|(_, host)| is_local(host)).collect();
+    if found.is_empty() {
+        // The DNS name of a pod that has just started is missing, or still has its old address.
+        found.extend(hosts.filter(|(_, host)| host.split('.').next() == Some(machine)));
+    }
+    let mut found = found.into_iter();
     match (found.next(), found.next()) {
         (Some((id, _)), None) => Ok(*id),
         (None, _) => anyhow::bail!(
@@ -48,6 +56,16 @@ mod tests {
         assert_eq!(find(&members.unwrap(), 5050).unwrap(), 2);
         let on_one_machine = quorum("1=127.0.0.1:5050,2=127.0.0.1:5150").unwrap();
         assert_eq!(find(&on_one_machine, 5150).unwrap(), 2);
+    }
+
+    #[test]
+    fn host_name_decides_only_if_no_address_is_local() {
+        // A name with an empty label is rejected without a DNS query.
+        let members = quorum("1=pod-1..invalid:5050,4=pod-3..invalid:5050").unwrap();
+        assert_eq!(find_on("pod-3", &members, 5050).unwrap(), 4);
+        assert!(find_on("pod", &members, 5050).is_err());
+        let members = quorum("1=127.0.0.1:5050,4=pod-3..invalid:5050").unwrap();
+        assert_eq!(find_on("pod-3", &members, 5050).unwrap(), 1);
     }
 
     #[test]

@@ -89,7 +89,19 @@ pub(crate) async fn admit(pki: &Pki, role: Role, request: &JoinRequest) -> Resul
     }
     let id = by_token(&registry, pki, role, request)?;
     if role != Role::Operator {
-        for serial in superseded(&registry, request.role(), &id, &key) {
+        let superseded = superseded(&registry, request.role(), &id, &key);
+        let mut issued = registry.pki().certificates_of(request.role(), &id);
+        let is_taken = issued.any(|it| {
+            it.key_hash != key[..] && is_valid(&registry, it) && !superseded.contains(&it.serial)
+        });
+        if role == Role::Master && is_taken {
+            return Err(Status::permission_denied(format!(
+                "member {id} has a certificate already, of another key. A new or reinstalled \
+                 master needs an ID that was never used, also in --quorum: `caprock token create \
+                 --role master` prints one"
+            )));
+        }
+        for serial in superseded {
             revoke(pki, request.role(), &id, serial, "superseded").await?;
         }
     }
