@@ -4,7 +4,7 @@
 
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::owner::RunOwner;
-use caprock_model::task::{eviction_priority, is_job_runner};
+use caprock_model::task::{GRACEFUL_LIMIT_LABEL, eviction_priority, is_job_runner, label_of};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
@@ -298,8 +298,10 @@ impl Agent {
         let deadline = self.completion_deadline(container);
         let Some(id) = owner.task else { return };
         if self.is_due(deadline, TimerKey::MaxCompletion(container.clone())) {
-            let cause = KillCause::CompletionTime;
-            self.kill_process(&owner.framework, &id, DurationMs::ZERO, cause);
+            let task = self.task_in(container);
+            let graceful = task.filter(|it| label_of(&it.info, GRACEFUL_LIMIT_LABEL).is_some());
+            let grace = graceful.map_or(DurationMs::ZERO, |task| self.kill_grace(task, None));
+            self.kill_process(&owner.framework, &id, grace, KillCause::CompletionTime);
         }
     }
 

@@ -109,6 +109,9 @@ pub fn container_of(image: &str) -> ContainerInfo {
 /// Holds the priority of a preemptible task of the job runner.
 pub const PRIORITY_LABEL: &str = "caprock_priority";
 
+/// Marks a task that gets the grace period of its kill policy at its `max_completion_time` too.
+pub const GRACEFUL_LIMIT_LABEL: &str = "caprock_graceful_time_limit";
+
 /// Marks a task of the job runner that a drain stops after the agent's other tasks.
 pub const DRAIN_LAST_LABEL: &str = "caprock_drain_last";
 /// The label with the user whose usage totals include a service's task. The job cannot tell,

@@ -1,9 +1,10 @@
 //! Tests that command tasks report the same states and messages as Mesos' command executor.
 
 use caprock_model::DurationMs;
+use caprock_model::task::GRACEFUL_LIMIT_LABEL;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
-use caprock_proto::mesos::v1::{KillPolicy, TaskInfo, TaskState};
+use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
 
 use caprock_agent_core::{Effect, Input, Signal};
 use caprock_core_testing::agent::*;
@@ -220,6 +221,26 @@ fn exceeding_max_completion_time_fails_the_task() {
     let seen = statuses(&rig.exited(&container, 9));
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::MaxCompletionTimeReached);
+}
+
+#[test]
+fn task_with_a_graceful_time_limit_can_save_its_work_but_still_fails() {
+    let mut rig = AgentRig::attached();
+    let label = Label {
+        key: GRACEFUL_LIMIT_LABEL.to_owned(),
+        value: Some("true".to_owned()),
+    };
+    let container = rig.run(TaskInfo {
+        max_completion_time: Some(DurationMs(10_000).to_proto()),
+        labels: Some(Labels {
+            labels: vec![label],
+        }),
+        ..task("t")
+    });
+    let terminate = (container.clone(), Signal::Terminate);
+    assert_eq!(signals(&rig.advance(10_000)), [terminate]);
+    let seen = statuses(&rig.exited(&container, 0));
+    assert_eq!(states(&seen), [TaskState::TaskFailed]);
 }
 
 #[test]
