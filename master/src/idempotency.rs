@@ -21,6 +21,7 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 
 use crate::published::Published;
+use crate::secrets::environments::without_environments;
 
 /// A key for which a request is in progress.
 #[derive(Debug)]
@@ -67,8 +68,10 @@ impl Claim {
             reply::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, Duration::ZERO)
         })?;
         let is_secret = endpoint == Endpoint::Secrets && parts.method == Method::PUT;
+        let public = (endpoint == Endpoint::Jobs).then(|| without_environments(body));
+        let public = public.as_ref().and_then(Option::as_deref).unwrap_or(body);
         Ok(Some(Self {
-            digest: request_digest(&[if is_secret { &[] } else { &body[..] }]),
+            digest: request_digest(&[if is_secret { &[] } else { public }]),
             secret: is_secret.then(|| body.clone()),
             keys_expired_to: published.view().keys_expired_to,
             key,

@@ -19,6 +19,9 @@ pub struct Submitted {
     /// The new revisions of the services and schedules, in the order of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<String>,
+    /// Why the environment of a script is not safe in this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The response to a cancellation.

@@ -72,6 +72,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     sidecars::check(spec)?;
     routes::check(spec)?;
     crate::identity::check(spec)?;
+    crate::slurm::check(spec)?;
     let lengths = [
         ("time_limit", spec.time_limit),
         ("duration", spec.duration),

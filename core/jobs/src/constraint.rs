@@ -4,6 +4,9 @@ use caprock_proto::mesos::v1::AgentInfo;
 
 use crate::cluster::attribute;
 
+/// Stands for any attribute. It finds the features of Slurm, which have values but no names.
+const ANY_ATTRIBUTE: &str = "*";
+
 /// A condition on one attribute of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Constraint {
@@ -47,12 +50,23 @@ impl Constraint {
     /// Returns whether an agent satisfies the constraint. An agent without the attribute
     /// matches only `!=`.
     pub fn matches(&self, agent: &AgentInfo) -> bool {
-        let value = attribute(agent, &self.attribute);
         let is_match = |value: &str| {
             let mut patterns = self.patterns.iter();
             patterns.any(|pattern| glob(pattern, value) || is_same_number(pattern, value))
         };
-        value.as_deref().is_some_and(is_match) != self.negated
+        let has = |name: &str| attribute(agent, name).as_deref().is_some_and(is_match);
+        let found = match self.is_for_any_attribute() {
+            true => agent.attributes.iter().any(|it| {
+                let mut items = it.set.iter().flat_map(|set| &set.item);
+                has(&it.name) || items.any(|item| is_match(item))
+            }),
+            false => has(&self.attribute),
+        };
+        found != self.negated
+    }
+
+    pub fn is_for_any_attribute(&self) -> bool {
+        self.attribute == ANY_ATTRIBUTE
     }
 }
 
@@ -116,8 +130,12 @@ mod tests {
 
     #[test]
     fn constraints_match_lists_and_wildcards() {
-        let agent = agent("rack:r1");
+        let agent = agent("rack:r1;features:{avx2,ib}");
         for (text, expected) in [
+            ("* == r1", true),
+            ("* == a100, ib", true),
+            ("* == avx", false),
+            ("* != avx2", false),
             ("rack == r1", true),
             ("rack==r2, r1", true),
             ("rack == r", false),

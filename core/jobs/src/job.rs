@@ -50,6 +50,8 @@ pub struct Dependency {
     pub job: JobId,
     /// Whether any terminal phase satisfies the dependency, instead of only success.
     pub any: bool,
+    /// Whether success is the exception to `any`.
+    pub unless_succeeded: bool,
 }
 
 /// One version of a service.

@@ -45,6 +45,7 @@ mod revision;
 pub mod routes;
 mod schema;
 pub mod session;
+pub mod slurm;
 pub mod spec;
 mod synonyms;
 mod task;

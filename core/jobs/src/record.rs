@@ -17,6 +17,7 @@
 
 pub(crate) mod held;
 mod routes;
+mod slurm;
 mod spec;
 mod totals;
 
@@ -335,6 +336,9 @@ struct DependencyRecord {
     job: JobId,
     #[serde(default)]
     any: bool,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    unless_succeeded: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -360,6 +364,7 @@ impl Stored for Job {
         let dependency = |dependency: &Dependency| DependencyRecord {
             job: dependency.job,
             any: dependency.any,
+            unless_succeeded: dependency.unless_succeeded,
         };
         JobRecord {
             schema: SCHEMA,
@@ -405,7 +410,11 @@ impl Stored for Job {
     }
 
     fn from_record(record: JobRecord) -> Self {
-        let dependency = |DependencyRecord { job, any }| Dependency { job, any };
+        let dependency = |record: DependencyRecord| Dependency {
+            job: record.job,
+            any: record.any,
+            unless_succeeded: record.unless_succeeded,
+        };
         let spec = Arc::from_record(record.spec);
         let mut job = Self {
             id: record.id,

@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use caprock_registry::{
-    JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION, TEAMS_REVISION,
+    JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION, SLURM_REVISION, TEAMS_REVISION,
 };
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
 use serde_json::{Value, json};
 
-use crate::spec::Spec;
+use crate::constraint::Constraint;
+use crate::spec::{Awaited, Spec};
 
 /// The keyword that holds the revision in the schema of a field.
 const KEYWORD: &str = "x-revision";
@@ -53,8 +54,19 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
         .as_ref()
         .and_then(|service| service.health.as_ref());
     let checks_number = health.is_some_and(|it| spec.fixed_health_port(it).is_some());
+    let mut constraints = spec.constraints.iter().flat_map(|it| Constraint::parse(it));
     // These values became valid later than their fields.
     let values = [
+        (
+            constraints.any(|it| it.is_for_any_attribute()),
+            SLURM_REVISION,
+            "a constraint on any attribute",
+        ),
+        (
+            spec.awaited().any(|it| it.1 == Awaited::Failure),
+            SLURM_REVISION,
+            "waiting for a failure",
+        ),
         (
             spec.command.is_empty(),
             JOBS_SCHEMA_2_REVISION,

@@ -20,6 +20,7 @@ pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
 use crate::revision::Since;
 pub use crate::routes::Route;
 use crate::schema::{closed, field_names};
+use crate::slurm::Slurm;
 
 /// A batch job, a service or a schedule. It needs `command` or `image`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -104,7 +105,8 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub lost_after: Option<Span>,
-    /// Jobs that must succeed first. `NAME:any` only has to finish.
+    /// Jobs that must succeed first. `NAME:any` only has to finish, and `NAME:failed` must not
+    /// succeed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "List::<String>")]
     #[schemars(transform = Since(2))]
@@ -239,6 +241,19 @@ pub struct Spec {
     #[serde(with = "Section::<Identity>")]
     #[schemars(transform = Since(7))]
     pub identity: Option<Identity>,
+    /// Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(8))]
+    pub slurm: Option<Slurm>,
+}
+
+/// How a job in `after` has to finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    Success,
+    Any,
+    /// It fails or is cancelled.
+    Failure,
 }
 
 /// A container beside each task of a job. Fields mean the same as in the job.
@@ -484,6 +499,7 @@ impl Spec {
             output: None,
             ends_with_rank_0: false,
             identity: None,
+            slurm: None,
         }
     }
 
@@ -524,14 +540,13 @@ impl Spec {
         team::qualify(&self.name, self.team())
     }
 
-    /// Returns the jobs of `after`, each with whether it only has to finish.
-    pub fn awaited(&self) -> impl Iterator<Item = (&str, bool)> {
-        self.after
-            .iter()
-            .map(|text| match text.strip_suffix(":any") {
-                Some(name) => (name.trim(), true),
-                None => (text.trim(), false),
-            })
+    /// Returns the jobs of `after`, each with how it has to finish.
+    pub fn awaited(&self) -> impl Iterator<Item = (&str, Awaited)> {
+        self.after.iter().map(|text| match text.rsplit_once(':') {
+            Some((name, "any")) => (name.trim(), Awaited::Any),
+            Some((name, "failed")) => (name.trim(), Awaited::Failure),
+            _ => (text.trim(), Awaited::Success),
+        })
     }
 
     /// Returns the qualified name of a secret that the job names.
@@ -742,7 +757,7 @@ pub(crate) fn distance(one: &str, other: &str) -> usize {
     row[other.len()]
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -6,11 +6,14 @@ mod container;
 pub(crate) mod group;
 pub(crate) mod prologue;
 mod resources;
+mod slurm;
 mod templates;
 pub(crate) mod volumes;
 
 use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::{DRAIN_LAST_LABEL, PAYER_LABEL, PRIORITY_LABEL, label_of};
+use caprock_model::task::{
+    DRAIN_LAST_LABEL, GRACEFUL_LIMIT_LABEL, PAYER_LABEL, PRIORITY_LABEL, label_of,
+};
 use caprock_model::{AgentId, Millis, Ranges, Resource, Resources, team};
 use caprock_proto::mesos::v1::{
     DiscoveryInfo, KillPolicy, Label, Labels, Port, Ports, TaskInfo, TaskState, discovery_info,
@@ -190,6 +193,9 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
     }
+    if spec.slurm.is_some() {
+        labels.push(label((&GRACEFUL_LIMIT_LABEL.to_owned(), &"true".to_owned())));
+    }
     if spec.preemptible {
         labels.retain(|label| label.key != PRIORITY_LABEL);
         labels.push(label((
@@ -206,7 +212,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         .service
         .as_ref()
         .and_then(|service| service.health.as_ref());
-    TaskInfo {
+    let mut info = TaskInfo {
         name: spec.name.clone(),
         task_id: id(&spec.name, place).into(),
         agent_id: agent.to_proto(),
@@ -221,7 +227,13 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         }),
         discovery: (!spec.named_ports.is_empty()).then(|| discovery(spec, &ports)),
         ..TaskInfo::default()
+    };
+    if let Some(section) = &spec.slurm {
+        let attempt = ((place.job, index.0), place.number);
+        let variables = slurm::variables((spec, section), attempt, resources);
+        add_variables(&mut info, &variables);
     }
+    info
 }
 
 /// Returns the label by which masters and agents authorize access to a task or an executor.

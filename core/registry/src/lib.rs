@@ -114,6 +114,9 @@ pub const HOLD_REVISION: u32 = 8;
 /// The first revision that supports teams. They must not be written earlier.
 pub const TEAMS_REVISION: u32 = 7;
 
+/// The first revision with the environments of scripts, and their dependencies and constraints.
+pub const SLURM_REVISION: u32 = 8;
+
 /// The first revision whose members take the limits of the history from the log.
 pub const HISTORY_REVISION: u32 = 6;
 

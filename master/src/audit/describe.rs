@@ -17,6 +17,8 @@ use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{FrameworkInfo, MachineId, Resource, WeightInfo, value};
 use clap::ValueEnum;
 
+use crate::secrets::environments::is_environment;
+
 /// What a record of the audit trail is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
@@ -104,6 +106,11 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             Kind::Certificate,
             format!("revoked {}/{}", role(it.role()), it.id),
         ),
+        // The record of its job stands for an environment.
+        Command::PutSecret(put) if put.secret.iter().any(|it| is_environment(&it.name)) => {
+            return Vec::new();
+        }
+        Command::DeleteSecret(delete) if is_environment(&delete.name) => return Vec::new(),
         Command::PutSecret(put) => {
             let names = put.secret.iter().map(|secret| &secret.name);
             (Kind::Secret, format!("set {}", list(names)))

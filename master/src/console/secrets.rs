@@ -29,7 +29,7 @@ pub(super) async fn show(reader: Reader) -> Built {
             }
         }
         let registry = reader.console.published.registry_to_keep();
-        let visible = crate::secrets::of_users(&registry).filter(|secret| {
+        let visible = crate::secrets::named(&registry).filter(|secret| {
             let allows = |action| acls.allows(action, principal, Some(&secret.name));
             reader.selection.lists(team::split(&secret.name).1)
                 && (allows(Action::UseSecrets) || allows(Action::ManageSecrets))

@@ -149,7 +149,8 @@ async fn dispatch(
                 .boxed()
         }
         Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan => {
-            jobs::http::handle(&routes.job_context, endpoint, principal, parts, body).boxed()
+            let context = (&routes.job_context, &*routes.secrets);
+            jobs::http::handle(context, endpoint, principal, parts, body).boxed()
         }
         _ => migration::handle(&routes.migration, endpoint, principal, parts, body).boxed(),
     };

@@ -285,6 +285,8 @@ impl JobAccess {
             // `check_user` covers these fields.
             user: _,
             team: _,
+            // `secrets::environments` checks who has stored its environment.
+            slurm: _,
             // `check_dependencies` covers this field.
             after: _,
             // These are checked below, through `role_of`, `is_stateful` and `secret_names`.

@@ -33,6 +33,7 @@ use super::{JobContext, Trace};
 use crate::acl::Selection;
 use crate::audit::{Kind, Requester};
 use crate::idempotency::Claim;
+use crate::secrets::SecretStore;
 use parameters::Parameters;
 
 const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
@@ -45,7 +46,7 @@ type Changed<T> = Result<(Vec<String>, T), Box<Reply>>;
 
 /// Answers a request about jobs.
 pub async fn handle(
-    master: &Arc<JobContext>,
+    (master, secrets): (&Arc<JobContext>, &SecretStore),
     endpoint: Endpoint,
     principal: Option<String>,
     parts: &Parts,
@@ -58,7 +59,7 @@ pub async fn handle(
     let answer = match endpoint {
         Endpoint::JobQueue => request.queue(&body).await,
         Endpoint::JobPlan => request.plan(&body).await,
-        _ => request.jobs(&body).await,
+        _ => request.jobs(secrets, &body).await,
     };
     answer.unwrap_or_else(|refused| *refused)
 }
@@ -91,10 +92,10 @@ impl<'a> Request<'a> {
         tags::precondition(&self.parts.headers)
     }
 
-    async fn jobs(&self, body: &Bytes) -> Answered {
+    async fn jobs(&self, secrets: &SecretStore, body: &Bytes) -> Answered {
         let name = job_of(self.parts.uri.path());
         match (&self.parts.method, name) {
-            (&Method::POST, None) => self.submit(body).await,
+            (&Method::POST, None) => Box::pin(self.submit(secrets, body)).await,
             (&Method::POST, Some(path)) if path.contains('/') => self.act(&path, body).await,
             (&Method::DELETE, Some(name)) => self.cancel(name).await,
             (&Method::GET | &Method::HEAD, Some(name)) => self.show(name).await,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_model::secrets::{HasSecrets, IDENTITY_PREFIX};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
@@ -15,6 +16,7 @@ use caprock_registry::Registry;
 use caprock_tls::Peer;
 use tonic::{Request, Response, Status};
 
+use super::environments::is_environment;
 use super::{SecretStore, cipher, identity};
 use crate::access;
 use crate::keys::{KeyError, Wanted};
@@ -119,6 +121,10 @@ impl Secrets for SecretService {
             // A framework can refer to any name.
             let record = registry.secret(name);
             let record = record.filter(|_| name != identity::SIGNING_KEYS);
+            if is_environment(name) && (record.is_none() || !is_job_runner(&request.framework_id)) {
+                let text = "the environment of the script is not available: submit it again";
+                return Err(Status::not_found(text));
+            }
             let record = record.ok_or_else(|| {
                 let text =
                     format!("there is no secret '{name}': create it with 'caprock secret set'");

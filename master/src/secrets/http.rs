@@ -91,17 +91,37 @@ fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
     Box::new(reply::text(status, text.into()))
 }
 
-fn failed(name: &str, error: &SecretError) -> Box<Reply> {
-    let status = match error {
+/// Checks that an owner's share of the state has space for a new secret.
+pub(super) fn admit_size(
+    secrets: &SecretStore,
+    registry: &Registry,
+    owner: &str,
+    size: usize,
+) -> Answered<()> {
+    let quota = secrets.config.sizes.max_state_size;
+    let share = registry.accounts().share(owner, quota);
+    caprock_model::sizes::admit(owner, share, size, Work::New).map_err(|full| {
+        let term = secrets.store.status().term;
+        secrets.published.state_refusals.add(term, 1);
+        let text = format!("No space for a new secret: {full}");
+        refuse(StatusCode::CONFLICT, text)
+    })
+}
+
+pub(super) fn status_of(error: &SecretError) -> StatusCode {
+    match error {
         SecretError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
         SecretError::Sharing(error) if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
         SecretError::Rejected(_) | SecretError::Sharing(KeyError::Refused(_)) => {
             StatusCode::CONFLICT
         }
         _ => StatusCode::INTERNAL_SERVER_ERROR,
-    };
+    }
+}
+
+fn failed(name: &str, error: &SecretError) -> Box<Reply> {
     refuse(
-        status,
+        status_of(error),
         format!("Cannot change the secret '{name}': {error}"),
     )
 }
@@ -125,7 +145,7 @@ impl Request<'_> {
                 readable.push(id);
             }
         }
-        let visible = super::of_users(&registry).filter(|secret| {
+        let visible = super::named(&registry).filter(|secret| {
             acls.may_use_secret(self.principal, &secret.name)
                 || acls.may_manage_secret(self.principal, &secret.name)
         });
@@ -210,10 +230,8 @@ impl Request<'_> {
     fn admit(&self, registry: &Registry, name: &str, size: usize) -> Answered<()> {
         let secrets = self.secrets;
         let owner = account::of_secret(name, self.principal.unwrap_or_default());
-        let owners = registry
-            .secrets()
-            .map(|it| account::of_secret(&it.name, &it.principal));
-        let (used, limit) = (owners.len(), SECRETS_MAX);
+        let owners = super::named(registry).map(|it| account::of_secret(&it.name, &it.principal));
+        let (used, limit) = (super::named(registry).count(), SECRETS_MAX);
         let own = owners.filter(|other| *other == owner).count();
         if !(Share { own, used, limit }).fits(1, Work::New) {
             let text = format!(
@@ -222,14 +240,7 @@ impl Request<'_> {
             );
             return Err(refuse(StatusCode::CONFLICT, text));
         }
-        let quota = secrets.config.sizes.max_state_size;
-        let share = registry.accounts().share(&owner, quota);
-        caprock_model::sizes::admit(&owner, share, size, Work::New).map_err(|full| {
-            let term = secrets.store.status().term;
-            secrets.published.state_refusals.add(term, 1);
-            let text = format!("No space for a new secret: {full}");
-            refuse(StatusCode::CONFLICT, text)
-        })
+        admit_size(secrets, registry, &owner, size)
     }
 
     async fn delete(&self, name: &str) -> Answered<String> {

@@ -8,9 +8,11 @@
 //! ```
 //!
 //! `cipher` chooses the key, `rotation` re-encrypts secrets, and [`restore`] gives a restored member
-//! its keys. `identity` keeps the keys that sign the tokens of tasks in a secret of its own.
+//! its keys. `identity` keeps the keys that sign the tokens of tasks in a secret of its own, and
+//! `environments` the environments of batch scripts.
 
 mod cipher;
+pub(crate) mod environments;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod identity;
@@ -77,6 +79,11 @@ pub(crate) enum SecretError {
 pub(crate) fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
     let secrets = registry.secrets();
     secrets.filter(|it| it.name != identity::SIGNING_KEYS)
+}
+
+/// Returns the secrets of `caprock secret`, which are those of users without the environments.
+pub(crate) fn named(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
+    of_users(registry).filter(|it| !environments::is_environment(&it.name))
 }
 
 /// Returns the number of secrets whose key this master lacks.

@@ -26,6 +26,7 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
         // A member that is still replaying its log would act on keys that were replaced long ago.
         let maintained = async {
             let reconciled = reconcile(&secrets).await;
+            let reconciled = reconciled.and(super::environments::delete_unused(&secrets).await);
             reconciled.and(signing_keys.run(&secrets).await)
         };
         if is_ready

@@ -29,7 +29,9 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     let Some(output) = &spec.output else {
         return Ok(());
     };
-    if let Err(error) = prologue::output_path(spec, output, (JobId::MIN, Index::MIN)) {
+    if let Err(error) = prologue::output_path(spec, output, (JobId::MIN, Index::MIN))
+        && spec.slurm.is_none()
+    {
         return problem("output", error.0);
     }
     if output.ends_with('/') {

@@ -137,6 +137,21 @@ impl Jobs {
         jobs.map(|job| job.id).collect()
     }
 
+    /// Returns the stored environments with which a task may still start, also after a retry or a
+    /// rollback. Returns `None` if the runner may not know all jobs.
+    pub fn environments(&self) -> Option<std::collections::BTreeSet<String>> {
+        let can_start = |job: &&crate::job::Job| {
+            job.phase != Phase::Succeeded && job.expired.is_none()
+        };
+        let specs = self.jobs.values().filter(can_start).flat_map(|job| {
+            let versions = job.history.values().map(|version| &version.spec);
+            job.specs().chain(versions)
+        });
+        let names = specs.filter_map(|spec| spec.stored_environment());
+        let is_enabled = self.disabled.is_none();
+        is_enabled.then(|| names.map(str::to_owned).collect())
+    }
+
     /// Returns every definition with which an unfinished job may still start tasks.
     pub fn unfinished_specs(&self) -> Vec<(JobId, Arc<Spec>)> {
         let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());

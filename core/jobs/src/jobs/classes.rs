@@ -36,6 +36,7 @@ impl Class {
             || spec.every_agent
             || spec.is_stateful()
             || spec.spread.is_some()
+            || spec.whole_resources().next().is_some()
             || spec.resource_pool.is_some()
             || !task::fixed_ports(spec).is_empty()
         {

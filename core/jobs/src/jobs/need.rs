@@ -77,6 +77,8 @@ pub(super) struct Need<'a> {
     pub siblings: Siblings<'a>,
     /// The agents on which earlier attempts have failed, the oldest first.
     avoided: Vec<&'a str>,
+    /// The size of the agents that it uses, in the resources that it takes whole.
+    whole: Option<Quantities>,
 }
 
 impl Job {
@@ -105,7 +107,9 @@ impl<'a> Need<'a> {
             constraints: Constraints::of(&spec.constraints),
             siblings: Siblings::default(),
             avoided: Vec::new(),
+            whole: None,
         };
+        need.grow_to_an_agent(jobs);
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
             for (index, run) in job.used_runs() {
@@ -123,6 +127,42 @@ impl<'a> Need<'a> {
         }
         need.turn_to(jobs, index);
         need
+    }
+
+    /// Returns what the role could use on an agent without tasks.
+    fn capacity_of(&self, host: Host<'_>) -> Quantities {
+        self.usable(&host.empty().regular(&self.role)).counts()
+    }
+
+    fn whole_part(&self, amounts: &Quantities) -> Quantities {
+        let names = self.spec.whole_resources();
+        names.map(|it| (Name::from(it), amounts.get(it))).collect()
+    }
+
+    /// Raises the demand of a run that takes whole agents to the size of one, after which it waits
+    /// and is charged like any other. It prefers an agent that is free, and then one that can
+    /// become free because it runs no service.
+    fn grow_to_an_agent(&mut self, jobs: &Jobs) {
+        if self.spec.whole_resources().next().is_none() {
+            return;
+        }
+        let services = jobs.used_by_services();
+        let hosts = jobs.hosts.iter();
+        let hosts =
+            hosts.filter(|it| it.accepts_tasks() && self.constraints.matches(&it.stock.info));
+        let sizes = hosts.filter_map(|host| {
+            let capacity = self.capacity_of(host);
+            let size = self.whole_part(&capacity);
+            let is_busy = !host.unused().regular(&self.role).counts().contains(&size);
+            let has_services = services.contains_key(host.id.as_str());
+            let is_large = capacity.contains(&self.demand);
+            is_large.then_some((is_busy, has_services, size))
+        });
+        let size = sizes
+            .min()
+            .map_or_else(|| self.whole_part(&self.demand), |it| it.2);
+        self.demand = self.demand.clone() - &self.whole_part(&self.demand) + &size;
+        self.whole = Some(size);
     }
 
     /// Describes another run of the same job and version.
@@ -154,6 +194,7 @@ impl<'a> Need<'a> {
     /// Returns whether the run may be unable to use agents that other runs of its size can use.
     pub fn is_constrained(&self) -> bool {
         !self.spec.constraints.is_empty()
+            || self.whole.is_some()
             || self.is_exclusive()
             || self.spec.resource_pool.is_some()
             || self.spec.is_stateful()
@@ -191,6 +232,8 @@ impl<'a> Need<'a> {
             && self.siblings.awaited.contains(host.id.as_str());
         self.only.is_none_or(|only| only == host.id.as_str())
             && !would_displace
+            && (self.whole.as_ref())
+                .is_none_or(|size| *size == self.whole_part(&self.capacity_of(host)))
             && self.constraints.matches(&host.stock.info)
     }
 
@@ -291,7 +334,12 @@ impl<'a> Need<'a> {
         let instance = (self.spec, index, self.role.as_str());
         let volumes = volumes::take(instance, &host.stock.total, &mut vacant, &mut free)?;
         let failures = self.job.runs.get(index.position())?.failures;
-        let resources = task::take(&mut free, self.spec, failures, &host.stock.freed_ports)?;
+        let mut spec = Cow::Borrowed(self.spec);
+        if self.whole.is_some() {
+            spec.to_mut().cpus = self.demand.get("cpus").to_f64();
+            spec.to_mut().mem.0 = self.demand.get("mem").to_f64();
+        }
+        let resources = task::take(&mut free, &spec, failures, &host.stock.freed_ports)?;
         Some(Allotment {
             claimed: (before - &free - &vacant).unallocated(),
             resources,

@@ -3,7 +3,7 @@
 use caprock_model::Millis;
 
 use super::{Jobs, linked};
-use crate::job::{Index, JobId, Outcome, Phase, Run};
+use crate::job::{Index, Job, JobId, Outcome, Phase, Run};
 use crate::record::Key;
 
 impl Jobs {
@@ -100,8 +100,13 @@ impl Jobs {
 
     /// Tells a job that one of its dependencies has finished. Returns whether the job failed.
     fn dependency_finished(&mut self, now: Millis, id: JobId, done: JobId) -> bool {
+        let mut awaited = self.jobs.get(&id).into_iter().flat_map(|job| &job.after);
+        let has_succeeded = |job: &Job| job.phase == Phase::Succeeded;
+        let is_needless = self.jobs.get(&done).is_some_and(has_succeeded)
+            && awaited.any(|it| it.job == done && it.unless_succeeded);
         let failure = self.jobs.get(&done).and_then(|done| {
             let how = match done.phase {
+                _ if is_needless => "succeeded, and had to fail",
                 Phase::Failed => "failed",
                 Phase::Cancelled => "was cancelled",
                 _ => return None,
@@ -115,7 +120,7 @@ impl Jobs {
         let Some(any) = job.blockers.remove(&done) else {
             return false;
         };
-        match (failure.filter(|_| !any), job.phase) {
+        match (failure.filter(|_| !any || is_needless), job.phase) {
             (Some(reason), Phase::Blocked) => {
                 job.reason = reason;
                 for (index, run) in Index::all().zip(&mut job.runs) {

@@ -14,7 +14,7 @@ use crate::plan::CountChange;
 use crate::queue::{Order, Rules};
 use crate::record::Key;
 use crate::revision;
-use crate::spec::Spec;
+use crate::spec::{Awaited, Spec};
 
 /// Jobs that are accepted or rejected together.
 #[derive(Clone, Debug, Default)]
@@ -236,8 +236,10 @@ impl Jobs {
         positions: &Positions,
     ) -> Result<Vec<Dependency>, Refusal> {
         let spec = &specs[at];
-        let mut found = Vec::new();
-        for (name, any) in spec.awaited() {
+        let mut found = self.namesakes(spec, specs[..at].iter().zip(ids));
+        for (name, awaited) in spec.awaited() {
+            let any = awaited != Awaited::Success;
+            let unless_succeeded = awaited == Awaited::Failure;
             let sibling = positions
                 .get(&team::resolve(name, spec.team()))
                 .and_then(|all| {
@@ -259,6 +261,7 @@ impl Jobs {
                 }
             };
             let obstacle = match phase {
+                Phase::Succeeded if unless_succeeded => Some("has succeeded;"),
                 _ if any => None,
                 Phase::Failed => Some("has failed; submit it again, or"),
                 Phase::Cancelling | Phase::Cancelled => Some("was cancelled; submit it again, or"),
@@ -270,9 +273,41 @@ impl Jobs {
                 let text = format!("job '{name}' {obstacle} remove it from 'after'");
                 return Err(invalid(spec, "after", text));
             }
-            found.push(Dependency { job, any });
+            found.push(Dependency {
+                job,
+                any,
+                unless_succeeded,
+            });
         }
         Ok(found)
+    }
+
+    /// Returns the batch jobs that a singleton waits for, including the `earlier` ones of its
+    /// submission.
+    fn namesakes<'a>(
+        &'a self,
+        spec: &Spec,
+        earlier: impl Iterator<Item = (&'a Spec, &'a JobId)>,
+    ) -> Vec<Dependency> {
+        if !spec.slurm.as_ref().is_some_and(|it| it.singleton) {
+            return Vec::new();
+        }
+        let ids = self.names.get(&spec.qualified_name()).into_iter().flatten();
+        let jobs = ids.filter_map(|id| self.jobs.get(id));
+        let open = jobs.filter(|job| !job.phase.is_finished());
+        let all = open.map(|job| (&*job.spec, &job.id)).chain(earlier);
+        let same = all.filter(|(other, _)| {
+            (other.slurm_name(), other.team()) == (spec.slurm_name(), spec.team())
+                && other.user == spec.user
+                && other.service.is_none()
+                && other.schedule.is_none()
+        });
+        let dependency = |(_, job): (&Spec, &JobId)| Dependency {
+            job: *job,
+            any: true,
+            unless_succeeded: false,
+        };
+        same.map(dependency).collect()
     }
 
     fn has_finished(&self, id: JobId) -> bool {

@@ -23,6 +23,7 @@ mod roles;
 mod rollouts;
 mod routes;
 mod rules;
+mod scripts;
 mod sequences;
 mod sizes;
 mod teams;

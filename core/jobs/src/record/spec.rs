@@ -7,10 +7,11 @@ use caprock_model::{DurationMs, Invalid};
 use serde::{Deserialize, Serialize};
 
 use super::routes::RouteRecord;
+use super::slurm::SlurmRecord;
 use super::{Stored, is_default};
 use crate::spec::{
-    Fetch, File, Health, Identity, Megabytes, NamedPorts, Pool, Service, Sidecar, Span, Spec,
-    Variable, Volume,
+    Fetch, File, Health, Identity, IndexSet, Megabytes, NamedPorts, Pool, Service, Sidecar, Span,
+    Spec, Variable, Volume,
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
@@ -170,6 +171,11 @@ pub(crate) struct SpecRecord {
     ends_with_rank_0: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     identity: Option<IdentityRecord>,
+    // The following fields were added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    array: Option<IndexSet>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    slurm: Option<SlurmRecord>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq)]
@@ -311,6 +317,7 @@ impl Stored for Arc<Spec> {
             gpus: spec.gpus,
             ports: spec.ports,
             count: spec.count,
+            array: spec.array,
             env,
             template_env,
             template_files,
@@ -355,6 +362,7 @@ impl Stored for Arc<Spec> {
             output: spec.output,
             ends_with_rank_0: spec.ends_with_rank_0,
             identity: spec.identity.map(Into::into),
+            slurm: spec.slurm.map(Into::into),
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -393,6 +401,7 @@ impl Stored for Arc<Spec> {
             gpus: record.gpus,
             ports: record.ports,
             count: record.count,
+            array: record.array,
             env: load_env([record.env, record.template_env]),
             fetch,
             labels: record.labels,
@@ -434,6 +443,7 @@ impl Stored for Arc<Spec> {
             output: record.output,
             ends_with_rank_0: record.ends_with_rank_0,
             identity: record.identity.map(Into::into),
+            slurm: record.slurm.map(Into::into),
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
 use caprock_template::Filled;
 
-use super::{AssignedPorts, templates, volumes};
+use super::{AssignedPorts, slurm, templates, volumes};
 use crate::job::Index;
 use crate::spec::{File, Spec, Volume};
 
@@ -50,6 +50,14 @@ pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<C
         .iter()
         .map(|(path, contents)| file(path, secret_of(spec, contents, index, ports)));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
+    if spec.slurm.is_some() {
+        let (path, text) = slurm::COMMANDS;
+        info.volumes.push(file(path, by_value(text.to_owned())));
+    }
+    if let Some(name) = spec.stored_environment() {
+        let secret = by_name(name.to_owned());
+        info.volumes.push(file(slurm::ENVIRONMENT, secret));
+    }
     info.network_infos
         .extend(spec.own_network().map(|name| network(spec, name, ports)));
     (info != plain).then_some(info)
@@ -91,7 +99,18 @@ pub(super) fn inner_port(spec: &Spec, (name, number): &(Option<String>, u64)) ->
 }
 
 pub(super) fn reference(spec: &Spec, name: &str) -> Secret {
-    let name = spec.qualified_secret(name);
+    by_name(spec.qualified_secret(name))
+}
+
+fn by_value(text: String) -> Secret {
+    Secret {
+        r#type: Some(secret::Type::Value as i32),
+        value: Some(secret::Value { data: text.into() }),
+        reference: None,
+    }
+}
+
+fn by_name(name: String) -> Secret {
     Secret {
         r#type: Some(secret::Type::Reference as i32),
         reference: Some(secret::Reference { name, key: None }),
@@ -102,11 +121,6 @@ pub(super) fn reference(spec: &Spec, name: &str) -> Secret {
 /// Returns the contents of a file. Text is passed as a secret by value, which is the only way to
 /// pass a file in Mesos' API.
 fn secret_of(spec: &Spec, contents: &File, index: Index, ports: &AssignedPorts) -> Secret {
-    let by_value = |text: String| Secret {
-        r#type: Some(secret::Type::Value as i32),
-        value: Some(secret::Value { data: text.into() }),
-        reference: None,
-    };
     match contents {
         File::Secret(name) => reference(spec, name),
         File::Text(text) => by_value(text.clone()),

@@ -15,6 +15,10 @@ use crate::spec::Spec;
 /// The exit codes of a task whose command was not started.
 const BAD_WORK_DIR: u8 = 200;
 const BAD_OUTPUT: u8 = 201;
+pub(super) const BAD_INPUT: u8 = 202;
+/// Each of the task's two logs names the file that replaces it.
+pub(super) const OUTPUT_NOTE: &str = "the output is in %s";
+pub(super) const ERROR_NOTE: &str = "the standard error is in %s";
 /// The widest padding of a number, as in Slurm.
 const WIDTH_MAX: usize = 10;
 const SANDBOX: &str = r#""$MESOS_SANDBOX"/"#;
@@ -31,27 +35,22 @@ pub(crate) fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String
         let _ = write!(
             text,
             r#"cd "$1" 2>/dev/null || {{ true <"$1/."; {}exit {BAD_WORK_DIR}; }}; "#,
-            report("cannot enter the work_dir %s"),
+            report("cannot enter the work_dir %s", 2),
         );
     }
+    if let Some(slurm) = &spec.slurm {
+        return text + &super::slurm::shell_command((spec, slurm), (job, index.0));
+    }
     if let Some(pattern) = &spec.output {
-        let base = match &spec.work_dir {
-            _ if pattern.starts_with('/') => "",
-            Some(_) => r#""$PWD"/"#,
-            None => SANDBOX,
-        };
+        let base = base_of(spec, pattern);
         // Submitted patterns are valid.
         let path = output_path(spec, pattern, (job, index)).unwrap_or_else(|_| shell_word(pattern));
         let _ = write!(
             text,
-            r#"set -- {base}{path}; [ ! -p "$1" ] || {{ {}exit {BAD_OUTPUT}; }}; "#,
-            report("the output %s is a FIFO, which could block the task: name a file"),
-        );
-        let _ = write!(
-            text,
-            r#"true >>"$1" || {{ {}exit {BAD_OUTPUT}; }}; {}exec >>"$1" 2>&1; "#,
-            report("cannot open the output %s"),
-            report("the output is in %s"),
+            r#"set -- {base}{path}; {}{}{}exec >>"$1" 2>&1; "#,
+            open(">>"),
+            report(OUTPUT_NOTE, 1),
+            report(ERROR_NOTE, 2),
         );
     }
     if !text.is_empty() {
@@ -60,9 +59,26 @@ pub(crate) fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String
     text + &spec.command
 }
 
-/// Returns a command that writes a line about the path in `$1` to the task's log.
-fn report(format: &str) -> String {
-    format!(r#"printf 'caprock: {format}\n' "$1" >&2; "#)
+/// Returns the directory that precedes a path, as the beginning of a word of the shell.
+pub(super) fn base_of(spec: &Spec, path: &str) -> &'static str {
+    match &spec.work_dir {
+        _ if path.starts_with('/') => "",
+        Some(_) => r#""$PWD"/"#,
+        None => SANDBOX,
+    }
+}
+
+/// Returns commands that create the file in `$1` with this redirection, or end the task.
+pub(super) fn open(redirection: &str) -> String {
+    let fifo = "the output %s is a FIFO, which could block the task: name a file";
+    let exit = |why| format!("{{ {}exit {BAD_OUTPUT}; }}", report(why, 2));
+    let (fifo, failed) = (exit(fifo), exit("cannot open the output %s"));
+    format!(r#"[ ! -p "$1" ] || {fifo}; true {redirection}"$1" || {failed}; "#)
+}
+
+/// Returns a command that writes a line about the path in `$1` to one of the task's logs.
+pub(super) fn report(format: &str, descriptor: u8) -> String {
+    format!(r#"printf 'caprock: {format}\n' "$1" >&{descriptor}; "#)
 }
 
 /// Fills in the placeholders of an `output`, and returns one word of the shell.
@@ -108,7 +124,11 @@ pub(crate) fn output_path(
 pub(crate) fn explain_exit(spec: &Spec, code: u8) -> Option<String> {
     let what = match code {
         BAD_WORK_DIR => format!("enter its work_dir '{}'", spec.work_dir.as_ref()?),
+        BAD_OUTPUT if spec.slurm.as_ref().is_some_and(|it| it.error.is_some()) => {
+            "open one of its output files".to_owned()
+        }
         BAD_OUTPUT => format!("open its output '{}'", spec.output.as_ref()?),
+        BAD_INPUT => format!("open its input '{}'", spec.slurm.as_ref()?.input.as_ref()?),
         _ => return None,
     };
     Some(format!(

@@ -15,6 +15,7 @@ use crate::acl::owners;
 use crate::acl::selection::check_exists;
 use crate::job_file::Found;
 use crate::jobs::{limits, networks};
+use crate::secrets::{SecretStore, environments};
 
 /// This many jobs of one submission get an audit record of their own, and so an event. More would
 /// displace too much of the history.
@@ -79,7 +80,8 @@ impl Request<'_> {
     }
 
     pub(super) async fn plan(&self, body: &Bytes) -> Answered {
-        let (precondition, specs) = (self.precondition()?, self.admit(body)?);
+        let (precondition, mut specs) = (self.precondition()?, self.admit(body)?);
+        specs.iter_mut().for_each(Spec::hide_environment);
         let (mut jobs, now) = self.ask(|jobs, now| (jobs.clone(), now)).await?;
         let access = self.access();
         let mut hidden = Vec::new();
@@ -119,10 +121,12 @@ impl Request<'_> {
         Ok(self.json(&plans))
     }
 
-    pub(super) async fn submit(&self, body: &Bytes) -> Answered {
-        let precondition = self.precondition()?;
+    pub(super) async fn submit(&self, secrets: &SecretStore, body: &Bytes) -> Answered {
+        let (precondition, mut specs) = (self.precondition()?, self.admit(body)?);
+        let stored = environments::store(secrets, self.principal.as_deref(), &mut specs).await?;
+        let warning = stored.warning.clone();
         let submission = Submission {
-            specs: self.admit(body)?,
+            specs,
             principal: self.principal.clone(),
             key: self.stored_key()?,
         };
@@ -150,6 +154,7 @@ impl Request<'_> {
                     ids,
                     count_changes,
                     revisions,
+                    warning,
                 },
             ))
         })

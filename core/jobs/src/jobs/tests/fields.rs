@@ -80,6 +80,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("output", r#""a""#, r#""%""#, &[Replaces]),
     ("ends_with_rank_0", "true", "true", &[Replaces]),
     ("identity", "true", r#"{"ttl":"1s"}"#, &[Replaces, Sidecar]),
+    ("slurm", r#"{"ntasks":2}"#, r#"{"umask":"8"}"#, &[Replaces]),
     ("service.health", "null", "{}", &[Replaces]),
     ("service.parallel", "2", "0", &[]),
     ("service.stop_first", "true", ANY, &[]),

@@ -604,7 +604,9 @@ impl World {
                 .as_ref()
                 .and_then(|command| command.value.clone())
                 .unwrap();
-            let (how, seconds) = command.split_once(' ').unwrap();
+            // The command of a script is quoted at the end of its prologue.
+            let own = command.trim_end_matches('\'').rsplit('\'').next().unwrap();
+            let (how, seconds) = own.split_once(' ').unwrap();
             let state = match how {
                 "ok" | "sick" => TaskState::TaskFinished,
                 _ => TaskState::TaskFailed,
