@@ -1,5 +1,5 @@
-// Takes the picture of the overview that the README shows: a cluster with two teams, a few jobs
-// and a leader that has just been replaced. The argument is the file to write.
+// Takes the picture of the overview that the README shows: a cluster with two teams and a
+// few jobs. The argument is the file to write.
 
 import assert from "node:assert/strict";
 import { launch, open } from "./browser.js";
@@ -35,7 +35,6 @@ async function fill(cluster) {
     await cluster.run("job submit job.json");
   }
   await cluster.run("job wait storefront@shop checkout@shop prepare@research");
-  await cluster.run("quorum transfer-leader");
   await eventually(async () => assert.match(await cluster.run("job list --all"), /failed/));
 }
 
