@@ -8,6 +8,7 @@ use caprock_process::source;
 use clap::FromArgMatches;
 
 use crate::cli::{self, Cli, aliases};
+use crate::cmd::job::script;
 
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster.
@@ -28,7 +29,8 @@ pub enum Failure {
 /// precedence and validates the values.
 pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli, Failure> {
     let command = with_mesos_spelling(with_environment(cli::command()));
-    let arguments = without_empty_flags(&command, aliases::expand(arguments).into_iter());
+    let arguments = script::arguments::separate(&command, aliases::expand(arguments));
+    let arguments = without_empty_flags(&command, arguments.into_iter());
     let matches = command
         .clone()
         .try_get_matches_from(&arguments)

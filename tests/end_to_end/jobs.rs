@@ -2,6 +2,7 @@
 
 mod batch_work;
 mod commands;
+mod scripts;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -273,7 +273,10 @@ Beside a file with one job, a flag replaces a field, or adds to a list or a map.
 
 A file can declare 'variables: {tag: latest}' and use them as in 'image: shop:${{ var.tag }}':
   caprock job submit web.yaml --var tag=1.4
-docs/reference/jobs.md describes every field.";
+docs/reference/jobs.md describes every field.
+
+A script runs as under Slurm, with its #SBATCH lines and your environment. Flags go before it:
+  caprock job submit --mem 8GB train.sh --epochs 3";
 
 #[derive(Debug, Args)]
 pub struct LogsFlags {

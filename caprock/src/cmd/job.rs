@@ -11,7 +11,7 @@ mod owner;
 mod plan;
 mod policy;
 mod schema;
-mod script;
+pub mod script;
 mod status;
 mod submit;
 mod wait;

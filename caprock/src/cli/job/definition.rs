@@ -49,7 +49,7 @@ pub struct FieldFlags {
     /// Working directory of the tasks [default: the sandbox; for a script, the current directory]
     #[arg(long, value_name = "DIRECTORY")]
     pub chdir: Option<String>,
-    /// File to append the output to, such as out-%j.txt; - keeps it for `caprock job logs`
+    /// File for the output, such as out-%j.txt; - keeps it for `caprock job logs`
     #[arg(long, value_name = "PATH")]
     pub output_file: Option<String>,
     /// CPUs per task, such as 2, 0.5 or 500m
@@ -82,7 +82,7 @@ pub struct FieldFlags {
     /// Expected run time of a task, used to order the queue
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub duration: Option<Span>,
-    /// Job that must succeed first, or with JOB:any just finish; repeatable
+    /// Job that must succeed first; JOB:any must finish, and JOB:failed must fail; repeatable
     #[arg(long, value_name = "JOB")]
     pub after: Vec<String>,
     /// Cron schedule: '0 3 * * *' is 03:00 every day
@@ -97,6 +97,9 @@ pub struct FieldFlags {
     /// Environment variable; repeatable
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub environment: Vec<String>,
+    /// Your variables that a script gets: ALL, NONE, or a list such as ALL,SEED=7 [default: ALL]
+    #[arg(long, value_name = "VARIABLES")]
+    pub export: Option<String>,
     /// Environment variable whose value is a secret; repeatable
     #[arg(long = "secret-env", value_name = "NAME=SECRET")]
     pub secret_variables: Vec<String>,

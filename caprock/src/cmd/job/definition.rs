@@ -8,19 +8,24 @@ use caprock_jobs::Spec;
 use caprock_jobs::spec::Health;
 
 use super::file::{self, Settings};
-use super::script::{self, Script};
+use super::script::{self, Script, Submitter};
 use crate::cli::job::{DefinitionFlags, FieldFlags};
 
 /// Returns the jobs that the flags describe. Their users may still be empty.
 pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
     let user = flags.owner.all.user.as_deref().unwrap_or_default();
+    let script = Script::read(&flags.files)?;
+    ensure!(
+        script.is_some() || flags.fields.typed.export.is_none(),
+        "--export applies only to scripts: pass --env NAME=VALUE"
+    );
     if let Some(command) = &flags.command {
         let mut spec = Spec::new(&name_of(command), command);
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
         return Ok(vec![spec]);
     }
-    if let Some(script) = Script::read(&flags.files)? {
+    if let Some(script) = script {
         let mut spec = of_script(&script, flags)?;
         user.clone_into(&mut spec.user);
         return Ok(vec![spec]);
@@ -59,12 +64,10 @@ fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<Spec> {
         flags.variables.is_empty() && flags.variable_files.is_empty(),
         "variables apply only to job files: pass arguments or --env to a script"
     );
-    let mut spec = Spec::new(&name_of(&script.name()), "");
-    spec.image.clone_from(&flags.fields.all.image);
-    let mut warnings = script.fill_in(&mut spec, flags.fields.all.cpus)?;
-    apply(&flags.fields.all, &mut spec)
-        .with_context(|| format!("cannot submit the script '{}'", script.name()))?;
-    warnings.extend(script.add_slurm_variables(&mut spec)?);
+    let fields = &flags.fields.all;
+    let (spec, warnings) = script.job(&Submitter::current()?, fields, |spec| {
+        apply(fields, spec).with_context(|| format!("cannot submit the script '{}'", script.name()))
+    })?;
     for warning in warnings {
         eprintln!("warning: {}", crate::output::visible(&warning));
     }

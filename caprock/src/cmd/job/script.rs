@@ -1,23 +1,68 @@
 //! Turns a script into a job, as `sbatch` does. The job contains the text of the script, so later
 //! edits of the file do not change it.
+//!
+//! Only this file and `arguments` read the machine. The other modules are pure.
 
+mod allocation;
+pub mod arguments;
 mod directives;
+mod environment;
+mod options;
+mod values;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{File, shell_word};
+use caprock_jobs::spec::{File, Span, shell_word};
 use caprock_process::source;
 
+use crate::cli::job::FieldFlags;
+use directives::Directives;
+use environment::Export;
+
 const DEFAULT_OUTPUT: &str = "caprock-%j.out";
+const DEFAULT_ARRAY_OUTPUT: &str = "caprock-%A_%a.out";
+/// The time between SIGTERM and SIGKILL, which is Slurm's default `KillWait`.
+const STOP_GRACE: &str = "30s";
+const NAME_BYTES_MAX: usize = 64;
 const JOB_FILE_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const SCRIPT_EXTENSIONS: [&str; 7] = ["sh", "bash", "py", "pl", "r", "sbatch", "slurm"];
-/// In Slurm, each task of an array has a number of its own. The factor exceeds every index, and is
-/// odd so that remainders, from which scripts derive ports, also differ between jobs.
-const ID_IN_ARRAY: &str = "$((CAPROCK_JOB_ID * 1000003 + CAPROCK_JOB_INDEX))";
-const NO_SRUN: &str = "there is no srun, so this command would fail: run its program directly, \
-                       and pass --gang and --count for several ranks";
+
+/// What a script inherits from the process that submits it.
+#[derive(Debug, Default)]
+pub struct Submitter {
+    variables: BTreeMap<String, String>,
+    /// The variables that a job cannot hold, because they are not UTF-8.
+    unreadable: Vec<String>,
+    directory: String,
+    host: String,
+    umask: u32,
+}
+
+impl Submitter {
+    pub fn current() -> anyhow::Result<Self> {
+        // The umask can only be read by replacing it. No other thread creates files yet.
+        let umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+        rustix::process::umask(umask);
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let mut submitter = Self {
+            directory: absolute(".")?,
+            host: host.trim().to_owned(),
+            umask: umask.as_raw_mode(),
+            ..Self::default()
+        };
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            match value.into_string() {
+                Ok(value) => drop(submitter.variables.insert(name, value)),
+                Err(_) => submitter.unreadable.push(name),
+            }
+        }
+        Ok(submitter)
+    }
+}
 
 /// A script with its arguments.
 #[derive(Debug)]
@@ -70,63 +115,95 @@ impl Script {
         name.to_string_lossy().into_owned()
     }
 
-    /// Makes a job run the script, and applies its `#SBATCH` lines. Returns warnings. `cpus` is
-    /// the flag that will override the script's CPUs.
-    pub fn fill_in(&self, spec: &mut Spec, cpus: Option<f64>) -> anyhow::Result<Vec<String>> {
-        let place = |line: usize| format!("{}:{line}", self.path.display());
-        // The current directory does not exist in a container.
-        if spec.image.is_none() {
-            spec.work_dir = Some(absolute(".")?);
-            spec.output = Some(DEFAULT_OUTPUT.to_owned());
+    /// Returns the job of the script, with warnings. `apply_flags` overrides its `#SBATCH` lines.
+    pub fn job(
+        &self,
+        submitter: &Submitter,
+        flags: &FieldFlags,
+        apply_flags: impl FnOnce(&mut Spec) -> anyhow::Result<()>,
+    ) -> anyhow::Result<(Spec, Vec<String>)> {
+        let (file, mut spec) = (self.path.display().to_string(), Spec::new("", ""));
+        let text = (file.as_str(), self.text.as_str());
+        let mut found = Directives::apply(text, &submitter.variables, (&mut spec, flags));
+        match self.interpreter() {
+            Ok(interpreter) => self.set_command(&mut spec, interpreter),
+            Err(error) => found.refusals.insert(0, format!("{file}:1: {error}")),
         }
-        let interpreter = self.interpreter().with_context(|| place(1))?;
-        let mut notes = directives::apply(&self.text, spec, cpus)
-            .map_err(|(line, error)| error.context(place(line)))?;
-        let mut lines = (1..).zip(self.text.lines());
-        let srun = lines.find(|(_, line)| names_in(line).any(|name| name == "srun"));
-        notes.extend(srun.map(|(number, _)| (number, NO_SRUN.to_owned())));
+        match &found.refusals[..] {
+            [] => {}
+            [only] => bail!("{only}"),
+            all => bail!("{file} has {} problems:\n{}", all.len(), all.join("\n")),
+        }
+        self.set_defaults(&mut spec, submitter, flags)?;
+        apply_flags(&mut spec)?;
+        // The current directory does not exist in a container, and its `PATH` is another.
+        let is_on_host = spec.image.is_none();
+        if is_on_host && spec.output.is_none() && flags.output_file.is_none() {
+            let is_array = spec.is_array();
+            let output = if is_array {
+                DEFAULT_ARRAY_OUTPUT
+            } else {
+                DEFAULT_OUTPUT
+            };
+            spec.output = Some(output.to_owned());
+        }
+        let export = match (&flags.export, found.export) {
+            (Some(text), _) => Export::parse(text).context("--export")?,
+            (None, Some(export)) => export,
+            (None, None) if is_on_host => Export::all(),
+            (None, None) => Export::none(),
+        };
+        export.apply(&submitter.variables, flags.export.is_none(), &mut spec);
+        let environment = &mut spec.slurm.get_or_insert_default().environment;
+        if !environment.is_empty() {
+            // It is not part of the definition, because a request may be repeated on another host.
+            environment.insert("SLURM_SUBMIT_HOST".to_owned(), submitter.host.clone());
+            let skipped = |name| format!("${name} is not copied, because it is not UTF-8");
+            found
+                .warnings
+                .extend(submitter.unreadable.iter().map(skipped));
+        }
+        caprock_jobs::slurm::check_environment(environment).map_err(|it| anyhow::anyhow!(it.0))?;
+        Ok((spec, found.warnings))
+    }
+
+    fn set_command(&self, spec: &mut Spec, interpreter: String) {
         let file = format!("script/{}", self.name());
         let script = format!(r#""$MESOS_SANDBOX"/{}"#, shell_word(&file));
         let arguments = self.arguments.iter().map(|word| shell_word(word));
         let words: Vec<String> = [interpreter, script].into_iter().chain(arguments).collect();
         spec.command = format!("exec {}", words.join(" "));
         spec.files.insert(file, File::Text(self.text.clone()));
-        let notes = notes.into_iter();
-        Ok(notes
-            .map(|(line, text)| format!("{}: {text}", place(line)))
-            .collect())
     }
 
-    /// Sets the variables of Slurm that the script needs, once the flags have been applied. Returns
-    /// warnings about the others. Setting all would make libraries such as MPI look for Slurm.
-    pub fn add_slurm_variables(&self, spec: &mut Spec) -> anyhow::Result<Vec<String>> {
-        let is_array = spec.count > 1 && !spec.gang;
-        let words = self.text.lines().flat_map(names_in);
-        let mut names: Vec<&str> = words.filter(|it| it.starts_with("SLURM_")).collect();
-        names.extend(is_array.then_some("SLURM_ARRAY_TASK_ID"));
-        names.retain(|name| !spec.env.contains_key(*name));
-        names.sort_unstable();
-        names.dedup();
-        let (mut exports, mut warnings) = (String::new(), Vec::new());
-        for name in names {
-            let value = match &name["SLURM_".len()..] {
-                "JOB_ID" | "JOBID" if is_array => ID_IN_ARRAY.to_owned(),
-                "JOB_ID" | "JOBID" | "ARRAY_JOB_ID" => "$CAPROCK_JOB_ID".to_owned(),
-                "JOB_NAME" => shell_word(&spec.name),
-                "ARRAY_TASK_ID" => "$CAPROCK_JOB_INDEX".to_owned(),
-                "ARRAY_TASK_COUNT" => spec.count.to_string(),
-                "CPUS_PER_TASK" => spec.cpus.ceil().to_string(),
-                "SUBMIT_DIR" => shell_word(&absolute(".")?),
-                _ => {
-                    let path = self.path.display();
-                    warnings.push(format!("{path}: Caprock does not set {name}"));
-                    continue;
-                }
-            };
-            exports += &format!("export {name}={value}; ");
-        }
-        spec.command.insert_str(0, &exports);
-        Ok(warnings)
+    /// Sets the names, the directory and what else every script gets.
+    fn set_defaults(
+        &self,
+        spec: &mut Spec,
+        submitter: &Submitter,
+        flags: &FieldFlags,
+    ) -> anyhow::Result<()> {
+        let slurm = spec.slurm.get_or_insert_default();
+        let file = self.name();
+        let stem = file
+            .split('.')
+            .find(|it| !it.is_empty())
+            .unwrap_or_default();
+        spec.name = job_name(slurm.job_name.as_deref().unwrap_or(stem));
+        let own = slurm.job_name.take().unwrap_or(file);
+        slurm.job_name = (flags.name.is_none() && own != spec.name).then_some(own);
+        slurm.umask = Some(format!("{:04o}", submitter.umask));
+        spec.stop_grace = Some(Span::parse(STOP_GRACE).map_err(|it| anyhow::anyhow!("{it}"))?);
+        let here = Path::new(&submitter.directory);
+        spec.work_dir = match &spec.work_dir {
+            Some(directory) => Some(utf8(
+                &here.join(directory).components().collect::<PathBuf>(),
+            )?),
+            None => flags.image.is_none().then(|| submitter.directory.clone()),
+        };
+        let directory = submitter.directory.clone().into();
+        spec.env.insert("SLURM_SUBMIT_DIR".to_owned(), directory);
+        Ok(())
     }
 
     /// Returns the words of the `#!` line. As in Linux, the rest of the line is one argument.
@@ -145,14 +222,15 @@ impl Script {
     }
 }
 
-/// Returns the names of commands and variables in a line, unless it is a comment.
-fn names_in(line: &str) -> impl Iterator<Item = &str> {
-    let code = if line.trim_start().starts_with('#') {
-        ""
-    } else {
-        line
-    };
-    code.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+/// Returns the name under which Caprock lists a job whose name in Slurm may be any text.
+fn job_name(text: &str) -> String {
+    let fits = |c: char| c.is_alphanumeric() || c == '_';
+    let mut name = text.replace(|c| !fits(c), "-");
+    if name.chars().all(|c| c.is_ascii_digit()) || name.starts_with('-') {
+        name = format!("job-{}", name.trim_start_matches('-'));
+    }
+    name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+    name
 }
 
 /// Resolves a directory that the user has named relative to the current one.

@@ -20,6 +20,7 @@ struct Submitted {
     ids: Vec<u64>,
     #[serde(default)]
     count_changes: Vec<CountChange>,
+    warning: Option<String>,
 }
 
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
@@ -39,6 +40,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
+        specs.iter_mut().for_each(Spec::hide_environment);
         output::print_one(&specs)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -53,8 +55,16 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let current = block_on(client.team())??;
     owner::fill_in_users(&mut specs, current);
     let json = serde_json::to_string(&specs)?;
-    let Submitted { ids, count_changes } =
-        block_on(client.send_if(&flags.condition, Method::POST, "/jobs", json))??;
+    let key = flags.idempotency_key.clone();
+    let sent = client.send_with_key(&flags.condition, (Method::POST, "/jobs"), json, key);
+    let Submitted {
+        ids,
+        count_changes,
+        warning,
+    } = block_on(sent)??;
+    if let Some(warning) = warning.filter(|_| warns) {
+        eprintln!("warning: {}", output::visible(&warning));
+    }
     match flags.query.output {
         Format::Json => output::print_one(&ids)?,
         Format::Table => {
@@ -66,6 +76,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
                 }
                 if spec.routes().iter().any(|route| route.tcp.is_some()) {
                     report_notes(&client, *id)?;
+                }
+                if spec.slurm.is_some() && !spec.constraints.is_empty() {
+                    report_waiting(&client, *id)?;
                 }
             }
         }
@@ -83,6 +96,17 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     };
     let jobs: Vec<String> = ids.iter().map(u64::to_string).collect();
     wait::until_finished(&jobs, waiting.deadline, &flags.query.target, |_| Ok(()))
+}
+
+/// Shows why a script waits. It may name the features of another cluster, which Slurm would refuse.
+fn report_waiting(client: &Client, id: u64) -> anyhow::Result<()> {
+    // The job is submitted at this point, so a failed query must not fail the command.
+    match block_on(client.detail(&id.to_string()))?.map(|detail| detail.summary.reason) {
+        Ok(reason) if reason.is_empty() => {}
+        Ok(reason) => eprintln!("note: {}", output::visible(&reason)),
+        Err(error) => eprintln!("cannot check the job's constraints: {error}"),
+    }
+    Ok(())
 }
 
 /// Shows the notes of a job, such as a TCP route on which no proxy listens.

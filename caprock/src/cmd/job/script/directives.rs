@@ -1,172 +1,323 @@
 //! Applies the `#SBATCH` lines of a script. An option without an equivalent is refused, unless the
 //! job computes the same without it.
 
-use anyhow::{Context, anyhow, bail, ensure};
+use std::collections::BTreeMap;
+
+use anyhow::{anyhow, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{Megabytes, Span};
+use caprock_jobs::slurm::{Slurm, Warning};
+use caprock_jobs::spec::Megabytes;
 
-#[rustfmt::skip]
-const SHORT: [(char, &str); 15] = [
-    ('J', "job-name"), ('o', "output"), ('e', "error"), ('D', "chdir"), ('t', "time"),
-    ('c', "cpus-per-task"), ('a', "array"), ('G', "gpus"), ('n', "ntasks"), ('N', "nodes"),
-    ('p', "partition"), ('A', "account"), ('q', "qos"), ('d', "dependency"), ('C', "constraint"),
-];
+use super::allocation::Allocation;
+use super::environment::Export;
+use super::{options, values};
+use crate::cli::job::FieldFlags;
 
-/// Applies the directives to a job. Warnings and the error come with their line numbers.
-pub fn apply(
-    text: &str,
-    spec: &mut Spec,
-    cpus: Option<f64>,
-) -> Result<Vec<(usize, String)>, (usize, anyhow::Error)> {
-    let (mut warnings, mut is_header, mut mem_per_cpu) = (Vec::new(), true, None);
-    for (number, line) in (1..).zip(text.lines()) {
-        let Some(rest) = line.strip_prefix("#SBATCH") else {
-            is_header &= line.trim().is_empty() || line.trim_start().starts_with('#');
-            continue;
-        };
-        if !is_header {
-            let text = "#SBATCH after the first command is ignored, as in Slurm";
-            warnings.push((number, text.to_owned()));
-            continue;
-        }
-        for (name, value) in options(rest).map_err(|error| (number, error))? {
-            let applied = set(spec, &mut mem_per_cpu, &name, &value);
-            let applied = applied.with_context(|| format!("#SBATCH --{name}"));
-            let warning = applied.map_err(|error| (number, error))?;
-            warnings.extend(warning.map(|it| (number, format!("--{name} is ignored: {it}"))));
-        }
-    }
-    if let Some(Megabytes(each)) = mem_per_cpu {
-        spec.cpus = cpus.unwrap_or(spec.cpus.max(1.0));
-        spec.mem = Megabytes(each * spec.cpus);
-    }
-    Ok(warnings)
+/// What the directives of a script ask for. A later option replaces an earlier one.
+#[derive(Debug, Default)]
+pub struct Directives {
+    /// The file's name, for messages.
+    file: String,
+    allocation: Allocation,
+    slurm: Slurm,
+    /// The constraints of each option that selects agents.
+    constraints: BTreeMap<&'static str, Vec<String>>,
+    /// Where each option was set last.
+    places: BTreeMap<&'static str, String>,
+    ignored: Vec<String>,
+    pub export: Option<Export>,
+    pub warnings: Vec<String>,
+    pub refusals: Vec<String>,
 }
 
-/// Splits a directive into long option names and their values.
-fn options(line: &str) -> anyhow::Result<Vec<(String, String)>> {
-    let mut words = words(line)?.into_iter().peekable();
-    let mut options = Vec::new();
-    while let Some(word) = words.next() {
-        let mut letters = word.chars();
-        let (name, value) = match (letters.next(), letters.next(), letters.as_str()) {
-            (Some('-'), Some('-'), rest) => rest.split_once('=').unwrap_or((rest, "")),
-            (Some('-'), Some(letter), rest) => {
-                let long = SHORT.iter().find(|(short, _)| *short == letter);
-                let long = long.with_context(|| format!("#SBATCH -{letter} is not supported"))?;
-                (long.1, rest)
+impl Directives {
+    /// Applies the directives in a text to a job, and then the variables that override them.
+    pub fn apply(
+        (file, text): (&str, &str),
+        variables: &BTreeMap<String, String>,
+        (spec, flags): (&mut Spec, &FieldFlags),
+    ) -> Self {
+        let mut this = Self {
+            file: file.to_owned(),
+            ..Self::default()
+        };
+        this.read(text, spec);
+        for (variable, name) in options::VARIABLES {
+            if let Some(value) = variables.get(variable) {
+                this.take(&format!("${variable}"), Ok((name, value.clone())), spec);
             }
-            _ => bail!("'{word}' is not an option of sbatch: write --NAME=VALUE"),
+        }
+        spec.slurm = Some(std::mem::take(&mut this.slurm));
+        let constraints = std::mem::take(&mut this.constraints);
+        spec.constraints.extend(constraints.into_values().flatten());
+        if let Err((name, error)) = this.allocation.check_one_node() {
+            let place = this.places.get(name).unwrap_or(&this.file);
+            this.refusals.push(format!("{place}: --{name}: {error}"));
+        }
+        if let Err(error) = this.allocation.apply(spec, flags) {
+            this.refusals.push(format!("{file}: {error}"));
+        }
+        if this.places.contains_key("signal") && spec.time_limit.or(flags.time_limit).is_none() {
+            this.ignore("signal (there is no --time)");
+        }
+        if !this.ignored.is_empty() {
+            let list = this.ignored.join(", ");
+            let text = format!("{file}: these options have no effect in Caprock: {list}");
+            this.warnings.push(text);
+        }
+        this
+    }
+
+    fn read(&mut self, text: &str, spec: &mut Spec) {
+        let (mut is_header, mut late, mut indented, mut foreign) = (true, None, None, None);
+        for (number, line) in (1..).zip(text.lines()) {
+            let has_option = |rest: &&str| rest.trim_start().starts_with('-');
+            let old = || line.strip_prefix("#SLURM").filter(has_option);
+            let trimmed = line.trim_start();
+            match line.strip_prefix("#SBATCH").or_else(old) {
+                Some(rest) if is_header => {
+                    let place = format!("{}:{number}", self.file);
+                    for option in options::parse(rest) {
+                        self.take(&place, option, spec);
+                    }
+                }
+                Some(_) => late = late.or(Some(number)),
+                None if !is_header => {}
+                None if trimmed.starts_with("#SBATCH") => indented = indented.or(Some(number)),
+                None if line.starts_with("#PBS ") || line.starts_with("#BSUB ") => {
+                    foreign = foreign.or(Some(number));
+                }
+                None => is_header = trimmed.is_empty() || trimmed.starts_with('#'),
+            }
+        }
+        for (number, text) in [
+            (indented, "#SBATCH after spaces is ignored, as in Slurm"),
+            (foreign, "#PBS and #BSUB lines are ignored: write #SBATCH"),
+            (
+                late,
+                "#SBATCH after the first command is ignored, as in Slurm",
+            ),
+        ] {
+            let warning = number.map(|number: usize| format!("{}:{number}: {text}", self.file));
+            self.warnings.extend(warning);
+        }
+    }
+
+    fn take(
+        &mut self,
+        place: &str,
+        option: anyhow::Result<(&'static str, String)>,
+        spec: &mut Spec,
+    ) {
+        let (name, value) = match option {
+            Ok(option) => option,
+            Err(error) => return self.refusals.push(format!("{place}: {error}")),
         };
-        let next = words.next_if(|next| value.is_empty() && !next.starts_with('-'));
-        options.push((name.to_owned(), next.unwrap_or_else(|| value.to_owned())));
-    }
-    Ok(options)
-}
-
-/// Splits a line at spaces outside of quotes, up to a comment.
-fn words(line: &str) -> anyhow::Result<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
-    for letter in line.chars() {
-        match (quote, letter) {
-            (Some(open), _) if open == letter => quote = None,
-            (None, '"' | '\'') => quote = Some(letter),
-            (None, '#') => break,
-            (None, _) if letter.is_whitespace() => words.push(std::mem::take(&mut word)),
-            _ => word.push(letter),
+        self.places.insert(name, place.to_owned());
+        let is_text = ["job-name", "output", "error", "input", "chdir", "export"].contains(&name);
+        match self.set(name, &value, spec) {
+            Err(error) => self.refusals.push(format!("{place}: --{name}: {error:#}")),
+            Ok(()) if is_text && value.contains('$') => self.warnings.push(format!(
+                "{place}: --{name}: the variable in '{value}' is not expanded, as in Slurm"
+            )),
+            Ok(()) => {}
         }
     }
-    ensure!(quote.is_none(), "a quote is not closed");
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    Ok(words)
-}
 
-/// Applies one option, or returns why it is ignored.
-fn set(
-    spec: &mut Spec,
-    mem_per_cpu: &mut Option<Megabytes>,
-    name: &str,
-    value: &str,
-) -> anyhow::Result<Option<&'static str>> {
-    let size = || Megabytes::parse(value).map_err(|error| anyhow!("{error}"));
-    match name {
-        "job-name" => {
-            let fits = |c: char| c.is_alphanumeric() || c == '_';
-            spec.name = value.replace(|c| !fits(c), "-");
+    fn ignore(&mut self, option: &str) {
+        let option = format!("--{option}");
+        if !self.ignored.contains(&option) {
+            self.ignored.push(option);
         }
-        "output" => spec.output = Some(value.to_owned()),
-        "chdir" => spec.work_dir = Some(super::absolute(value)?),
-        "time" => spec.time_limit = time_limit(value)?,
-        "cpus-per-task" => spec.cpus = number(value)?.into(),
-        "mem" => spec.mem = size()?,
-        "mem-per-cpu" => *mem_per_cpu = Some(size()?),
-        "gpus" | "gpus-per-node" | "gpus-per-task" => spec.gpus = number(value)?,
-        "gres" => {
-            let count = value.strip_prefix("gpu:").and_then(|it| it.parse().ok());
-            spec.gpus =
-                count.context("only gpu:COUNT is supported: use --constraint for a type")?;
-        }
-        "array" => (spec.count, spec.max_running) = array(value)?,
-        "ntasks" | "nodes" | "ntasks-per-node" => ensure!(
-            value == "1",
-            "only 1 is supported, because there is no srun: remove it, and pass --gang and --count \
-             to run the script once for each rank"
-        ),
-        "dependency" => bail!("it is not supported: remove it, and pass --after"),
-        "constraint" | "nodelist" | "exclude" => {
-            bail!("it is not supported: remove it, and pass --constraint")
-        }
-        "export" if value.eq_ignore_ascii_case("none") => {}
-        "export" => bail!("the environment is not copied: remove it, and pass --env NAME=VALUE"),
-        "open-mode" if value == "append" => {}
-        "requeue" => {}
-        "error" => return Ok(Some("standard error goes to the output file")),
-        "partition" => return Ok(Some("pass --constraint to select agents")),
-        "account" | "qos" => return Ok(Some("pass --role or --priority instead")),
-        "mail-type" | "mail-user" => return Ok(Some("Caprock sends no mail")),
-        _ => bail!("it is not supported: remove it"),
     }
-    Ok(None)
-}
 
-fn number(text: &str) -> anyhow::Result<u32> {
-    let number = text.parse().ok();
-    number.with_context(|| format!("'{text}' is not a whole number"))
-}
-
-/// Parses `0-LAST` or `0-LAST%LIMIT` into a count and the limit.
-fn array(text: &str) -> anyhow::Result<(u32, u32)> {
-    let (range, limit) = text.split_once('%').unwrap_or((text, "0"));
-    let last = range.strip_prefix("0-").and_then(|it| it.parse().ok());
-    let count = last.and_then(|last: u32| last.checked_add(1));
-    let count = count.with_context(|| {
-        format!("'{range}' is not supported, because indexes count from 0: write a range like 0-9")
-    })?;
-    Ok((count, number(limit)?))
-}
-
-/// Parses Slurm's `M`, `M:S`, `H:M:S`, `D-H`, `D-H:M` and `D-H:M:S`. Zero means no limit.
-fn time_limit(text: &str) -> anyhow::Result<Option<Span>> {
-    if ["unlimited", "infinite"].contains(&&*text.to_lowercase()) {
-        return Ok(None);
+    fn set(&mut self, name: &'static str, value: &str, spec: &mut Spec) -> anyhow::Result<()> {
+        match name {
+            _ if self.allocation.set(name, value)? => {}
+            "job-name" => self.slurm.job_name = Some(text(value)?),
+            "output" => spec.output = Some(file(value)?),
+            "error" => self.slurm.error = Some(file(value)?),
+            "input" => self.slurm.input = Some(file(value)?),
+            "chdir" => {
+                ensure!(!value.starts_with(['~', '$']), not_expanded(value));
+                spec.work_dir = Some(text(value)?);
+            }
+            "open-mode" => match value.chars().next() {
+                Some('a' | 'A') => self.slurm.append = true,
+                Some('t' | 'T') => self.slurm.append = false,
+                _ => bail!("'{value}' is not a mode: write append or truncate"),
+            },
+            "time" => spec.time_limit = values::time_limit(value)?,
+            "tmp" => spec.disk = Megabytes(values::megabytes(value)?),
+            "export" => self.export = Some(Export::parse(value)?),
+            "signal" => {
+                Warning::parse(value).map_err(|error| anyhow!("{error}"))?;
+                self.slurm.signal = Some(value.to_owned());
+            }
+            "array" => {
+                let (indexes, limit) = values::array(value)?;
+                spec.set_array(indexes);
+                spec.max_running = limit;
+            }
+            "dependency" => {
+                let found = values::dependencies(value)?;
+                (spec.after, self.slurm.singleton) = (found.after, found.singleton);
+                if found.by_index {
+                    let text = "aftercorr waits until the whole array has succeeded";
+                    self.warnings.push(format!("{}: {text}", self.places[name]));
+                }
+            }
+            "gres" => {
+                let (gpus, others) = values::gres(value)?;
+                self.allocation.gres = gpus;
+                for other in others {
+                    self.ignore(&format!("gres={other}"));
+                }
+            }
+            "tres-per-task" => {
+                for part in value.split(',') {
+                    match part.strip_prefix("cpu=").or(part.strip_prefix("cpu:")) {
+                        Some(cpus) => self.set("cpus-per-task", cpus, spec)?,
+                        None => match values::gres(part)? {
+                            (gpus, others) if others.is_empty() => {
+                                self.allocation.gpus_per_task = gpus;
+                            }
+                            _ => self.ignore(&format!("{name}={part}")),
+                        },
+                    }
+                }
+            }
+            "exclusive" if ["user", "mcs"].contains(&value) => {
+                self.ignore(&format!("{name}={value}"))
+            }
+            "exclusive" => self.allocation.exclusive = true,
+            "constraint" | "batch" => {
+                drop(self.constraints.insert(name, values::constraints(value)?))
+            }
+            "nodelist" | "exclude" => self.select_hosts(name, value)?,
+            _ => self.set_other(name, value, spec)?,
+        }
+        Ok(())
     }
-    let parts = text.splitn(2, '-').flat_map(|it| it.split(':'));
-    let parts: Vec<u32> = parts.map(number).collect::<Result<_, _>>()?;
-    let units: &[u64] = match (text.contains('-'), parts.len()) {
-        (true, ..=4) => &[86_400, 3600, 60, 1],
-        (false, ..=2) => &[60, 1],
-        (false, 3) => &[3600, 60, 1],
-        _ => bail!("'{text}' is not a time: write HOURS:MINUTES:SECONDS"),
-    };
-    let seconds = parts
-        .iter()
-        .zip(units)
-        .map(|(part, unit)| u64::from(*part) * unit);
-    match seconds.sum::<u64>() {
-        0 => Ok(None),
-        seconds => Span::parse(&format!("{seconds}s"))
-            .map(Some)
-            .map_err(|it| anyhow!("{it}")),
+
+    fn select_hosts(&mut self, name: &'static str, value: &str) -> anyhow::Result<()> {
+        let hosts = values::hosts(value)?;
+        let operator = if name == "exclude" { "!=" } else { "==" };
+        if name == "nodelist" {
+            self.allocation.listed_nodes = hosts.len();
+        }
+        // Slurm knows nodes by their short names.
+        let names: Vec<String> = hosts.iter().map(|it| format!("{it}, {it}.*")).collect();
+        let constraint = format!("hostname {operator} {}", names.join(", "));
+        let constraints = Vec::from_iter((!hosts.is_empty()).then_some(constraint));
+        self.constraints.insert(name, constraints);
+        Ok(())
+    }
+
+    /// Accepts, ignores or refuses an option that has no equivalent.
+    fn set_other(&mut self, name: &str, value: &str, spec: &mut Spec) -> anyhow::Result<()> {
+        match name {
+            "requeue" | "ignore-pbs" => {}
+            "kill-on-invalid-dep" if value == "yes" => {}
+            "begin" if value.eq_ignore_ascii_case("now") => {}
+            "account" | "partition" | "qos" | "reservation" => {
+                let variable = format!("SLURM_JOB_{}", name.to_uppercase());
+                spec.env.insert(variable, value.to_owned().into());
+                self.ignore(name);
+            }
+            "no-requeue" => self.ignore("no-requeue (a task whose agent is lost starts again)"),
+            "begin" | "hold" => bail!("a job cannot be held back: remove it, and submit it later"),
+            "wait" => bail!("remove it, and pass --wait before the script"),
+            "test-only" => bail!("remove it, and use 'caprock job plan'"),
+            "uid" | "gid" => bail!("remove it, and pass --user"),
+            "container" | "container-id" | "runtime" => bail!("remove it, and pass --image"),
+            "export-file" => bail!("the file is not read: set its variables before you submit"),
+            "nodefile" => bail!("the file is not read: write --nodelist"),
+            "bb" | "bbf" => bail!("there are no burst buffers: copy the files in the script"),
+            "wrap" | "help" | "usage" | "version" => bail!("it does not belong in a script"),
+            "acctg-freq"
+            | "cluster-constraint"
+            | "clusters"
+            | "comment"
+            | "consolidate-segments"
+            | "contiguous"
+            | "core-spec"
+            | "cpu-freq"
+            | "deadline"
+            | "delay-boot"
+            | "distribution"
+            | "extra"
+            | "get-user-env"
+            | "gpu-bind"
+            | "gpu-freq"
+            | "gres-flags"
+            | "hint"
+            | "kill-on-invalid-dep"
+            | "licenses"
+            | "mail-type"
+            | "mail-user"
+            | "mcs-label"
+            | "mem-bind"
+            | "mem-update"
+            | "network"
+            | "nice"
+            | "no-kill"
+            | "ntasks-per-core"
+            | "ntasks-per-socket"
+            | "oom-kill-step"
+            | "oversubscribe"
+            | "parsable"
+            | "power"
+            | "prefer"
+            | "priority"
+            | "profile"
+            | "propagate"
+            | "quiet"
+            | "reboot"
+            | "resources"
+            | "resv-ports"
+            | "segment"
+            | "spread-job"
+            | "spread-segments"
+            | "stepmgr"
+            | "switches"
+            | "thread-spec"
+            | "time-min"
+            | "tres-bind"
+            | "use-min-nodes"
+            | "verbose"
+            | "wait-all-nodes"
+            | "wckey" => {
+                self.ignore(name);
+            }
+            _ => bail!("it is not supported: remove it"),
+        }
+        Ok(())
+    }
+}
+
+fn not_expanded(path: &str) -> String {
+    format!("'{path}' is not expanded, in Slurm either: write the absolute path")
+}
+
+fn text(value: &str) -> anyhow::Result<String> {
+    ensure!(
+        !value.is_empty(),
+        "its value is empty: write one, or remove it"
+    );
+    Ok(value.to_owned())
+}
+
+/// Checks the pattern of a file name.
+fn file(pattern: &str) -> anyhow::Result<String> {
+    ensure!(
+        !pattern.ends_with('/'),
+        "'{pattern}' is a directory: add a file name, such as %j.out"
+    );
+    match pattern.starts_with(['~', '$']) {
+        true if pattern.contains('/') => bail!(not_expanded(pattern)),
+        true => Ok(format!("./{pattern}")),
+        false if pattern.eq_ignore_ascii_case("none") => Ok("/dev/null".to_owned()),
+        false => text(pattern),
     }
 }

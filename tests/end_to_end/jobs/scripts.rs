@@ -1,0 +1,122 @@
+//! Batch scripts on real clusters: their environment, their files, `srun` and their signals.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use anyhow::Result;
+use caprock_tests::Cluster;
+use caprock_tests::process::binary;
+
+use crate::cli::{caprock, stderr};
+use crate::jobs::{job, try_job};
+use crate::secure_cluster::SecureCluster;
+
+const ACLS: &str = r#"--acls={"role_bindings":[{"role":"admin","principals":["admin"]},
+    {"role":"submitter","principals":["ann"],"users":["nobody"]}]}"#;
+
+const STEPS: &str = r#"#!/bin/bash -l
+#SBATCH -J fit.v2 --ntasks=2 --mem=100 -o logs/%x-%J.out -e %x.err
+echo "$1 $2 $SEED $(greet) $(umask) $SLURM_JOB_NAME"
+srun --label sh -c 'echo $SLURM_PROCID of $SLURM_NTASKS' | sort
+srun sh -c 'exit $((SLURM_PROCID * 3))'
+echo "status $?"
+"#;
+
+const CHECKPOINT: &str = "#!/bin/bash
+#SBATCH --time=0:06 --signal=B:USR1@3 --mem=100
+trap 'echo warned' USR1
+trap 'echo saved; exit 0' TERM
+while :; do sleep 900 & wait; done
+";
+
+#[tokio::test]
+async fn script_means_what_it_means_under_slurm() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, tempfile::tempdir_in("/tmp")?);
+    fs::set_permissions(&project, Permissions::from_mode(0o777))?;
+    fs::write(project.path().join("steps.sh"), STEPS)?;
+    fs::write(project.path().join("save.sh"), CHECKPOINT)?;
+    fs::write(project.path().join("fit.v2.err"), "stale\n")?;
+    let stale = project.path().join("fit.v2.err");
+    fs::set_permissions(stale, Permissions::from_mode(0o666))?;
+    let submit = r#"umask 002; greet() { echo hello; }; export -f greet; export SEED="it's 7"
+        "$0" job submit steps.sh --count 5 && "$0" job submit save.sh"#;
+    let mut shell = Command::new("bash");
+    shell
+        .args(["-c", submit])
+        .arg(binary())
+        .current_dir(&project);
+    let submitted = shell.env("CAPROCK_MASTERS", cluster.addresses()).output()?;
+    assert!(submitted.status.success(), "{}", stderr(&submitted));
+
+    job(&cluster, &["wait", "1", "--deadline=60secs"]);
+    let read = |name: &str| fs::read_to_string(project.path().join(name));
+    let expected = "--count 5 it's 7 hello 0002 fit.v2\n0: 0 of 2\n1: 1 of 2\nstatus 3\n";
+    assert_eq!(read("logs/fit.v2-1.out")?, expected);
+    let errors = read("fit.v2.err")?;
+    assert!(
+        errors.contains("task 1: Exited") && !errors.contains("stale"),
+        "{errors}"
+    );
+    let logs = caprock(&["job", "logs", "1", "--masters", &cluster.addresses()]);
+    assert!(logs.stdout.ends_with(b"/logs/fit.v2-1.out\n"), "{logs:?}");
+
+    try_job(&cluster, &["wait", "2", "--deadline=60secs"]);
+    let saved = read("caprock-2.out")?;
+    assert!(
+        saved.starts_with("warned\n") && saved.ends_with("saved\n"),
+        "{saved}"
+    );
+    assert_eq!(job(&cluster, &["status", "2"])["state"], "failed");
+    Ok(())
+}
+
+#[tokio::test]
+async fn environment_of_a_script_is_shown_to_nobody_and_deleted_with_its_job() -> Result<()> {
+    let cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[ACLS]).await?;
+    let script = "#!/bin/sh\n#SBATCH --mem=50\necho $TOKEN | cksum\nexec sleep 900\n";
+    fs::write(cluster.path("run.sh"), script)?;
+    let submit = "caprock job submit --user nobody --chdir /tmp --output-file - \
+                  --idempotency-key once run.sh";
+    for token in ["sesame-1", "sesame-2"] {
+        let script = format!("TOKEN={token} {submit}");
+        cluster.prints(&script, "job 1 ").await?;
+    }
+    let expected = cluster.output("echo sesame-1 | cksum").await?;
+    cluster.until("caprock job logs 1", &expected).await;
+
+    let shown = "mkdir shown && caprock snapshot save shown/backup > shown/save && \
+                 TOKEN=sesame caprock job submit --dry-run run.sh > shown/dry && \
+                 for read in 'secret list' 'job status 1' 'task status run' tasks audit; do \
+                 caprock $read -o json >> shown/reads || exit; done && \
+                 grep -rlE 'sesame|c2VzYW1l' shown master-? node-a/meta node-a/slaves *.log; \
+                 test $? = 1";
+    cluster.output(shown).await?;
+    let copy = "caprock task cp run .slurm-environment stolen";
+    cluster.fails(copy, ".slurm-environment").await?;
+
+    let name = r#"caprock job status 1 -o json | grep -o 'caprock:environment:[0-9a-f]*'"#;
+    let name = cluster.output(name).await?;
+    let slurm = serde_json::json!({"stored_environment": name.lines().next()});
+    let reuse = serde_json::json!({"name": "b", "command": "true", "slurm": slurm});
+    fs::write(cluster.path("b.json"), reuse.to_string())?;
+    let as_ann = "caprock job submit --user nobody b.json $ANN";
+    cluster
+        .fails(as_ann, "none that you have submitted")
+        .await?;
+
+    // An environment that only a successful job has used is deleted.
+    fs::write(cluster.path("run.sh"), "#!/bin/sh\n#SBATCH --mem=50\n")?;
+    let again = "TOKEN=other caprock job submit --wait --user nobody --chdir /tmp --output-file - \
+                 run.sh > /dev/null && caprock job status 2 -o json";
+    let status: serde_json::Value = serde_json::from_str(&cluster.output(again).await?)?;
+    let slurm = &status["spec"]["slurm"];
+    assert!(slurm["stored_environment"].is_string(), "{status}");
+    // The job is invalid for the leader, so that it never keeps the environment alive.
+    let reuse =
+        serde_json::json!({"name": "b", "command": "true", "slurm": slurm, "after": "none"});
+    fs::write(cluster.path("b.json"), reuse.to_string())?;
+    let probe = "caprock job submit --user nobody b.json 2>&1; true";
+    cluster.until(probe, "none that you have submitted").await;
+    Ok(())
+}
