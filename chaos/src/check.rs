@@ -26,6 +26,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::history::Record;
+use crate::operator;
 
 /// The maximum number of violations listed per property. Further ones are only counted.
 const TOLD: usize = 10;
@@ -125,6 +126,10 @@ impl fmt::Display for Verdict {
 
 /// Checks a history that is sorted by time.
 pub fn check(records: &[Record]) -> Verdict {
+    let events = operator::check::events(records);
+    if !events.is_empty() {
+        return operator::check::check(&events);
+    }
     let findings = vec![
         registers::check(records),
         launches::check(records),

@@ -97,6 +97,10 @@ pub enum What {
         term: u64,
         member: u64,
     },
+    /// An event of the operator profile.
+    Operator {
+        event: crate::operator::event::Event,
+    },
     /// An observation after the last fault, for the checkers.
     Final {
         fact: Fact,

@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`settings`], [`history`], [`net`], [`nodes`], [`disk`], [`security`], [`world`];
 //! [`work`] (what clients do); [`nemesis`] (what goes wrong) and [`upgrade`]; [`wide_area`];
-//! [`run`]; [`check`]; [`report`].
+//! [`run`]; [`check`]; [`report`]. The profile in [`operator`] has its own cluster and checkers.
 
 mod check;
 mod clock;
@@ -21,6 +21,7 @@ mod http;
 mod nemesis;
 mod net;
 mod nodes;
+mod operator;
 mod report;
 mod run;
 mod security;
@@ -50,6 +51,7 @@ use crate::settings::{Profile, Settings, TlsMode};
 ///   caprock-chaos run --minutes 5 --dir /tmp/chaos
 ///   caprock-chaos run --minutes 1 --nemesis kill-leader,pause --seed 7 --dir /tmp/chaos7
 ///   caprock-chaos run --minutes 20 --profile wide-area --dir /tmp/chaos-wan
+///   caprock-chaos run --minutes 20 --profile operator --dir /tmp/chaos-operator
 ///   caprock-chaos check /tmp/chaos
 ///   caprock-chaos report /tmp/chaos       (then open /tmp/chaos/report.html)
 ///
@@ -103,7 +105,7 @@ struct RunFlags {
     /// Seed for the order of faults and launches; by default a random one, which is printed
     #[arg(long)]
     seed: Option<u64>,
-    /// Layout of the cluster
+    /// Layout of the cluster, and what happens to it
     #[arg(long, value_enum, default_value_t = Profile::Local)]
     #[arg(conflicts_with_all = ["masters", "netns", "upgrade_to"])]
     profile: Profile,
@@ -153,7 +155,12 @@ struct RunFlags {
 impl RunFlags {
     fn settings(self) -> Result<Settings> {
         let all = self.nemesis.iter().any(|name| name == "all");
-        let nemeses = if self.upgrade_to.is_some() {
+        let is_operator = self.profile == Profile::Operator;
+        anyhow::ensure!(
+            all || !is_operator,
+            "the operator profile injects no faults: omit --nemesis"
+        );
+        let nemeses = if self.upgrade_to.is_some() || is_operator {
             Vec::new()
         } else if all && self.profile == Profile::WideArea {
             wide_area::NEMESES.to_vec()
@@ -198,7 +205,7 @@ impl RunFlags {
             profile: self.profile,
             state_megabytes: self.state_megabytes,
             masters: match self.profile {
-                Profile::Local => self.masters,
+                Profile::Local | Profile::Operator => self.masters,
                 Profile::WideArea => wide_area::MASTERS,
             },
             agents: self.agents,
@@ -249,9 +256,14 @@ fn main() -> Result<ExitCode> {
 fn judge(dir: &std::path::Path) -> Result<ExitCode> {
     let records = history::read(dir)?;
     let verdict = check::check(&records);
-    let report = report::Report::of(&records, &verdict);
-    report.write(dir)?;
-    print!("{report}{verdict}");
+    let events = operator::check::events(&records);
+    if events.is_empty() {
+        let report = report::Report::of(&records, &verdict);
+        report.write(dir)?;
+        print!("{report}{verdict}");
+    } else {
+        print!("{}{verdict}", operator::check::counts(&events));
+    }
     Ok(exit_code(&verdict))
 }
 

@@ -14,7 +14,7 @@ use crate::history::{Fact, History, What};
 use crate::settings::{Profile, Settings};
 use crate::work::{Work, sets};
 use crate::world::World;
-use crate::{nemesis, upgrade, wide_area};
+use crate::{nemesis, operator, upgrade, wide_area};
 
 const PROGRESS: Duration = Duration::from_secs(10);
 /// The time within which a healthy cluster starts, even on a busy machine.
@@ -37,6 +37,11 @@ pub async fn run(settings: Settings) -> Result<()> {
         settings: serde_json::to_value(&settings)?,
     };
     history.note("run", what);
+    if settings.profile == Profile::Operator {
+        let result = Box::pin(operator::run(&settings, history.clone())).await;
+        history.close()?;
+        return result;
+    }
     let world = World::start(settings, history.clone()).await?;
     let result = tokio::select! {
         result = work(&world) => result,
@@ -49,7 +54,7 @@ pub async fn run(settings: Settings) -> Result<()> {
 }
 
 /// Waits for SIGINT or SIGTERM, after which all started processes are stopped.
-async fn interrupted() -> Result<()> {
+pub async fn interrupted() -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
     tokio::select! {

@@ -43,7 +43,7 @@ pub struct Settings {
     pub master_flags: Vec<String>,
 }
 
-/// The layout of the cluster.
+/// The layout of the cluster, and what happens to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Profile {
@@ -51,6 +51,8 @@ pub enum Profile {
     Local,
     /// Five masters in three zones, with 40 ms round trips and 20 Mbit/s between zones
     WideArea,
+    /// An operator performs the manual's procedures and makes mistakes, instead of faults
+    Operator,
 }
 
 /// The `--tls` flag of the processes under test.

@@ -129,7 +129,7 @@ impl World {
 
     async fn start_masters(&self, count: usize) -> Result<()> {
         let megabytes = match self.settings.profile {
-            Profile::Local => disk::MEGABYTES,
+            Profile::Local | Profile::Operator => disk::MEGABYTES,
             // RocksDB keeps several copies of the log and of snapshots until it compacts them.
             Profile::WideArea => disk::MEGABYTES + self.settings.state_megabytes * 20,
         };
