@@ -4,10 +4,8 @@ import requests
 import schemathesis
 
 # Random values of these only get 400, 404 or 412. Invalid requests still have them.
-RANDOM = {"team", "idempotency-key", "if-match", "if-none-match"}
+RANDOM = {"accept", "team", "idempotency-key", "if-match", "if-none-match"}
 SCHEDULE_ACTIONS = ("/run", "/pause", "/resume")
-
-schemathesis.serializer.alias("application/x-protobuf", "application/octet-stream")
 
 job = {"command": "true", "user": "nobody"}
 jobs = [{"name": "web", "service": {}, **job}, {"name": "yearly", "schedule": "@yearly", **job}]

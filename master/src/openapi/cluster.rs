@@ -190,7 +190,7 @@ fn describe_migration(api: &mut Api) {
     api.route("POST /migration-import", "importFromMesos")
         .idempotent()
         .raw_body(
-            "application/x-protobuf",
+            "application/octet-stream",
             "The message `caprock.registry.Import`.",
         )
         .status(StatusCode::OK);

@@ -72,6 +72,10 @@ fn relink(value: &mut Value, rename: &impl Fn(&str) -> String) {
 fn adjusted(mut value: Value, adjust: fn(&mut Schema)) -> Value {
     if let Ok(schema) = <&mut Schema>::try_from(&mut value) {
         RecursiveTransform(|schema: &mut Schema| {
+            // Some generators reject `true` in place of `{}`.
+            if schema.as_bool() == Some(true) {
+                schema.ensure_object();
+            }
             schema.remove("x-revision");
             unwrap_description(schema);
             merge_constants(schema);

@@ -47,7 +47,7 @@ impl Api {
             "operationId": id,
             "summary": summary,
             "tags": [path.split(['/', '.']).find(|it| !it.is_empty())],
-            "parameters": [],
+            "parameters": [accept_parameter()],
             "responses": {"default": {
                 "description": ERROR,
                 "content": {
@@ -179,6 +179,17 @@ impl Operation<'_> {
         self.fields["responses"]["200"]["headers"][name] = header;
         self
     }
+}
+
+/// Most generators derive `Accept` from the responses, and ignore this parameter as the standard
+/// requires. The others would send no such header, and could not parse an error.
+fn accept_parameter() -> Value {
+    json!({
+        "in": "header",
+        "name": "Accept",
+        "description": "The default asks for errors as JSON.",
+        "schema": {"type": "string", "default": format!("*/*, {}", problem::MEDIA_TYPE)},
+    })
 }
 
 fn row(method: &str, path: &str) -> Option<&'static Route<Endpoint>> {
