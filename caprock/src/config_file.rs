@@ -11,8 +11,9 @@ use crate::cli::{self, Cli, aliases};
 use crate::cmd::job::script;
 
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
-/// `--quorum` would make the master form a single-member cluster.
-const NEVER_EMPTY: &[&str] = &["quorum"];
+/// `--quorum` would make the master form a single-member cluster, and ignoring an empty key would
+/// let a repeated command submit twice.
+const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key"];
 
 /// The reason why parsing produced no command to run.
 #[derive(Debug)]
@@ -96,6 +97,9 @@ fn with_environment(command: clap::Command) -> clap::Command {
             None | Some("port") => argument,
             // An inherited variable would make scripts hang.
             Some("watch") => argument,
+            // An inherited key would make every later submission look like a repetition.
+            Some("idempotency-key") => argument,
+            Some("index") if selects_tasks(&verb) => argument,
             // The `explain` verbs that hide this flag also refuse it.
             Some("framework") if argument.is_hide_set() => argument,
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
@@ -162,6 +166,13 @@ fn may_be_empty(command: &clap::Command, flag: &str) -> bool {
     });
     found.is_some_and(|argument| argument.get_action().takes_values())
         && !NEVER_EMPTY.contains(&flag.as_str())
+        && !(flag == "index" && selects_tasks(command.get_name()))
+}
+
+/// Returns whether `--index` limits a change to some tasks. Without the flag, or with an inherited
+/// one, the change would hit other tasks than the user has named.
+fn selects_tasks(verb: &str) -> bool {
+    matches!(verb, "cancel" | "retry")
 }
 
 /// Adds an alias with underscores to every flag, matching Mesos' spelling: `--work_dir`.

@@ -191,6 +191,25 @@ impl Operator {
             .await
     }
 
+    /// Sends a request like [`Self::send_json_if`] under the caller's idempotency key, so that it
+    /// takes effect once even if another process repeats it.
+    ///
+    /// # Errors
+    /// Fails if no master responds in time, or if the request is rejected.
+    pub async fn send_json_with_key(
+        &self,
+        (method, path): (Method, &str),
+        json: String,
+        if_match: Option<HeaderValue>,
+        key: HeaderValue,
+    ) -> Result<Bytes, ClientError> {
+        let mut headers = headers_for(JSON);
+        headers.extend(if_match.map(|tags| (IF_MATCH, tags)));
+        headers.insert(IDEMPOTENCY_KEY, key);
+        self.send_once(method, path, headers, Bytes::from(json))
+            .await
+    }
+
     /// Sends a request like [`Self::send_json`], with a body of any media type.
     ///
     /// # Errors
@@ -213,7 +232,7 @@ impl Operator {
         mut headers: HeaderMap,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        headers.insert(IDEMPOTENCY_KEY, new_key());
+        headers.entry(IDEMPOTENCY_KEY).or_insert_with(new_key);
         let request = Request {
             method,
             path,

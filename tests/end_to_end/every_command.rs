@@ -101,6 +101,8 @@ const CASES: &[Case] = &[
     Prints("! caprock job detach web 0", "has no volumes"),
     Prints("caprock secret delete pw --force", "deleted"),
     Prints("caprock job cancel web", "cancelled"),
+    Prints("! caprock job submit --name sweep --user $ME --array 3,5 --command false --wait", ""),
+    Prints("caprock job retry sweep --index 5", "retrying task 5"),
     Prints("caprock job submit --name yearly --user $ME --schedule '0 0 1 1 *' --command true", ""),
     Prints("caprock job pause yearly && caprock job list", "paused"),
     Prints("caprock job resume yearly", ""),

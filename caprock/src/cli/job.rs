@@ -6,8 +6,10 @@ mod sourced;
 use std::time::Duration;
 
 use caprock_jobs::Order;
+use caprock_jobs::spec::IndexSet;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use http::HeaderValue;
 
 pub use definition::{DefinitionFlags, FieldFlags};
 use sourced::Sourced;
@@ -70,13 +72,29 @@ pub enum JobCommand {
     Logs(LogsFlags),
     /// Cancel jobs and kill their tasks
     Cancel {
-        /// Job IDs or names
+        /// Job IDs or names; ID_INDEX, such as 17_2, is one task of an array
         #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
+        /// Cancel only the tasks with these indexes, such as 2 or 1,3,7-20; the others continue
+        #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES")]
+        index: Option<IndexSet>,
         #[command(flatten)]
         condition: Condition,
         #[command(flatten)]
         query: QueryFlags,
+    },
+    /// Run the failed tasks of a batch job again
+    ///
+    /// The job keeps its ID, and the tasks that have succeeded keep their results. It may still be
+    /// running. A job that failed because of a dependency waits for that job again.
+    Retry {
+        #[command(flatten)]
+        target: ActionTarget,
+        /// Run these failed or cancelled tasks instead, such as 2 or 1,3,7-20
+        #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES")]
+        index: Option<IndexSet>,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
     Wait {
@@ -137,6 +155,9 @@ pub enum JobCommand {
     Run {
         #[command(flatten)]
         target: ActionTarget,
+        /// Unique key for this run; repeating the command with the same key starts no further run
+        #[arg(long, value_name = "KEY")]
+        idempotency_key: Option<HeaderValue>,
         #[command(flatten)]
         wait: Wait,
     },
@@ -252,6 +273,10 @@ pub struct SubmitFlags {
     /// Print the parsed jobs as JSON instead of submitting them
     #[arg(long, conflicts_with_all = ["wait", "if_revision"])]
     pub dry_run: bool,
+    /// Unique key for this submission; repeating it with the same key prints the same IDs and
+    /// submits nothing
+    #[arg(long, value_name = "KEY")]
+    pub idempotency_key: Option<HeaderValue>,
     #[command(flatten)]
     pub condition: Condition,
     #[command(flatten)]
@@ -302,7 +327,7 @@ pub struct LogsFlags {
     /// Print the output of this sidecar instead of the main container's
     #[arg(long, value_name = "NAME")]
     pub sidecar: Option<String>,
-    /// Only the task with this index, counted from 0
+    /// Only the task with this index
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
     #[command(flatten)]

@@ -10,6 +10,7 @@ mod logs;
 mod owner;
 mod plan;
 mod policy;
+mod retry;
 mod schema;
 pub mod script;
 mod status;
@@ -42,10 +43,17 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const BLOCK_SECONDS: u32 = 9;
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
+    let key = match &flags.command {
+        JobCommand::Run {
+            idempotency_key, ..
+        } => idempotency_key.as_ref(),
+        _ => None,
+    };
     let act = |target: &ActionTarget, name, body, outcome: &str, wait: Option<&Wait>| {
         let action = action::Action {
             job: &target.job,
             condition: &target.condition,
+            key,
             name,
             body,
             outcome: outcome.to_owned(),
@@ -63,9 +71,15 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel {
             jobs,
+            index,
             condition,
             query,
-        } => cancel::run(jobs, condition, query),
+        } => cancel::run(jobs, index.as_ref(), condition, query),
+        JobCommand::Retry {
+            target,
+            index,
+            wait,
+        } => retry::run(target, index.as_ref(), wait),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,
@@ -103,7 +117,9 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
              run 'caprock job submit {}'",
             target.job
         )),
-        JobCommand::Run { target, wait } => act(target, "run", json!({}), "submitted", Some(wait)),
+        JobCommand::Run { target, wait, .. } => {
+            act(target, "run", json!({}), "submitted", Some(wait))
+        }
         JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", None),
         JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", None),
         JobCommand::Wait {
@@ -185,13 +201,31 @@ impl Client {
         path: &str,
         json: String,
     ) -> anyhow::Result<T> {
+        self.send_with_key(condition, (method, path), json, None)
+            .await
+    }
+
+    /// Works like [`Self::send_if`], with the user's idempotency key if there is one.
+    async fn send_with_key<T: DeserializeOwned>(
+        &self,
+        condition: &Condition,
+        (method, path): (Method, &str),
+        json: String,
+        key: Option<HeaderValue>,
+    ) -> anyhow::Result<T> {
         let tags = condition.if_revision.iter().map(|it| format!("\"{it}\""));
         let tags = Some(tags.collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
         let tags = tags.map(HeaderValue::try_from).transpose();
         let tags = tags.context("--if-revision: expected a revision from 'caprock job status'")?;
         let path = self.in_team(path).await?;
-        let sent = self.operator.send_json_if(method, &path, json, tags);
-        read(&sent.await.map_err(plain)?)
+        let operator = &self.operator;
+        let sent = match key {
+            Some(key) => {
+                Box::pin(operator.send_json_with_key((method, &path), json, tags, key)).await
+            }
+            None => operator.send_json_if(method, &path, json, tags).await,
+        };
+        read(&sent.map_err(plain)?)
     }
 
     pub(super) async fn put_bytes<T: DeserializeOwned>(
@@ -252,5 +286,9 @@ pub(super) fn name_of(job: &Summary) -> String {
 }
 
 fn path_of(job: &str) -> String {
-    format!("/jobs/{}", utf8_percent_encode(job, NON_ALPHANUMERIC))
+    format!("/jobs/{}", encoded(job))
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }

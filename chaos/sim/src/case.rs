@@ -59,6 +59,7 @@ impl Case {
         let mut case = Self::without_lending(seed);
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
         jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
+        jobs::plan_arrays(&mut case, &mut Rng::new(seed, 24));
         case
     }
 

@@ -118,9 +118,12 @@ pub fn all() -> Vec<Mutant> {
 fn may_expose(fault: &str, case: &Case) -> bool {
     let submissions = case.job_requests.iter().filter_map(|it| match &it.what {
         Request::Submit(specs) => specs.first(),
-        Request::Cancel(_) | Request::Promote(_) | Request::SetPolicy(_) | Request::CancelAll => {
-            None
-        }
+        Request::Cancel(_)
+        | Request::CancelTasks(..)
+        | Request::Retry(..)
+        | Request::Promote(_)
+        | Request::SetPolicy(_)
+        | Request::CancelAll => None,
     });
     let specs: Vec<&Spec> = submissions.collect();
     let mut updates = specs.iter().enumerate().filter_map(|(at, old)| {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
 use crate::plan::CountChange;
+use crate::spec::IndexSet;
 use crate::view::State;
 
 /// The response to a submission.
@@ -74,6 +75,31 @@ pub struct Rollback {
 pub struct Detach {
     /// The index of the instance.
     pub index: Index,
+}
+
+/// The body of the action `cancel`.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CancelTasks {
+    /// The indexes of the tasks, such as "2" or "1,3,7-20:2".
+    pub indexes: IndexSet,
+}
+
+/// The body of the action `retry`.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Retry {
+    /// The indexes of failed or cancelled tasks. By default all failed tasks run again.
+    pub indexes: Option<IndexSet>,
+}
+
+/// The response to an action on single tasks of a batch job.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedTasks {
+    pub id: JobId,
+    /// The indexes of the tasks that the request has changed. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub indexes: Option<IndexSet>,
 }
 
 /// What must be true of the jobs that a request changes.

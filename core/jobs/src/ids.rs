@@ -27,7 +27,9 @@ impl JobId {
     }
 }
 
-/// The position of a run in its job, starting at 0.
+/// The index of a task or an instance.
+// Inside the runner it is the position of a run in its job, starting at 0. Users and tasks see
+// `Spec::task_index` of it.
 #[derive(
     Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]

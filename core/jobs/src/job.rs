@@ -6,6 +6,8 @@
 //!   run:   queued ──► live task ──► outcome
 //!            └───── retry ◄┘
 //! ```
+//!
+//! A user can take the outcome of a failed or cancelled run back, which makes its job unfinished.
 
 mod live;
 
@@ -101,6 +103,14 @@ pub struct Progress {
     pub spread_before_move: Vec<usize>,
 }
 
+/// The numbers of runs with each outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Totals {
+    pub succeeded: usize,
+    pub failed: usize,
+    pub cancelled: usize,
+}
+
 /// A batch job, a service or a schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
@@ -143,6 +153,8 @@ pub struct Job {
     pub ended_at: Option<Millis>,
     /// Why the job failed.
     pub reason: String,
+    /// Set when the job has left the history and was reduced to its outcome.
+    pub expired: Option<Totals>,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
     /// [`Job::width`] are surplus instances that have not exited yet.
     pub runs: Vec<Run>,
@@ -180,6 +192,7 @@ impl Job {
             pins: Vec::new(),
             ended_at: None,
             reason: String::new(),
+            expired: None,
             runs: Vec::new(),
             history: BTreeMap::new(),
             blockers: BTreeMap::new(),
@@ -212,6 +225,7 @@ impl Job {
         let promoted = self.fallback.as_ref().filter(|_| self.awaits_promotion());
         match (self.is_scheduled(), self.spec.every_agent) {
             (true, _) => 0,
+            _ if self.expired.is_some() => usize::from(self.spec.count == 1 && !self.is_service()),
             (_, true) => self.pins.len(),
             _ => self
                 .spec
@@ -358,6 +372,8 @@ pub struct Run {
     /// The earliest time for the next attempt.
     pub not_before: Option<Millis>,
     pub outcome: Option<Outcome>,
+    /// Whether a user has cancelled this run by itself.
+    pub is_cancelled: bool,
     pub last: Option<Ended>,
     /// A few attempts before `last`, oldest first.
     pub earlier: Vec<Ended>,

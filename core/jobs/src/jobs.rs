@@ -3,6 +3,7 @@
 mod accounting;
 mod actions;
 mod agents;
+mod arrays;
 mod canaries;
 mod capacity;
 mod claims;
@@ -21,6 +22,7 @@ mod lanes;
 mod launch;
 mod names;
 mod need;
+mod outcomes;
 mod pauses;
 mod phases;
 mod plan;
@@ -55,6 +57,7 @@ use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
 use crate::routes::Published;
+use crate::task::{self, Place};
 use crate::usage::Ledger;
 
 pub use actions::Action;
@@ -157,6 +160,7 @@ pub struct Jobs {
     /// Pairs of a schedule and an unfinished job that it started.
     children: BTreeSet<(JobId, JobId)>,
     history: history::History,
+    outcomes: outcomes::Outcomes,
     occupancy: room::Occupancy,
     /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
@@ -332,6 +336,17 @@ impl Jobs {
             framework_id: Some(self.framework_id().into()),
             ..Call::default()
         }
+    }
+
+    /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
+    /// not create the ID.
+    pub(crate) fn place(&self, task: &str) -> Option<Place> {
+        let (job, index, number) = task::parse_id(task)?;
+        let run = self
+            .spec(job)
+            .map_or(Some(Index(index)), |it| it.run_of(index));
+        let index = run.unwrap_or(Index::MAX);
+        Some(Place { job, index, number })
     }
 
     fn run(&self, id: JobId, index: Index) -> Option<&Run> {

@@ -33,6 +33,7 @@ mod fields;
 pub mod hold;
 pub mod identity;
 mod ids;
+mod index_set;
 pub mod job;
 mod jobs;
 mod named_ports;

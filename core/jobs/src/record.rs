@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::{
     Agent, Counted, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
-    ScheduleLog, Version,
+    ScheduleLog, Totals, Version,
 };
 use crate::jobs::{Average, Claim, Common, Learnt};
 use crate::queue::{Order, Rules};
@@ -318,6 +318,16 @@ pub(crate) struct JobRecord {
     unpromoted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     before_routes: Option<SpecRecord>,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expired: Option<ExpiredRecord>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ExpiredRecord {
+    succeeded: usize,
+    failed: usize,
+    cancelled: usize,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -406,6 +416,11 @@ impl Stored for Job {
             pins: self.pins.clone(),
             unpromoted: self.unpromoted,
             before_routes: self.before_routes.as_ref().map(Stored::to_record),
+            expired: self.expired.map(|totals| ExpiredRecord {
+                succeeded: totals.succeeded,
+                failed: totals.failed,
+                cancelled: totals.cancelled,
+            }),
         }
     }
 
@@ -453,6 +468,11 @@ impl Stored for Job {
             pins: record.pins,
             unpromoted: record.unpromoted,
             before_routes: record.before_routes.map(Arc::from_record),
+            expired: record.expired.map(|record| Totals {
+                succeeded: record.succeeded,
+                failed: record.failed,
+                cancelled: record.cancelled,
+            }),
             ..Self::new(spec, Millis(record.submitted_at))
         };
         job.runs = vec![Run::default(); job.width()];
@@ -538,6 +558,9 @@ pub(crate) struct RunRecord {
     counted: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     uncounted: Vec<u32>,
+    /// Added in log revision 8.
+    #[serde(skip_serializing_if = "is_default")]
+    cancelled: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -578,6 +601,7 @@ impl Stored for Run {
             earlier: self.earlier.iter().map(Ended::to_record).collect(),
             failed_on: self.failed_on.clone(),
             joined: self.joined,
+            cancelled: self.is_cancelled,
             counted: self.counted.as_ref().map(|it| it.up_to),
             uncounted: self.counted.clone().unwrap_or_default().except,
             eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
@@ -604,6 +628,7 @@ impl Stored for Run {
             earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
             failed_on: record.failed_on,
             joined: record.joined,
+            is_cancelled: record.cancelled,
             counted: record.counted.map(|up_to| Counted {
                 up_to,
                 except: record.uncounted,

@@ -15,6 +15,8 @@ use crate::fields::{
 };
 pub use crate::fields::{Megabytes, Span, parse_cpus, shell_word};
 pub use crate::identity::Identity;
+use crate::ids::Index;
+pub use crate::index_set::IndexSet;
 pub use crate::named_ports::NamedPorts;
 pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
 use crate::revision::Since;
@@ -66,6 +68,10 @@ pub struct Spec {
     #[serde(default = "one", with = "Number::<u32>")]
     #[schemars(transform = Since(2))]
     pub count: u32,
+    /// The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(8))]
+    pub array: Option<IndexSet>,
     /// Environment variables: text or a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<Variable>")]
@@ -457,6 +463,7 @@ impl Spec {
             gpus: 0,
             ports: 0,
             count: one(),
+            array: None,
             env: BTreeMap::new(),
             fetch: Vec::new(),
             labels: BTreeMap::new(),
@@ -511,6 +518,7 @@ impl Spec {
             user: self.user.clone(),
             team: self.team.clone(),
             count: self.count,
+            array: self.array.clone(),
             ports: self.ports,
             named_ports: self.named_ports.clone(),
             container_ports: self.container_ports.clone(),
@@ -527,6 +535,31 @@ impl Spec {
             secrets: sidecar.secrets,
             files: sidecar.files,
             ..Self::new(&self.name, &sidecar.command)
+        }
+    }
+
+    /// Gives the job one task for each of these indexes.
+    pub fn set_array(&mut self, indexes: IndexSet) {
+        (self.count, self.array) = (indexes.count(), Some(indexes));
+    }
+
+    /// Returns whether the job's tasks are told apart by their indexes, unlike the ranks of a gang.
+    pub fn is_array(&self) -> bool {
+        self.array.is_some() || (self.count > 1 && !self.gang)
+    }
+
+    /// Returns the index by which users and the task itself know a run. It differs from the run's
+    /// position only in a job with `array`.
+    pub fn task_index(&self, run: Index) -> u32 {
+        let of_array = self.array.as_ref().and_then(|it| it.get(run.0));
+        of_array.unwrap_or(run.0)
+    }
+
+    /// Reverses [`Spec::task_index`]. Without `array`, the run may be beyond `count`.
+    pub(crate) fn run_of(&self, task_index: u32) -> Option<Index> {
+        match &self.array {
+            Some(indexes) => indexes.position_of(task_index).map(Index),
+            None => Some(Index(task_index)),
         }
     }
 

@@ -46,7 +46,7 @@ const RESERVED_LABELS: [&str; 6] = [
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
 type AssignedPorts = Vec<(Option<String>, u64)>;
 
-/// The parts of a task ID.
+/// One attempt of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub job: JobId,
@@ -54,25 +54,27 @@ pub(crate) struct Place {
     pub number: u32,
 }
 
-/// Returns the task ID. For example, `report.17.0.1` is the first task of run 0 of job 17.
-pub(crate) fn id(name: &str, place: &Place) -> String {
-    format!("{name}.{}.{}.{}", place.job, place.index, place.number)
+/// Returns the task ID. For example, `report.17.0.1` is the first attempt at index 0 of job 17.
+fn id(spec: &Spec, place: &Place) -> String {
+    let index = spec.task_index(place.index);
+    format!("{}.{}.{index}.{}", spec.name, place.job, place.number)
 }
 
-/// Parses a task ID. Returns `None` if the runner did not create it.
-pub(crate) fn place(id: &str) -> Option<Place> {
+/// Returns the job, the [`Spec::task_index`] and the number in a task ID, or `None` if the runner
+/// did not create it.
+pub(crate) fn parse_id(id: &str) -> Option<(JobId, u32, u32)> {
     let mut parts = id.rsplitn(4, '.');
     let number = parts.next()?.parse().ok()?;
     let index = parts.next()?.parse().ok()?;
     let job = parts.next()?.parse().ok()?;
     parts.next()?;
-    Some(Place { job, index, number })
+    Some((job, index, number))
 }
 
 /// Returns the name and the ID of the job of one of the runner's tasks, which may be a sidecar.
 pub fn job_of_task(id: &str) -> Option<(&str, JobId)> {
     let main = group::main_task(id).unwrap_or(id);
-    Some((main.rsplitn(4, '.').last()?, place(main)?.job))
+    Some((main.rsplitn(4, '.').last()?, parse_id(main)?.0))
 }
 
 fn number_in(info: &TaskInfo, label: &str) -> Option<u32> {
@@ -189,12 +191,15 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         labels.push(label((&VERSION.to_owned(), &version.to_string())));
         labels.push(label((&PAYER_LABEL.to_owned(), &job.paying_user())));
     }
-    let index = place.index;
+    let index = Index(spec.task_index(place.index));
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
     }
     if spec.slurm.is_some() {
-        labels.push(label((&GRACEFUL_LIMIT_LABEL.to_owned(), &"true".to_owned())));
+        labels.push(label((
+            &GRACEFUL_LIMIT_LABEL.to_owned(),
+            &"true".to_owned(),
+        )));
     }
     if spec.preemptible {
         labels.retain(|label| label.key != PRIORITY_LABEL);
@@ -214,7 +219,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         .and_then(|service| service.health.as_ref());
     let mut info = TaskInfo {
         name: spec.name.clone(),
-        task_id: id(&spec.name, place).into(),
+        task_id: id(spec, place).into(),
         agent_id: agent.to_proto(),
         resources: resources.to_protos(),
         command: Some(command(spec, (place.job, index), &ports)),
@@ -283,10 +288,11 @@ mod tests {
             index: Index(3),
             number: 2,
         };
-        assert_eq!(id("nightly-report", &one), "nightly-report.17.3.2");
-        assert_eq!(place("nightly-report.17.3.2"), Some(one));
+        let spec = Spec::new("nightly-report", "true");
+        assert_eq!(id(&spec, &one), "nightly-report.17.3.2");
+        assert_eq!(parse_id("nightly-report.17.3.2"), Some((JobId(17), 3, 2)));
         for foreign in ["17.3.2", "web.1", "a.b.c.d", ""] {
-            assert_eq!(place(foreign), None, "{foreign}");
+            assert_eq!(parse_id(foreign), None, "{foreign}");
         }
     }
 }

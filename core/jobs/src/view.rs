@@ -22,6 +22,7 @@ use task::task;
 
 /// How many upcoming start times of a schedule are shown.
 const NEXT_STARTS: usize = 3;
+const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -114,6 +115,10 @@ pub struct Detail {
     /// tasks does not. It is absent until all masters support conditional changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// Whether the job has left the history, so that only its outcome is known. `spec` then lacks
+    /// most fields, and only a batch job with one task has `runs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub details_expired: bool,
     pub spec: Spec,
     pub runs: Vec<Task>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -241,22 +246,20 @@ pub struct Queue {
 }
 
 impl Jobs {
-    /// Lists the jobs by ID. Finished jobs are included if `all` is set.
+    /// Lists the jobs by ID. If `all` is set, the finished jobs that have details are included.
     pub fn list(&self, all: bool) -> Vec<Summary> {
-        self.select(
-            &Filter {
-                all,
-                ..Filter::default()
-            },
-            |_| true,
-        )
+        let is_listed = |job: &&Job| !job.phase.is_finished() || (all && job.expired.is_none());
+        let explainer = Explainer::new(self);
+        let jobs = self.jobs.values().filter(is_listed);
+        jobs.map(|job| summary(job, &explainer)).collect()
     }
 
     /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
     /// explain a long queue.
     pub fn services_and_failures(&self) -> Vec<Summary> {
         let jobs = self.jobs.values().filter(|job| {
-            job.phase == Phase::Failed || (job.is_service() && !job.phase.is_finished())
+            (job.phase == Phase::Failed && job.expired.is_none())
+                || (job.is_service() && !job.phase.is_finished())
         });
         let explainer = Explainer::new(self);
         jobs.map(|job| summary(job, &explainer)).collect()
@@ -278,6 +281,7 @@ impl Jobs {
             expected_ms: self.expected(id).filter(|_| !job.is_service()),
             version: job.version,
             revision: self.revision(id),
+            details_expired: job.expired.is_some(),
             spec: (*job.spec).clone(),
             runs: tasks(job),
             rollout: job.is_service().then(|| rollout(job)),
@@ -287,7 +291,10 @@ impl Jobs {
                 .get(&job.started_by.unwrap_or(id))
                 .and_then(schedule),
             volumes: self.volumes_of_service(id),
-            notes: self.route_notes(&job.spec),
+            notes: match job.expired {
+                Some(_) => vec![EXPIRED.to_owned()],
+                None => self.route_notes(&job.spec),
+            },
         })
     }
 
@@ -553,6 +560,14 @@ fn unhealthy(job: &Job) -> Option<usize> {
 
 fn counts(job: &Job) -> Counts {
     let mut counts = Counts::default();
+    if let Some(totals) = job.expired {
+        return Counts {
+            succeeded: totals.succeeded,
+            failed: totals.failed,
+            cancelled: totals.cancelled,
+            ..counts
+        };
+    }
     for (_, run) in job.used_runs() {
         let place = match run.outcome {
             Some(Outcome::Succeeded) => &mut counts.succeeded,
@@ -575,6 +590,7 @@ fn kept_surplus(job: &Job) -> impl Iterator<Item = (Index, &Run)> {
 fn tasks(job: &Job) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (index, run) in job.used_runs().chain(kept_surplus(job)) {
+        let index = Index(job.spec.task_index(index));
         tasks.push(task(index, run));
         // The entry of a run has room for its live task and for one other.
         tasks.extend(run.previous.iter().skip(1).map(|other| {

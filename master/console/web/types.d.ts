@@ -301,6 +301,7 @@ interface JobDetail extends Job {
     hostname: string;
     size_mb: number | null;
   }[];
+  details_expired?: boolean;
   spec: {
     name: string;
     role?: string;

@@ -304,6 +304,7 @@ impl JobAccess {
             gpus: _,
             ports: _,
             count: _,
+            array: _,
             env: _,
             fetch: _,
             labels: _,

@@ -7,8 +7,8 @@ use caprock_jobs::{Action, JobId};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidAction {
     #[error(
-        "Unknown action '{0}': expecting scale, restart, rollback, promote, detach, run, pause or \
-         resume"
+        "Unknown action '{0}': expecting cancel, retry, scale, restart, rollback, promote, \
+         detach, run, pause or resume"
     )]
     Unknown(String),
     #[error("Invalid body for '{0}': {1}")]

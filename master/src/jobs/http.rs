@@ -1,7 +1,7 @@
 //! The JSON API behind `caprock job`.
 //!
 //! This file dispatches a request, and passes its work to the runner. The handlers are in `read`,
-//! `logs`, `submit` and `change`, and the bodies are types of `caprock_jobs`.
+//! `logs`, `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
 
 mod change;
 pub mod logs;
@@ -9,6 +9,7 @@ mod parameters;
 mod read;
 mod submit;
 mod tags;
+mod tasks;
 
 use std::sync::Arc;
 

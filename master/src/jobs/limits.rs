@@ -41,6 +41,9 @@ pub fn note<'a>(
 
 /// Adds the note for the agents on which a job runs or last ran.
 pub fn annotate(master: &JobContext, detail: &mut Detail) {
+    if detail.details_expired {
+        return;
+    }
     let agents = detail.runs.iter().filter_map(|run| run.agent.as_ref());
     let note = note(master, &detail.spec, agents.map(|agent| agent.id.as_str()));
     detail.notes.extend(note);

@@ -3,7 +3,9 @@
 use std::num::NonZeroUsize;
 
 use caprock_discovery::view::{Service, Services, TargetGroup};
-use caprock_jobs::api::{Affected, Cancelled, Detach, Rollback, Scale, Submitted};
+use caprock_jobs::api::{
+    Affected, CancelTasks, Cancelled, ChangedTasks, Detach, Retry, Rollback, Scale, Submitted,
+};
 use caprock_jobs::plan::Plan;
 use caprock_jobs::view::{Detail, LogPiece, Queue, State, Stream, Summary};
 use caprock_jobs::{Either, Index, JobId, Rules, Spec};
@@ -26,6 +28,12 @@ pub(super) fn describe(api: &mut Api) {
         .returns::<Submitted>();
     submission(api.route("POST /job-plan", "planJobs")).returns::<Vec<Plan>>();
     change(api, "DELETE /jobs/{job}", "cancelJob").returns::<Cancelled>();
+    change(api, "POST /jobs/{job}/cancel", "cancelTasks")
+        .body::<CancelTasks>()
+        .returns::<ChangedTasks>();
+    change(api, "POST /jobs/{job}/retry", "retryJob")
+        .optional_body::<Retry>()
+        .returns::<ChangedTasks>();
     action(api, "scale").body::<Scale>();
     action(api, "rollback").optional_body::<Rollback>();
     action(api, "detach").body::<Detach>();
@@ -66,7 +74,10 @@ fn describe_reads(api: &mut Api) {
         .returns::<Vec<Summary>>();
     waiting(of_job(api, "GET /jobs/{job}", "getJob")).returns::<Detail>();
     of_job(api, "GET /jobs/{job}/logs", "readJobLog")
-        .query::<Index>("index", "The index of a run, whose latest attempt is read.")
+        .query::<Index>(
+            "index",
+            "The index of a run, whose latest attempt is read. By default, the first.",
+        )
         .query::<String>("task", "The task ID of an attempt, instead of `index`.")
         .query::<String>(
             "sidecar",

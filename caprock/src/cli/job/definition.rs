@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use caprock_jobs::spec::{Megabytes, Span};
+use caprock_jobs::spec::{IndexSet, Megabytes, Span};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args};
 
@@ -70,6 +70,9 @@ pub struct FieldFlags {
     /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
     #[arg(long)]
     pub count: Option<u32>,
+    /// Indexes of the tasks instead of --count, such as 1-10 or 1,3,7-20:2
+    #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES", conflicts_with = "count")]
+    pub array: Option<IndexSet>,
     /// Number of retries for a failed task
     #[arg(long)]
     pub retries: Option<u32>,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use caprock_jobs::api::Affected;
-use http::Method;
+use http::{HeaderValue, Method};
 use serde_json::Value;
 
 use super::{Client, path_of, wait};
@@ -16,6 +16,8 @@ use crate::output::{self, Format};
 pub struct Action<'a> {
     pub job: &'a str,
     pub condition: &'a Condition,
+    /// The user's idempotency key.
+    pub key: Option<&'a HeaderValue>,
     /// The last segment of the path.
     pub name: &'static str,
     pub body: Value,
@@ -27,11 +29,11 @@ pub struct Action<'a> {
 pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
     let path = format!("{}/{}", path_of(action.job), action.name);
-    let affected: Affected = block_on(client.send_if(
+    let affected: Affected = block_on(client.send_with_key(
         action.condition,
-        Method::POST,
-        &path,
+        (Method::POST, &path),
         action.body.to_string(),
+        action.key.cloned(),
     ))??;
     match flags.output {
         Format::Json => output::print_one(&affected)?,

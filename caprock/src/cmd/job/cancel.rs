@@ -3,23 +3,47 @@
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use caprock_jobs::api::Cancelled;
+use caprock_jobs::JobId;
+use caprock_jobs::api::{Cancelled, ChangedTasks};
+use caprock_jobs::spec::IndexSet;
 use caprock_jobs::view::{State, Summary};
 use caprock_model::team;
 use http::Method;
+use serde_json::json;
 
-use super::{Client, list, name_of, path_of};
+use super::retry::name_tasks;
+use super::{Client, encoded, list, name_of, path_of};
 use crate::cli::QueryFlags;
 use crate::cli::job::Condition;
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
-pub fn run(jobs: &[String], condition: &Condition, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+/// The response for one argument.
+enum Answer {
+    Job(Cancelled),
+    Tasks(ChangedTasks),
+}
+
+impl Answer {
+    fn id(&self) -> JobId {
+        match self {
+            Self::Job(answer) => answer.id,
+            Self::Tasks(answer) => answer.id,
+        }
+    }
+}
+
+pub fn run(
+    jobs: &[String],
+    indexes: Option<&IndexSet>,
+    condition: &Condition,
+    flags: &QueryFlags,
+) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
     let (mut answers, mut failures) = (Vec::new(), 0);
     block_on(async {
         for job in jobs {
-            match cancel(&client, condition, job).await {
+            match cancel(&client, condition, job, indexes).await {
                 Ok(answer) => answers.push(answer),
                 Err(error) if jobs.len() == 1 => return Err(error),
                 Err(error) => {
@@ -32,11 +56,12 @@ pub fn run(jobs: &[String], condition: &Condition, flags: &QueryFlags) -> anyhow
         Ok(())
     })??;
     match flags.output {
-        Format::Json => output::print_one(&answers.iter().map(|it| it.id).collect::<Vec<_>>())?,
+        Format::Json => output::print_one(&answers.iter().map(Answer::id).collect::<Vec<_>>())?,
         Format::Table if answers.is_empty() => {}
         Format::Table => {
             output::write_out(describe(&answers).as_bytes())?;
-            if let Err(error) = block_on(report_namesakes(&client, jobs))? {
+            let whole = if indexes.is_none() { jobs } else { &[] };
+            if let Err(error) = block_on(report_namesakes(&client, whole))? {
                 let text = format!("cannot check for other jobs with the same name: {error:#}");
                 eprintln!("warning: {}", output::visible(&text));
             }
@@ -50,17 +75,19 @@ pub fn run(jobs: &[String], condition: &Condition, flags: &QueryFlags) -> anyhow
     Ok(ExitCode::SUCCESS)
 }
 
-fn describe(answers: &[Cancelled]) -> String {
+fn describe(answers: &[Answer]) -> String {
     let (mut ids, mut lines) = (Vec::new(), Vec::new());
-    for Cancelled {
-        id,
-        already_finished,
-        ..
-    } in answers
-    {
-        match already_finished.map(list::word) {
-            Some(state) => lines.push(format!("job {id} has already finished ({state})\n")),
-            None => ids.push(id.to_string()),
+    for answer in answers {
+        let id = answer.id();
+        match answer {
+            Answer::Job(job) => match job.already_finished.map(list::word) {
+                Some(state) => lines.push(format!("job {id} has already finished ({state})\n")),
+                None => ids.push(id.to_string()),
+            },
+            Answer::Tasks(tasks) => lines.push(match &tasks.indexes {
+                Some(indexes) => format!("job {id}: cancelled {}\n", name_tasks(indexes)),
+                None => format!("job {id}: these tasks have already finished or are stopping\n"),
+            }),
         }
     }
     if !ids.is_empty() {
@@ -69,7 +96,41 @@ fn describe(answers: &[Cancelled]) -> String {
     lines.concat()
 }
 
-async fn cancel(client: &Client, condition: &Condition, job: &str) -> anyhow::Result<Cancelled> {
+async fn cancel(
+    client: &Client,
+    condition: &Condition,
+    job: &str,
+    indexes: Option<&IndexSet>,
+) -> anyhow::Result<Answer> {
+    let mut tasks = indexes.map(|it| (job, it.clone()));
+    // A job may have a name such as 2024_01, and then that name wins.
+    if let Some(of_array) = split_task(job).filter(|_| tasks.is_none()) {
+        let named: Vec<Summary> = client
+            .get(&format!("/jobs?all&name={}", encoded(job)))
+            .await?;
+        tasks = named.iter().all(|it| it.name != job).then_some(of_array);
+    }
+    let Some((job, indexes)) = tasks else {
+        return cancel_job(client, condition, job).await.map(Answer::Job);
+    };
+    let path = format!("{}/cancel", path_of(job));
+    let body = json!({ "indexes": indexes }).to_string();
+    let sent = client.send_if(condition, Method::POST, &path, body);
+    sent.await.map(Answer::Tasks)
+}
+
+/// Parses Slurm's names for tasks of an array, such as `17_2` and `17_[1-3]`.
+fn split_task(text: &str) -> Option<(&str, IndexSet)> {
+    let (job, indexes) = text.split_once('_')?;
+    job.parse::<JobId>().ok()?;
+    Some((job, IndexSet::parse(indexes).ok()?))
+}
+
+async fn cancel_job(
+    client: &Client,
+    condition: &Condition,
+    job: &str,
+) -> anyhow::Result<Cancelled> {
     let path = path_of(job);
     let answer = client
         .send_if(condition, Method::DELETE, &path, String::new())

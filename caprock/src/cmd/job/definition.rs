@@ -84,7 +84,12 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.disk, flags.disk);
     put(&mut spec.gpus, flags.gpus);
     put(&mut spec.ports, flags.ports);
-    put(&mut spec.count, flags.count);
+    if let Some(count) = flags.count {
+        (spec.count, spec.array) = (count, None);
+    }
+    if let Some(indexes) = &flags.array {
+        spec.set_array(indexes.clone());
+    }
     put(&mut spec.retries, flags.retries);
     put(&mut spec.priority, flags.priority);
     put(&mut spec.max_running, flags.max_running);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use caprock_client::Agent;
 use caprock_client::http::Http;
-use caprock_jobs::view::{Detail, Task};
+use caprock_jobs::Index;
+use caprock_jobs::view::{Detail, NoLog, Task};
 
 use super::Client;
 use crate::block_on;
@@ -112,9 +113,13 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
 
 /// Returns the tasks whose output the user asked for.
 fn selected(detail: &Detail, flags: &LogsFlags) -> anyhow::Result<Vec<Task>> {
-    let (job, count) = (detail.summary.id, detail.runs.len());
-    if flags.index.is_some_and(|index| index as usize >= count) {
-        bail!("job {job} has {count} tasks, counted from 0");
+    let job = detail.summary.id;
+    if detail.details_expired && detail.runs.is_empty() {
+        bail!(NoLog::Expired(job));
+    }
+    let is_missing = |index: &Index| detail.runs.iter().all(|task| task.index != *index);
+    if let Some(index) = flags.index.map(Index).filter(is_missing) {
+        bail!(NoLog::Index(job, index));
     }
     let is_selected = |task: &&Task| flags.index.is_none_or(|index| index == task.index.0);
     let runs = detail.runs.iter().filter(is_selected);

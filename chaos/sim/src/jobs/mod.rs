@@ -1,6 +1,7 @@
 //! The job runner in the simulated cluster: the real `caprock_jobs::session` in each leader, and
 //! a user who submits dependency graphs, updates services and cancels jobs.
 
+mod arrays;
 mod contention;
 mod gangs;
 mod receipts;
@@ -8,6 +9,7 @@ mod runner;
 mod updates;
 mod user;
 
+pub use arrays::plan_arrays;
 pub use contention::TOO_MANY_PORTS;
 pub use gangs::{GPU_ROLE, plan_gangs};
 pub use runner::Runner;

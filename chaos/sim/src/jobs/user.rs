@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use caprock_jobs::spec::{Megabytes, Service, Span, Volume};
+use caprock_jobs::spec::{IndexSet, Megabytes, Service, Span, Volume};
 use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission};
 use caprock_model::{DurationMs, Millis};
 
@@ -25,6 +25,8 @@ pub const CANARY: &str = "serve canary ";
 pub enum Request {
     Submit(Vec<Spec>),
     Cancel(String),
+    CancelTasks(String, IndexSet),
+    Retry(String, Option<IndexSet>),
     Promote(String),
     SetPolicy(Rules),
     /// Cancels every job. It is the last request of a run.
@@ -174,21 +176,27 @@ impl Request {
 impl Planned<Request> {
     /// Applies the request as the HTTP handler of a master does, and returns the affected jobs.
     pub fn apply(&self, jobs: &mut Jobs, now: Millis) -> Result<Vec<JobId>, Refusal> {
+        let key = format!("request-{}", self.number);
         match &self.what {
             Request::Submit(specs) => {
                 let submission = Submission {
                     specs: specs.clone(),
-                    key: format!("request-{}", self.number),
+                    key,
                     ..Submission::default()
                 };
                 jobs.submit(now, submission)
             }
             Request::Cancel(name) => jobs.cancel(now, name).map(|id| vec![id]),
+            Request::CancelTasks(name, indexes) => {
+                let id = jobs.find_to_change(name)?;
+                jobs.cancel_tasks(now, id, indexes, &key).map(|_| vec![id])
+            }
+            Request::Retry(name, indexes) => {
+                let id = jobs.find_to_change(name)?;
+                jobs.retry(id, indexes.as_ref(), &key).map(|_| vec![id])
+            }
             Request::Promote(name) => {
-                let (id, key) = (
-                    jobs.find_to_change(name)?,
-                    format!("request-{}", self.number),
-                );
+                let id = jobs.find_to_change(name)?;
                 jobs.act(now, id, Action::Promote, &key).map(|id| vec![id])
             }
             Request::SetPolicy(rules) => jobs.set_rules(*rules).map(|()| Vec::new()),

@@ -2,8 +2,10 @@
 //! after its dependencies, finished work is not repeated, a rolling update keeps the old instance
 //! until its replacement runs, and services converge once the faults stop. `services` has the
 //! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
-//! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back.
+//! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back, and
+//! `arrays` checks the requests for single tasks.
 
+mod arrays;
 mod gangs;
 mod rollbacks;
 mod services;
@@ -12,7 +14,7 @@ mod sharing;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::view::{Detail, RolloutState, State};
-use caprock_jobs::{JobId, Refusal, Spec};
+use caprock_jobs::{Index, JobId, Refusal, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{FrameworkId, Resources, Scalar};
 use caprock_proto::mesos::v1::TaskState;
@@ -64,6 +66,7 @@ pub struct JobHistory {
     /// The killed tasks whose agent has been silent for so long that their gang need not wait.
     given_up: BTreeSet<String>,
     updates: rollbacks::Updates,
+    tasks: arrays::Tasks,
 }
 
 /// Splits a task ID of the form `NAME.JOB.INDEX.ATTEMPT`.
@@ -100,7 +103,7 @@ impl JobHistory {
     }
 
     fn has_succeeded(&self, spec: &Spec) -> bool {
-        let mut indexes = 0..gangs::deciding_tasks(spec);
+        let mut indexes = (0..gangs::deciding_tasks(spec)).map(|run| spec.task_index(Index(run)));
         indexes.all(|index| self.succeeded.contains(&(spec.name.clone(), index)))
     }
 }
@@ -111,6 +114,8 @@ impl World {
         let mut specs = requests.flat_map(|request| match &request.what {
             Request::Submit(specs) => &specs[..],
             Request::Cancel(_)
+            | Request::CancelTasks(..)
+            | Request::Retry(..)
             | Request::Promote(_)
             | Request::SetPolicy(_)
             | Request::CancelAll => &[],
@@ -133,6 +138,9 @@ impl World {
                 );
             }
             (Request::Promote(_), _) => {}
+            (Request::CancelTasks(..) | Request::Retry(..), Ok(ids)) => {
+                history.tasks.note_accepted(request, &ids);
+            }
             (_, Ok(ids)) => history.cancelled.extend(ids),
             (_, Err(_)) => {}
         }
@@ -194,7 +202,7 @@ impl World {
         }
         let is_repeated = match self.planned_job(name).filter(|job| job.gang) {
             Some(gang) => self.repeats_gang(task, slot, gang),
-            None => self.certain_success(slot).is_some(),
+            None => self.certain_success(slot).is_some() && !self.is_retried_by_index(name, slot.1),
         };
         if is_repeated {
             self.fail(JOBS, format!("{task} repeats work that succeeded"));
@@ -406,7 +414,12 @@ impl World {
             let state = job.summary.state;
             if history.cancelled.contains(id) || spec.service.is_none() {
                 let at_once = spec.gpus * if spec.gang { spec.count } else { 1 };
+                history.tasks.check(&job)?;
+                let never_ends = |job: &Spec| Program::of(&job.command) == Some(Program::Serves);
+                let mut awaited = spec.after.iter().filter_map(|name| self.planned_job(name));
                 let can_run = has_capacity
+                    && !never_ends(spec)
+                    && !awaited.any(never_ends)
                     && spec.ports < TOO_MANY_PORTS
                     && Scalar::from_f64(at_once.into()) <= gpus;
                 if !state.is_finished() && (can_run || history.cancelled.contains(id)) {

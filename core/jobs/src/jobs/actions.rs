@@ -11,7 +11,7 @@ use super::sizes::Change;
 use super::submit::invalid;
 use super::{Jobs, Refusal, linked};
 use crate::check::check_count;
-use crate::job::{Index, JobId, Killed, Outcome, Phase};
+use crate::job::{Index, JobId, Phase};
 use crate::record::Key;
 use crate::spec::Spec;
 
@@ -140,9 +140,8 @@ impl Jobs {
     /// Returns the stored environments with which a task may still start, also after a retry or a
     /// rollback. Returns `None` if the runner may not know all jobs.
     pub fn environments(&self) -> Option<std::collections::BTreeSet<String>> {
-        let can_start = |job: &&crate::job::Job| {
-            job.phase != Phase::Succeeded && job.expired.is_none()
-        };
+        let can_start =
+            |job: &&crate::job::Job| job.phase != Phase::Succeeded && job.expired.is_none();
         let specs = self.jobs.values().filter(can_start).flat_map(|job| {
             let versions = job.history.values().map(|version| &version.spec);
             job.specs().chain(versions)
@@ -243,16 +242,7 @@ impl Jobs {
     /// Kills the tasks of a cancelled job and finishes the runs that have none.
     pub(super) fn cancel_runs(&mut self, now: Millis, id: JobId) {
         for index in self.indexes(id) {
-            self.dequeue(id, index);
-            self.kill_live(id, index, Killed::Cancelled);
-            self.stop_previous(id, index);
-            if let Some(run) = self.run_mut(id, index)
-                && run.outcome.is_none()
-                && run.live.is_none()
-            {
-                (run.outcome, run.not_before) = (Some(Outcome::Cancelled), None);
-                self.changed.insert(Key::Run(id, index));
-            }
+            self.cancel_run(id, index);
         }
         self.settle(now, id);
     }

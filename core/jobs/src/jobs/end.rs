@@ -207,7 +207,7 @@ impl Jobs {
                 None
             }
             TaskState::TaskFinished if !is_service => Some(Outcome::Succeeded),
-            _ if phase == Phase::Cancelling => Some(Outcome::Cancelled),
+            _ if phase == Phase::Cancelling || run.is_cancelled => Some(Outcome::Cancelled),
             _ if is_service => None,
             // The task is invalid, so a retry would fail in the same way.
             TaskState::TaskError => Some(Outcome::Failed),

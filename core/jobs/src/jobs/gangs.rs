@@ -12,7 +12,6 @@ use super::{Jobs, runs_of};
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
-use crate::task;
 
 /// The latest attempt of a gang, as the records of its runs describe it.
 #[derive(Debug)]
@@ -71,7 +70,7 @@ impl Jobs {
 
     /// Returns the other tasks of a gang, if a status reports the failure that would end it.
     pub(crate) fn peers_of_failure(&self, status: &TaskStatus) -> Vec<String> {
-        let place = task::place(&status.task_id.value);
+        let place = self.place(&status.task_id.value);
         let place = place.filter(|_| status.state() == TaskState::TaskFailed);
         let gang = place.and_then(|it| self.jobs.get(&it.job).filter(|job| job.spec.gang));
         let attempt = gang.map(Job::attempt).filter(|it| it.cause.is_none());
@@ -84,7 +83,9 @@ impl Jobs {
 
     /// Records that an operator has asked to kill a task.
     pub(crate) fn note_kill(&mut self, id: &str) {
-        let run = task::place(id).and_then(|place| self.run_mut(place.job, place.index));
+        let run = self
+            .place(id)
+            .and_then(|place| self.run_mut(place.job, place.index));
         if let Some(live) = run.and_then(|run| run.live.as_mut().filter(|it| it.task == id)) {
             live.killed.get_or_insert(Killed::Replaced);
         }

@@ -1,4 +1,4 @@
-//! Which finished jobs are kept.
+//! Which finished jobs keep their details. The others are reduced to their outcomes.
 //!
 //! An owner loses a recent result only if its own jobs exceed the limits. When all owners together
 //! exceed them, those with more than an equal part lose results that are no longer recent. Recent
@@ -89,27 +89,40 @@ impl History {
             has_to_go.then_some((oldest, owner))
         });
         let owner = candidates.min()?.1.clone();
-        let results = self.owners.get_mut(&owner)?;
-        let ((_, id), size) = results.jobs.pop_first()?;
+        self.take(&owner, |_| true)
+    }
+
+    /// Removes a job that runs again.
+    pub fn remove(&mut self, job: &Job) {
+        self.take(&job.owner(), |id| id == job.id);
+    }
+
+    /// Removes the oldest of an owner's jobs that match.
+    fn take(&mut self, owner: &str, matches: impl Fn(JobId) -> bool) -> Option<JobId> {
+        let results = self.owners.get_mut(owner)?;
+        let key = *results.jobs.keys().find(|(_, id)| matches(*id))?;
+        let ((_, id), size) = results.jobs.remove_entry(&key)?;
         for (at, amount) in size.into_iter().enumerate() {
             results.size[at] -= amount;
             self.total[at] -= amount;
         }
         if results.jobs.is_empty() {
-            self.owners.remove(&owner);
+            self.owners.remove(owner);
         }
         Some(id)
     }
 }
 
 impl Jobs {
-    /// Deletes the finished jobs that exceed the limits.
+    /// Applies the limits of finished jobs.
     pub(super) fn limit_history(&mut self) {
-        let limits = [JOBS_MAX, RUNS_MAX, self.sizes.quota / QUOTA_DIVISOR];
-        while self.is_enabled()
-            && let Some(id) = self.history.evict(self.fairness.now, limits)
-        {
-            self.forget(id);
+        if !self.is_enabled() {
+            return;
         }
+        let limits = [JOBS_MAX, RUNS_MAX, self.sizes.quota / QUOTA_DIVISOR];
+        while let Some(id) = self.history.evict(self.fairness.now, limits) {
+            self.expire(id);
+        }
+        self.limit_outcomes();
     }
 }

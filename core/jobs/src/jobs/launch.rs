@@ -212,7 +212,7 @@ impl Jobs {
             .iter()
             .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))
         {
-            let Some(Place { job, index, .. }) = task::place(id) else {
+            let Some(Place { job, index, .. }) = self.place(id) else {
                 continue;
             };
             self.wake_service(job);

@@ -20,17 +20,23 @@ impl Jobs {
         if job.runs.iter().rev().any(is_open) {
             return;
         }
-        let failed = Index::all()
-            .zip(&job.runs)
-            .find(|(_, run)| run.outcome == Some(Outcome::Failed));
-        let phase = match failed {
+        let first = |outcome| {
+            let mut runs = Index::all().zip(&job.runs);
+            let (index, run) = runs.find(|(_, run)| run.outcome == Some(outcome))?;
+            Some((job.spec.task_index(index), run))
+        };
+        let phase = match (first(Outcome::Failed), first(Outcome::Cancelled)) {
             _ if job.phase == Phase::Cancelling => Phase::Cancelled,
             _ if job.has_rank_0_succeeded() => Phase::Succeeded,
-            Some((index, run)) => {
+            (Some((index, run)), _) => {
                 job.reason = failure_reason(job.runs.len(), index, run);
                 Phase::Failed
             }
-            None => Phase::Succeeded,
+            (None, Some((index, _))) => {
+                job.reason = format!("task {index} was cancelled");
+                Phase::Cancelled
+            }
+            (None, None) => Phase::Succeeded,
         };
         self.finish(now, id, phase);
     }
@@ -175,7 +181,7 @@ impl Jobs {
     }
 }
 
-fn failure_reason(width: usize, index: Index, run: &Run) -> String {
+fn failure_reason(width: usize, index: u32, run: &Run) -> String {
     let last = run.last.as_ref();
     let state = last.map_or("", |last| last.state.as_str());
     let message = last.map_or("", |last| last.message.as_str());

@@ -15,7 +15,6 @@ use crate::job::{Index, JobId, Phase, Run};
 use crate::plan::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
 use crate::session::task_ids;
 use crate::spec::Spec;
-use crate::task;
 
 /// Limits the cost of a plan, measured as the number of simulated rollout steps multiplied by the
 /// number of agents and tasks.
@@ -241,7 +240,7 @@ impl Jobs {
         let killed: BTreeSet<String> = kills.map(|kill| kill.task_id.value).collect();
         updates.extend(killed.into_iter().map(|id| (id, TaskState::TaskKilled)));
         for (id, state) in updates {
-            let place = task::place(&id);
+            let place = self.place(&id);
             let run = place.as_ref().and_then(|it| self.run(it.job, it.index));
             let task = run
                 .and_then(|run| run.tasks().find(|it| it.task == id))

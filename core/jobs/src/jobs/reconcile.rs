@@ -89,7 +89,7 @@ impl Jobs {
         let checked: Vec<KnownTask> = checked.cloned().collect();
         let mut placed: Vec<(Place, KnownTask)> = tasks
             .into_iter()
-            .filter_map(|task| Some((task::place(&task.info.task_id.value)?, task)))
+            .filter_map(|task| Some((self.place(&task.info.task_id.value)?, task)))
             .collect();
         // The newest task of a run is its live task, until a service has sorted its tasks.
         placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
@@ -129,6 +129,7 @@ impl Jobs {
             self.record_missed_end(now, &place, &task);
         }
         self.repeat_kills(now);
+        self.repeat_task_cancellations(now);
         self.resume_evictions(now);
         self.stop_partial_gangs(now);
         self.review_claims(true);
@@ -144,7 +145,7 @@ impl Jobs {
         let (sidecars, none) = (sidecar_resources(tasks.iter()), Resources::new());
         let terminal = tasks.iter().filter(|task| is_terminal(task.state));
         let missed = terminal.filter_map(|task| {
-            let place = task::place(&task.info.task_id.value)?;
+            let place = self.place(&task.info.task_id.value)?;
             self.run(place.job, place.index)
                 .filter(|run| run.has_missed(place.number))?;
             let sidecars = sidecars.get(&task.info.task_id.value).unwrap_or(&none);

@@ -41,7 +41,10 @@ impl Jobs {
         }
         jobs.note_downtime(now);
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
-            jobs.history.add(now, job);
+            match job.expired {
+                Some(_) => jobs.outcomes.add(now, job),
+                None => jobs.history.add(now, job),
+            }
         }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();

@@ -175,6 +175,15 @@ impl Jobs {
         taken
     }
 
+    /// Checks that the state has the space to accept a finished job as a new one.
+    pub(super) fn take_space_to_reopen(&mut self, id: JobId) -> Result<(), Refusal> {
+        let Some(job) = self.jobs.get(&id) else {
+            return Ok(());
+        };
+        let size = (size_of(&job.spec), copies_of(&job.spec));
+        self.sizes.take(job, size, Some(Work::New))
+    }
+
     /// Takes space in the state for an action that gives a service this specification.
     pub(super) fn take_space_to_change(
         &mut self,

@@ -36,7 +36,7 @@ impl Jobs {
         if state == TaskState::TaskRunning {
             self.note_check(id, status.healthy, status.message());
         }
-        let Some(place) = task::place(id) else {
+        let Some(place) = self.place(id) else {
             return;
         };
         let (job, index) = (place.job, place.index);
@@ -79,7 +79,7 @@ impl Jobs {
     /// Records the result of the health check of a running task or sidecar.
     pub(super) fn note_check(&mut self, id: &str, healthy: Option<bool>, message: &str) {
         let main = task::group::main_task(id).unwrap_or(id);
-        let Some(place) = task::place(main) else {
+        let Some(place) = self.place(main) else {
             return;
         };
         let run = self.run_mut(place.job, place.index);

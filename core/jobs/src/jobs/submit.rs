@@ -132,9 +132,12 @@ impl Jobs {
         })
     }
 
-    /// Completes a submitted specification with what an update keeps: the count with `keep_count`,
-    /// and the order of ports that an earlier release has sorted.
+    /// Completes a submitted specification with the count of its `array`, and with what an update
+    /// keeps: the count with `keep_count`, and the order of ports that an earlier release sorted.
     pub(super) fn as_update(&self, mut spec: Spec) -> Spec {
+        if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
+            spec.count = indexes.count();
+        }
         if let Some(job) = self.updatable_named(&spec.qualified_name()) {
             spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
         }

@@ -1,6 +1,7 @@
 //! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
 mod accounting;
+mod arrays;
 mod canaries;
 mod contacts;
 mod containers;
@@ -13,6 +14,7 @@ mod lifecycle;
 mod limits;
 mod long_queues;
 mod losses;
+mod outcomes;
 mod placement;
 mod plans;
 mod preemption;
@@ -379,7 +381,7 @@ fn removed_framework_continues_with_a_new_id() {
 }
 
 #[test]
-fn old_jobs_are_deleted_with_their_records() {
+fn history_keeps_the_details_of_the_newest_jobs() {
     let mut world = World::new(&[1000]);
     let count = super::history::JOBS_MAX + 10;
     for _ in 0..count {

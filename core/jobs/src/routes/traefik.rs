@@ -88,7 +88,7 @@ impl Configuration {
                 .entry(route.matched())
                 .or_insert((route, Servers::new()));
         }
-        let is_own = |task: &str| task::place(task).is_some_and(|place| place.job == id);
+        let is_own = |task: &str| task::parse_id(task).is_some_and(|(job, ..)| job == id);
         for backend in backends.iter().filter(|it| is_own(it.task_id())) {
             let version = backend.label(task::VERSION).and_then(|it| it.parse().ok());
             let previous = service

@@ -47,8 +47,8 @@ pub(super) fn overhead(spec: &Spec) -> Quantities {
 pub(crate) fn main_task(sidecar: &str) -> Option<&str> {
     let (main, _) = sidecar
         .rsplit_once('.')
-        .filter(|_| super::place(sidecar).is_none())?;
-    super::place(main).map(|_| main)
+        .filter(|_| super::parse_id(sidecar).is_none())?;
+    super::parse_id(main).map(|_| main)
 }
 
 /// Builds the group of a task that holds all of the group's `resources`, and its `volumes`. The
@@ -98,12 +98,8 @@ pub(crate) fn launch(
     let labels = main.labels.get_or_insert_default();
     labels.labels.push(resources_label(resources));
     main.resources = rest.to_protos();
-    main.container = Some(nested(
-        Spec::clone(spec),
-        &spec.volumes,
-        place.index,
-        &ports,
-    ));
+    let index = Index(spec.task_index(place.index));
+    main.container = Some(nested(Spec::clone(spec), &spec.volumes, index, &ports));
     main.discovery = (!ports.is_empty()).then(|| super::discovery(spec, &ports));
     main.executor = Some(executor.clone());
     tasks.push(main);
@@ -123,7 +119,8 @@ fn sidecar_task(
     ports: &AssignedPorts,
 ) -> TaskInfo {
     let alone = spec.of_sidecar(sidecar);
-    let instance = (place.job, place.index);
+    let index = Index(spec.task_index(place.index));
+    let instance = (place.job, index);
     let labels = [
         (INIT_LABEL, sidecar.init),
         (DRAIN_LAST_LABEL, spec.every_agent),
@@ -143,7 +140,7 @@ fn sidecar_task(
         agent_id: main.agent_id.clone(),
         resources: resources.to_protos(),
         command: Some(super::command(&alone, instance, ports)),
-        container: Some(nested(alone.clone(), &spec.volumes, place.index, ports)),
+        container: Some(nested(alone.clone(), &spec.volumes, index, ports)),
         health_check: sidecar
             .health
             .as_ref()

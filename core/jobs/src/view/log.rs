@@ -18,7 +18,8 @@ pub enum Stream {
 /// Names one log of a job.
 #[derive(Clone, Debug, Default)]
 pub struct LogName {
-    pub index: Index,
+    /// The index of a task as users know it; by default the first.
+    pub index: Option<Index>,
     /// The task ID of an attempt. It replaces `index`, which means the latest attempt of that run.
     pub task: Option<String>,
     pub sidecar: Option<String>,
@@ -52,6 +53,8 @@ pub struct LogFile {
 pub enum NoLog {
     #[error("job {0} has no task with the index {1}: see 'caprock job status {0}'")]
     Index(JobId, Index),
+    #[error("the tasks of job {0} are no longer known, because many jobs have finished since")]
+    Expired(JobId),
     #[error("job {0} has no recent attempt '{1}': see 'caprock job status {0}'")]
     Task(JobId, String),
     #[error("task {0} has no sidecar '{1}': see the job's field 'sidecars'")]
@@ -105,13 +108,17 @@ impl Jobs {
     /// # Errors
     /// See [`NoLog`].
     pub fn log_source(&self, id: JobId, name: &LogName) -> Result<LogSource, NoLog> {
-        let place = name.task.as_deref().and_then(crate::task::place);
-        let index = place.map_or(name.index, |place| place.index);
-        let run = self
-            .jobs
-            .get(&id)
-            .and_then(|job| job.runs.get(index.position()));
-        let run = run.ok_or(NoLog::Index(id, index))?;
+        let job = self.jobs.get(&id);
+        if job.is_some_and(|job| job.expired.is_some() && job.runs.is_empty()) {
+            return Err(NoLog::Expired(id));
+        }
+        let of_task = name.task.as_deref().and_then(crate::task::parse_id);
+        let index = of_task.map(|(_, index, _)| Index(index)).or(name.index);
+        let run = job.and_then(|job| match index {
+            Some(index) => job.runs.get(job.spec.run_of(index.0)?.position()),
+            None => job.runs.first(),
+        });
+        let run = run.ok_or(NoLog::Index(id, index.unwrap_or_default()))?;
         let live = run.tasks().map(|it| {
             (
                 &it.task,

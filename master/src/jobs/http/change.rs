@@ -37,7 +37,11 @@ impl Request<'_> {
 
     pub(super) async fn act(&self, path: &str, body: &Bytes) -> Answered {
         let (name, action) = path.rsplit_once('/').unwrap_or_default();
-        let action = actions::parse(action, body);
+        let action = match action {
+            "cancel" => return self.cancel_tasks(name, body).await,
+            "retry" => return self.retry(name, body).await,
+            other => actions::parse(other, body),
+        };
         let (key, precondition) = (self.stored_key()?, self.precondition()?);
         let parsed = action.as_ref().ok().copied();
         let id = self.job_to_change(name.to_owned(), parsed).await?;
@@ -84,7 +88,7 @@ impl Request<'_> {
 
     /// Finds a job and checks that the caller may change it. The change then uses the ID, because
     /// another job may take the name in the meantime.
-    async fn job_to_change(
+    pub(super) async fn job_to_change(
         &self,
         name: String,
         action: Option<Action>,

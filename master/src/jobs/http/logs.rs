@@ -44,7 +44,7 @@ pub async fn handle(
     let stream = parameters.text("stream")?.map(|it| word("stream", &it));
     let stream = stream.transpose()?.unwrap_or_default();
     let name = LogName {
-        index: parameters.number("index")?.unwrap_or_default(),
+        index: parameters.number("index")?,
         task: parameters.text("task")?,
         sidecar: parameters.text("sidecar")?,
         stream,

@@ -52,7 +52,9 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         "DELETE /jobs/{job}" => on_jobs("", "", &|it, _| Probe::act(it).at(Stage::Remove)),
         "POST /jobs/{job}/scale" => on_jobs("/scale", r#"{"count": 0}"#, &change),
         "POST /jobs/{job}/detach" => on_jobs("/detach", r#"{"index": 0}"#, &change),
-        "POST /jobs/{job}/restart"
+        "POST /jobs/{job}/cancel" => on_jobs("/cancel", r#"{"indexes": "7"}"#, &change),
+        "POST /jobs/{job}/retry"
+        | "POST /jobs/{job}/restart"
         | "POST /jobs/{job}/rollback"
         | "POST /jobs/{job}/promote"
         | "POST /jobs/{job}/run"

@@ -38,6 +38,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("gpus", "1", ANY, &[Replaces]),
     ("ports", "2", "101", &[Replaces, Sidecar]),
     ("count", "3", "10001", &[Sidecar]),
+    ("array", r#""1-2""#, r#""1-2""#, &[Replaces, Sidecar]),
     ("env", r#"{"A":"b"}"#, r#"{"":"b"}"#, &[Replaces]),
     ("fetch", r#""a""#, r#"{"uri":"a","sha256":"0"}"#, &[Replaces]),
     ("labels", r#"{"a":"b"}"#, ANY, &[Replaces]),

@@ -29,7 +29,7 @@ fn longest_chain_fails_without_recursion_in_either_order() {
         assert_eq!((world.started.len(), world.jobs.list(false).len()), (1, 0));
         assert_eq!(world.jobs.list(true).len(), 1_000);
         // Besides the jobs and their runs, there are the common record and one row of totals.
-        assert_eq!(world.records.len(), 2 + 2 * 1_000);
+        assert_eq!(world.records.len(), 2 + 2 * 10_000);
     }
 }
 
@@ -206,7 +206,7 @@ fn other_owners_displace_neither_a_recent_result_nor_an_equal_part_of_the_histor
     let small = cancel_array(&mut world, "blog", 1).unwrap();
     let large = cancel_array(&mut world, "data", 10_000).unwrap();
     let mistakes = [0; 3].map(|_| cancel_array(&mut world, "shop", 10_000).unwrap());
-    let kept = |world: &World| Vec::from_iter(world.jobs.jobs.keys().copied());
+    let kept = |world: &World| Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
     assert_eq!(kept(&world), [small, large, mistakes[1], mistakes[2]]);
     world.elect();
     world.run(590);
@@ -227,7 +227,7 @@ fn recent_results_of_many_owners_are_bounded_by_refusing_jobs_for_a_while() {
     };
     assert_eq!((0..20).filter_map(|n| submit(&format!("t{n}"))).count(), 15);
     world.run(610);
-    assert_eq!(world.jobs.jobs.len(), 1_000);
+    assert_eq!(world.jobs.list(true).len(), 1_000);
     world.submit_all(vec![in_team("late", "www")]).unwrap();
 }
 

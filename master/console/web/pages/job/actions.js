@@ -95,7 +95,7 @@ function simple(job, action) {
 
 /** @param {JobDetail} job */
 export function actionsOf(job) {
-  if (job.may_change === false) return null;
+  if (job.may_change === false || job.details_expired) return null;
   const isUpdatable = !job.ended_at && job.kind !== "batch";
   const edit = h(
     "a.button",

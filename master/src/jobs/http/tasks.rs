@@ -1,0 +1,79 @@
+//! Requests that change single tasks of a batch job.
+
+use bytes::Bytes;
+use caprock_http::Reply;
+use caprock_jobs::api::{CancelTasks, ChangedTasks, Retry};
+use caprock_jobs::spec::IndexSet;
+use caprock_jobs::{JobId, Spec};
+use caprock_model::sizes::truncated;
+use serde::de::DeserializeOwned;
+
+use super::{Answered, Request, bad, refused, unmet};
+use crate::acl::owners;
+use crate::acl::selection::check_exists;
+
+/// A longer list of indexes is shortened in the audit trail.
+const AUDITED_BYTES_MAX: usize = 256;
+
+impl Request<'_> {
+    pub(super) async fn cancel_tasks(&self, name: &str, body: &Bytes) -> Answered {
+        let (key, precondition) = (self.stored_key()?, self.precondition()?);
+        let id = self.job_to_change(name.to_owned(), None).await?;
+        let CancelTasks { indexes } = parse("cancel", body)?;
+        self.change(move |jobs, now| {
+            jobs.check_change(id, &precondition, &key)
+                .map_err(|it| unmet(&it))?;
+            let cancelled = jobs.cancel_tasks(now, id, &indexes, &key);
+            let cancelled = cancelled.map_err(|it| refused(&it))?;
+            Ok(changed("partly cancelled", id, cancelled))
+        })
+        .await
+    }
+
+    /// Runs tasks again if the caller could submit their job now.
+    pub(super) async fn retry(&self, name: &str, body: &Bytes) -> Answered {
+        let (key, precondition) = (self.stored_key()?, self.precondition()?);
+        let id = self.job_to_change(name.to_owned(), None).await?;
+        let Retry { indexes } = parse("retry", body)?;
+        // The definition of a batch job never changes, so it can be checked in a step of its own.
+        let access = self.access();
+        let spec = self.ask(move |jobs, _| -> Result<Option<Spec>, Box<Reply>> {
+            let spec = jobs.spec(id);
+            if let Some(spec) = spec {
+                access.check_user(owners::of_spec(spec))?;
+                access.check_spec(jobs, spec)?;
+            }
+            Ok(spec.cloned())
+        });
+        if let Some(spec) = spec.await?? {
+            check_exists(self.master.acls.common().teams(), spec.team())?;
+            self.check_secrets_exist(&spec)?;
+        }
+        self.change(move |jobs, _| {
+            jobs.check_change(id, &precondition, &key)
+                .map_err(|it| unmet(&it))?;
+            let retried = jobs.retry(id, indexes.as_ref(), &key);
+            let retried = retried.map_err(|it| refused(&it))?;
+            Ok(changed("retried", id, retried))
+        })
+        .await
+    }
+}
+
+fn parse<T: DeserializeOwned>(action: &str, body: &[u8]) -> Result<T, Box<Reply>> {
+    let body = if body.is_empty() { b"{}" } else { body };
+    serde_json::from_slice(body)
+        .map_err(|error| bad(format!("Invalid body for '{action}': {error}")))
+}
+
+/// Returns the text for the audit trail, and the response.
+fn changed(verb: &str, id: JobId, indexes: Option<IndexSet>) -> (Vec<String>, ChangedTasks) {
+    let text = indexes.as_ref().map(|indexes| {
+        let indexes = indexes.to_string();
+        format!(
+            "{verb} {id} at index {}",
+            truncated(&indexes, AUDITED_BYTES_MAX)
+        )
+    });
+    (Vec::from_iter(text), ChangedTasks { id, indexes })
+}
