@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from .job_types import JobStatus
 
 
 class CaprockError(Exception):
-    """The base class of this package's errors."""
+    """The base class of this package's errors. They can be pickled with their attributes."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # The default passes the message to the constructor, which may take other arguments.
+        return _rebuild, (type(self), self.args), self.__dict__
+
+
+def _rebuild(kind: type[CaprockError], args: tuple[Any, ...]) -> CaprockError:
+    error = kind.__new__(kind)
+    error.args = args
+    return error
 
 
 class BadAddress(CaprockError, ValueError):
