@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
-from caprock.steps import Emit, Message, Open, Pause, Read, Send, Step, Steps
+from caprock.steps import Emit, Message, Open, Pause, Read, Send, Step, Steps, Turn
 
 T = TypeVar("T")
 
@@ -21,12 +21,14 @@ class Play:
         self.outcomes = list(outcomes)
         self.now = 0.0
         self.asked: list[Step] = []
+        # The turns that have begun and not ended.
+        self.turns = 0
 
     def clock(self) -> float:
         return self.now
 
     def run(self, steps: Steps[T]) -> T:
-        result = None
+        result: Any = None
         while True:
             try:
                 step = steps.send(result)
@@ -37,10 +39,16 @@ class Play:
             result = None
             if isinstance(step, Pause):
                 self.now += step.seconds
+            elif isinstance(step, Turn):
+                result = self._end_turn
+                self.turns += 1
             elif isinstance(step, (Send, Open, Read)):
                 if not self.outcomes:
                     raise Over(step)
                 result = self.outcomes.pop(0)
+
+    def _end_turn(self) -> None:
+        self.turns -= 1
 
     @property
     def requests(self) -> list[Send | Open]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from cluster import Cluster
+from cluster import Cluster, wait_until
 
 from caprock import (
     AsyncJobs,
@@ -72,6 +72,37 @@ def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> N
         assert jobs.logs("step").count("größe\n") == 100_000
         assert jobs.read_log(step, stream="stderr")["text"].endswith("bad\n")
         assert [it["id"] for it in jobs.summaries(labels={"run": "a b"}, state="failed")] == [step]
+
+
+def test_tasks_are_cancelled_and_retried_across_a_failover(quorum: Cluster, tmp_path: Path) -> None:
+    repaired = tmp_path / "repaired"
+    faults = "case $CAPROCK_JOB_INDEX in 5) exit 1 ;; 9) sleep 600 ;; esac"
+    command = f"echo index $CAPROCK_JOB_INDEX; [ -e {repaired} ] || {faults}"
+    sweep: Job = {"name": "sweep", "command": command, "array": "1-9:4"}
+    masters = quorum.leader_first()
+    with Jobs(masters) as jobs:
+
+        def states() -> dict[int, str]:
+            return {run["index"]: run["state"] for run in jobs.status(job)["runs"]}
+
+        (job,) = jobs.submit(sweep, idempotency_key="run-17")
+        wait_until(lambda: states() == {1: "succeeded", 5: "failed", 9: "running"}, "they ran")
+        assert "index 1\n" in jobs.logs(job) and "index 5\n" in jobs.logs(job, index=5)
+        with pytest.raises(Refused, match="invalid indexes"):
+            jobs.cancel(job, index=[])
+        jobs.cancel(job, index=9)
+        quorum.kill(masters[0])
+        with pytest.raises(JobFailed, match="task 5"):
+            jobs.wait(job, 60)
+        repaired.touch()
+        jobs.retry(job)
+        with pytest.raises(JobFailed, match="task 9 was cancelled"):
+            jobs.wait(job, 60)
+        jobs.retry(job, index=[9])
+        runs = jobs.wait(job, 60)["runs"]
+        assert [len(run.get("attempts", [])) for run in runs] == [0, 1, 1]
+    with Jobs(masters) as restarted:
+        assert restarted.submit(sweep, idempotency_key="run-17") == [job]
 
 
 def test_change_with_a_stale_revision_is_refused(cluster: Cluster) -> None:

@@ -18,7 +18,7 @@ from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import Emit, Lost, Message, Open, Pause, Read, Send, Step, Steps
+from .steps import LANES, Emit, Lost, Message, Open, Pause, Read, Send, Step, Steps, Turn
 from .subscription import Subscription
 from .transport import File, Tls
 
@@ -28,13 +28,15 @@ C = TypeVar("C", bound="_Closing")
 
 def _run(steps: Steps[T], carry_out: Callable[[Step], Any]) -> T:
     result = None
-    while True:
-        try:
-            step = steps.send(result)
-        except StopIteration as end:
-            value: T = end.value
-            return value
-        result = carry_out(step)
+    # Closing ends the turns of a call that is interrupted.
+    with contextlib.closing(steps):
+        while True:
+            try:
+                step = steps.send(result)
+            except StopIteration as end:
+                value: T = end.value
+                return value
+            result = carry_out(step)
 
 
 class _Closing:
@@ -53,6 +55,7 @@ class _Closing:
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
         self._client = httpx.Client(**transport.options(transport.ANSWER_SECONDS, tls))
+        self._lanes = {lane: threading.Semaphore(width) for lane, width in LANES.items()}
 
     def run(self, steps: Steps[T]) -> T:
         return _run(steps, self._carry_out)
@@ -63,6 +66,9 @@ class _Caller(_Closing):
     def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
             return time.sleep(step.seconds)
+        if isinstance(step, Turn):
+            self._lanes[step.lane].acquire()
+            return self._lanes[step.lane].release
         assert isinstance(step, Send), step
         try:
             response = self._client.send(transport.request(self._client, step.request))

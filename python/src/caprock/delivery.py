@@ -91,9 +91,11 @@ class AnyMaster:
         return pause
 
 
-def deliver(route: Route, call: Call, clock: Clock, patience_seconds: float) -> Steps[Answer]:
-    """Delivers a call, and returns the successful response."""
-    deadline = clock() + patience_seconds
+def deliver(
+    route: Route, call: Call, clock: Clock, patience_seconds: float, since: float | None = None
+) -> Steps[Answer]:
+    """Delivers a call, and returns the successful response. Retries count from `since` or now."""
+    deadline = (clock() if since is None else since) + patience_seconds
     problem = "there is no connection to a master"
     while True:
         endpoint = route.endpoint()

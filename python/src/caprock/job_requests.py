@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import json
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, TypedDict, Union
@@ -13,18 +14,22 @@ from .delivery import PROBLEM, AnyMaster, Call, Clock, authorization, deliver, n
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses, Masters
-from .steps import Answer, Message, Pause, Steps
+from .steps import Answer, Lane, Message, Pause, Steps, Turn
+from .waiting import Waits
 
 # The least time between two reads of a job.
 POLL_SECONDS = 0.25
 # How long the leader may hold a read. With an election it must fit into ANSWER_SECONDS.
 BLOCK_SECONDS = 9
 DEFAULT_TEAM = "default"
+KEY_HEADER = "Caprock-Idempotency-Key"
 
 # An ID, or a name, which means the newest job with that name.
 JobRef = Union[int, str]
 # The `revision` from a job's status, or those of the several services in one submission.
 Revision = Union[str, Sequence[str], None]
+# One index, several, or a text such as "1,3,7-20:2".
+Indexes = Union[int, str, Iterable[int]]
 Stream = Literal["stdout", "stderr"]
 
 
@@ -57,10 +62,14 @@ class JobRequests:
         self._clock = clock
         self._team = team
         self._team_exists = team in (None, DEFAULT_TEAM)
+        self._waits = Waits(clock, self._unfinished_batch_jobs)
+        self._answered_at = -math.inf
 
-    def submit(self, jobs: Iterable[Job], if_revision: Revision = None) -> Steps[list[int]]:
+    def submit(
+        self, jobs: Iterable[Job], if_revision: Revision = None, key: str | None = None
+    ) -> Steps[list[int]]:
         body = yield from self._encode(list(jobs))
-        response = yield from self._send("POST", "/jobs", body, if_revision)
+        response = yield from self._send("POST", "/jobs", body, if_revision, key)
         return list(response["ids"])
 
     def plan(self, jobs: Iterable[Job]) -> Steps[list[Plan]]:
@@ -82,38 +91,63 @@ class JobRequests:
         status: JobStatus = yield from self._send("GET", _path("jobs", job))
         return status
 
-    def cancel(self, job: JobRef, if_revision: Revision = None) -> Steps[int]:
+    def cancel(
+        self, job: JobRef, if_revision: Revision = None, index: Indexes | None = None
+    ) -> Steps[int]:
+        if index is not None:
+            return (yield from self.act(job, "cancel", {"indexes": _text(index)}, if_revision))
         response = yield from self._send("DELETE", _path("jobs", job), b"", if_revision)
         return int(response["id"])
 
+    def retry(self, job: JobRef, index: Indexes | None, if_revision: Revision) -> Steps[int]:
+        message = None if index is None else {"indexes": _text(index)}
+        return self.act(job, "retry", message, if_revision)
+
     def act(
-        self, job: JobRef, action: str, message: Message | None = None, if_revision: Revision = None
+        self,
+        job: JobRef,
+        action: str,
+        message: Message | None = None,
+        if_revision: Revision = None,
+        key: str | None = None,
     ) -> Steps[int]:
         body = json.dumps(message or {}).encode()
         response = yield from self._send(
-            "POST", f"{_path('jobs', job)}/{action}", body, if_revision
+            "POST", f"{_path('jobs', job)}/{action}", body, if_revision, key
         )
         return int(response["id"])
 
     def wait(self, job: JobRef, timeout_seconds: float | None) -> Steps[JobStatus]:
-        started = asked = self._clock()
-        answer = yield from self._exchange("GET", _path("jobs", job))
+        asked = self._clock()
+        deadline = asked + (math.inf if timeout_seconds is None else timeout_seconds)
+        answer = yield from self._exchange("GET", _path("jobs", job), lane="wait")
         while True:
             if answer.status != 304:
                 status: JobStatus = _decode(answer)
             if _has_succeeded(status):
                 return status
-            if timeout_seconds is not None and self._clock() - started >= timeout_seconds:
+            read_at = self._clock()
+            if timeout_seconds is not None and read_at >= deadline:
                 raise WaitTimeout(status, timeout_seconds)
-            yield Pause(max(0, asked + POLL_SECONDS - self._clock()))
-            asked, seconds = self._clock(), BLOCK_SECONDS
-            if timeout_seconds is not None:
-                seconds = max(0, int(min(seconds, started + timeout_seconds - asked)))
+            yield Pause(max(0, asked + POLL_SECONDS - read_at))
             # A newer job may take the name. An older leader sends no tag, and responds immediately.
-            path = f"{_path('jobs', status['id'])}?wait={seconds}"
-            tag = answer.headers.get("etag")
+            path, tag = _path("jobs", status["id"]), answer.headers.get("etag")
             headers = {} if tag is None else {"If-None-Match": tag}
-            answer = yield from self._deliver("GET", path, b"", headers, seconds)
+            is_held = yield from self._waits.until_due(status["id"], read_at, deadline)
+            asked = self._clock()
+            if not is_held:
+                answer = yield from self._deliver("GET", path, b"", headers, lane="wait")
+                continue
+            try:
+                seconds = max(0, int(min(BLOCK_SECONDS, deadline - asked)))
+                path = f"{path}?wait={seconds}"
+                answer = yield from self._deliver("GET", path, b"", headers, seconds, lane=None)
+            finally:
+                self._waits.held.release()
+
+    def _unfinished_batch_jobs(self) -> Steps[set[int]]:
+        jobs: list[JobSummary] = _decode((yield from self._exchange("GET", "/jobs", lane=None)))
+        return {job["id"] for job in jobs if job["kind"] == "batch"}
 
     def read_log(self, job: JobRef, **parameters: object) -> Steps[LogPiece]:
         path = f"{_path('jobs', job)}/logs?{_query(**parameters)}"
@@ -184,26 +218,40 @@ class JobRequests:
             raise
 
     def _send(
-        self, method: str, path: str, body: bytes = b"", if_revision: Revision = None
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        if_revision: Revision = None,
+        key: str | None = None,
     ) -> Steps[Any]:
         headers = {}
+        if key is not None:
+            if not (key and key.isascii() and key.isprintable() and key == key.strip()):
+                raise CaprockError(f"invalid idempotency key {key!r}: use printable ASCII")
+            headers[KEY_HEADER] = key
         if if_revision is not None:
             revisions = [if_revision] if isinstance(if_revision, str) else if_revision
             headers["If-Match"] = '"' + '", "'.join(revisions) + '"'
         return _decode((yield from self._exchange(method, path, body, headers)))
 
     def _exchange(
-        self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+        lane: Lane | None = "call",
     ) -> Steps[Answer]:
         if self._team is None:
-            return (yield from self._deliver(method, path, body, headers))
+            return (yield from self._deliver(method, path, body, headers, lane=lane))
         selection = f"team={quote(self._team, safe='')}"
         if not self._team_exists and not path.startswith("/services"):
             # An older master would ignore the selection, and change the default team's objects.
-            yield from self._deliver("GET", f"/teams?{selection}")
+            yield from self._deliver("GET", f"/teams?{selection}", lane=lane)
             self._team_exists = True
-        separator = "&" if "?" in path else "?"
-        return (yield from self._deliver(method, path + separator + selection, body, headers))
+        path += ("&" if "?" in path else "?") + selection
+        return (yield from self._deliver(method, path, body, headers, lane=lane))
 
     def _deliver(
         self,
@@ -212,10 +260,12 @@ class JobRequests:
         body: bytes = b"",
         headers: Mapping[str, str] | None = None,
         held_seconds: float = 0,
+        lane: Lane | None = "call",
     ) -> Steps[Answer]:
+        """Without a `lane`, the caller limits how many such requests are in flight."""
         headers = {
             "Accept": f"application/json, {PROBLEM}",
-            "Caprock-Idempotency-Key": new_key(),
+            KEY_HEADER: new_key(),
             **self._authorization,
             **(headers or {}),
         }
@@ -224,7 +274,17 @@ class JobRequests:
             headers = {**headers, "Authorization": f"Bearer {self._token_file.read_text()}"}
         call = Call(path, {}, headers=headers, method=method, body=body)
         route, patience_seconds = AnyMaster(self._masters), self._patience_seconds + held_seconds
-        return (yield from deliver(route, call, self._clock, patience_seconds))
+        called_at = self._clock()
+        end_turn = None if lane is None else (yield Turn(lane))
+        try:
+            # The time in the lane counts against the patience only while no master responds.
+            since = max(called_at, self._answered_at)
+            answer = yield from deliver(route, call, self._clock, patience_seconds, since)
+        finally:
+            if end_turn is not None:
+                end_turn()
+        self._answered_at = self._clock()
+        return answer
 
 
 def _decode(answer: Answer) -> Any:
@@ -232,6 +292,12 @@ def _decode(answer: Answer) -> Any:
         return json.loads(answer.body)
     except ValueError as error:
         raise BadAnswer(f"the response is not JSON: {answer.body[:100]!r}") from error
+
+
+def _text(indexes: Indexes) -> str:
+    if isinstance(indexes, str) or not isinstance(indexes, Iterable):
+        return str(indexes)
+    return ",".join(map(str, indexes))
 
 
 def _query(**parameters: object) -> str:

@@ -143,6 +143,8 @@ class Job(_Job, total=False):
     """Jobs that must succeed first. `NAME:any` only has to finish."""
     args: list[str]
     """Arguments for the entrypoint of the image."""
+    array: str
+    """The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`."""
     backoff: Duration
     """The delay before the first retry. It doubles with each failure."""
     command: str | list[str]

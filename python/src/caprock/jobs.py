@@ -9,7 +9,7 @@ from pathlib import Path
 
 from . import blocking, nonblocking
 from .errors import BadAddress
-from .job_requests import JobRef, JobRequests, LogPiece, Revision, Stream
+from .job_requests import Indexes, JobRef, JobRequests, LogPiece, Revision, Stream
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses
 from .transport import File, Tls
@@ -81,9 +81,14 @@ class Jobs(_Blocking):
     still has the `revision` from its status.
     """
 
-    def submit(self, *jobs: Job, if_revision: Revision = None) -> list[int]:
-        """Submits all jobs or none, and returns their IDs. A known service is updated."""
-        return self._caller.run(self._requests.submit(jobs, if_revision))
+    def submit(
+        self, *jobs: Job, if_revision: Revision = None, idempotency_key: str | None = None
+    ) -> list[int]:
+        """Submits all jobs or none, and returns their IDs. A known service is updated.
+
+        If any process repeats the call with the same `idempotency_key`, it gets the same IDs.
+        """
+        return self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
 
     def plan(self, *jobs: Job) -> list[Plan]:
         """Returns what `submit` would change."""
@@ -124,12 +129,15 @@ class Jobs(_Blocking):
         self,
         job: JobRef,
         *,
-        index: int = 0,
+        index: int | None = None,
         stream: Stream = "stdout",
         sidecar: str | None = None,
         task: str | None = None,
     ) -> str:
-        """Returns the output so far of the latest attempt at `index`, or of the attempt `task`."""
+        """Returns the output so far of the latest attempt at `index`, or of the attempt `task`.
+
+        The default is the first index of the job.
+        """
         return self._caller.run(
             self._requests.logs(job, index=index, stream=stream, sidecar=sidecar, task=task)
         )
@@ -139,7 +147,7 @@ class Jobs(_Blocking):
         job: JobRef,
         offset: int = 0,
         *,
-        index: int = 0,
+        index: int | None = None,
         stream: Stream = "stdout",
         sidecar: str | None = None,
         task: str | None = None,
@@ -151,8 +159,17 @@ class Jobs(_Blocking):
             )
         )
 
-    def cancel(self, job: JobRef, *, if_revision: Revision = None) -> int:
-        return self._caller.run(self._requests.cancel(job, if_revision))
+    def cancel(
+        self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
+    ) -> int:
+        """Cancels a job, or only its tasks with the given indexes."""
+        return self._caller.run(self._requests.cancel(job, if_revision, index))
+
+    def retry(
+        self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
+    ) -> int:
+        """Runs the failed tasks of a batch job again, or the given failed or cancelled ones."""
+        return self._caller.run(self._requests.retry(job, index, if_revision))
 
     def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
         return self._caller.run(self._requests.act(job, "scale", {"count": count}, if_revision))
@@ -172,9 +189,11 @@ class Jobs(_Blocking):
         """Continues an update whose canaries are ready."""
         return self._caller.run(self._requests.act(job, "promote", None, if_revision))
 
-    def run(self, job: JobRef, *, if_revision: Revision = None) -> int:
+    def run(
+        self, job: JobRef, *, if_revision: Revision = None, idempotency_key: str | None = None
+    ) -> int:
         """Starts a run of a schedule now, and returns the ID of that run."""
-        return self._caller.run(self._requests.act(job, "run", None, if_revision))
+        return self._caller.run(self._requests.act(job, "run", None, if_revision, idempotency_key))
 
     def pause(self, job: JobRef, *, if_revision: Revision = None) -> int:
         return self._caller.run(self._requests.act(job, "pause", None, if_revision))
@@ -192,8 +211,10 @@ class Jobs(_Blocking):
 class AsyncJobs(_Async):
     """Like `Jobs`, in an event loop."""
 
-    async def submit(self, *jobs: Job, if_revision: Revision = None) -> list[int]:
-        return await self._caller.run(self._requests.submit(jobs, if_revision))
+    async def submit(
+        self, *jobs: Job, if_revision: Revision = None, idempotency_key: str | None = None
+    ) -> list[int]:
+        return await self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
 
     async def plan(self, *jobs: Job) -> list[Plan]:
         return await self._caller.run(self._requests.plan(jobs))
@@ -225,7 +246,7 @@ class AsyncJobs(_Async):
         self,
         job: JobRef,
         *,
-        index: int = 0,
+        index: int | None = None,
         stream: Stream = "stdout",
         sidecar: str | None = None,
         task: str | None = None,
@@ -239,7 +260,7 @@ class AsyncJobs(_Async):
         job: JobRef,
         offset: int = 0,
         *,
-        index: int = 0,
+        index: int | None = None,
         stream: Stream = "stdout",
         sidecar: str | None = None,
         task: str | None = None,
@@ -250,8 +271,15 @@ class AsyncJobs(_Async):
             )
         )
 
-    async def cancel(self, job: JobRef, *, if_revision: Revision = None) -> int:
-        return await self._caller.run(self._requests.cancel(job, if_revision))
+    async def cancel(
+        self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
+    ) -> int:
+        return await self._caller.run(self._requests.cancel(job, if_revision, index))
+
+    async def retry(
+        self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
+    ) -> int:
+        return await self._caller.run(self._requests.retry(job, index, if_revision))
 
     async def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
         return await self._caller.run(
@@ -271,8 +299,12 @@ class AsyncJobs(_Async):
     async def promote(self, job: JobRef, *, if_revision: Revision = None) -> int:
         return await self._caller.run(self._requests.act(job, "promote", None, if_revision))
 
-    async def run(self, job: JobRef, *, if_revision: Revision = None) -> int:
-        return await self._caller.run(self._requests.act(job, "run", None, if_revision))
+    async def run(
+        self, job: JobRef, *, if_revision: Revision = None, idempotency_key: str | None = None
+    ) -> int:
+        return await self._caller.run(
+            self._requests.act(job, "run", None, if_revision, idempotency_key)
+        )
 
     async def pause(self, job: JobRef, *, if_revision: Revision = None) -> int:
         return await self._caller.run(self._requests.act(job, "pause", None, if_revision))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping
@@ -15,7 +16,7 @@ from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import Emit, Message, Open, Pause, Read, Send, Step, Steps
+from .steps import LANES, Emit, Lane, Message, Open, Pause, Read, Send, Step, Steps, Turn
 from .subscription import Subscription
 from .transport import File, Tls
 
@@ -25,13 +26,15 @@ C = TypeVar("C", bound="_Closing")
 
 async def _run(steps: Steps[T], carry_out: Callable[[Step], Awaitable[Any]]) -> T:
     result = None
-    while True:
-        try:
-            step = steps.send(result)
-        except StopIteration as end:
-            value: T = end.value
-            return value
-        result = await carry_out(step)
+    # Closing ends the turns of a call that is cancelled.
+    with contextlib.closing(steps):
+        while True:
+            try:
+                step = steps.send(result)
+            except StopIteration as end:
+                value: T = end.value
+                return value
+            result = await carry_out(step)
 
 
 class _Closing:
@@ -50,6 +53,8 @@ class _Closing:
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
         self._client = httpx.AsyncClient(**transport.options(transport.ANSWER_SECONDS, tls))
+        # Python 3.9 binds a semaphore to the loop in which it is created, so they are created late.
+        self._lanes: dict[Lane, asyncio.Semaphore] = {}
 
     async def run(self, steps: Steps[T]) -> T:
         return await _run(steps, self._carry_out)
@@ -60,6 +65,10 @@ class _Caller(_Closing):
     async def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
             return await asyncio.sleep(step.seconds)
+        if isinstance(step, Turn):
+            lane = self._lanes.setdefault(step.lane, asyncio.Semaphore(LANES[step.lane]))
+            await lane.acquire()
+            return lane.release
         assert isinstance(step, Send), step
         try:
             response = await self._client.send(transport.request(self._client, step.request))

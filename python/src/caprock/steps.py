@@ -4,10 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, Union
+from typing import Any, Literal, TypeVar, Union
 
 # Messages have the form of Mesos' JSON.
 Message = dict[str, Any]
+
+# The requests of waits have a lane of their own, so that they cannot delay other calls.
+Lane = Literal["call", "wait"]
+# How many requests of each lane a client sends concurrently.
+LANES: Mapping[Lane, int] = {"call": 32, "wait": 8}
+# How many further requests the leader may hold until a job changes.
+HELD_MAX = 16
 
 
 @dataclass(frozen=True)
@@ -50,6 +57,13 @@ class Pause:
 
 
 @dataclass(frozen=True)
+class Turn:
+    """Waits until a lane has capacity. The result is a function that ends the turn."""
+
+    lane: Lane
+
+
+@dataclass(frozen=True)
 class Answer:
     status: int
     headers: Mapping[str, str] = field(default_factory=dict)  # names in lower case
@@ -64,6 +78,6 @@ class Lost:
     sent: bool  # False means that no server can have received the request
 
 
-Step = Union[Send, Open, Read, Emit, Pause]
+Step = Union[Send, Open, Read, Emit, Pause, Turn]
 T = TypeVar("T")
 Steps = Generator[Step, Any, T]

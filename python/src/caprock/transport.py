@@ -11,7 +11,7 @@ import httpx
 from . import bearer
 from .errors import CaprockError
 from .masters import Addresses, Masters
-from .steps import Answer, Lost, Request
+from .steps import HELD_MAX, LANES, Answer, Lost, Request
 
 CONNECT_SECONDS = 2
 # Masters hold a call for at most 5 seconds while there is no leader.
@@ -62,6 +62,9 @@ def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any
     """Returns options for a client that connects directly, ignoring proxy variables."""
     return {
         "timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS),
+        "limits": httpx.Limits(
+            max_connections=100, max_keepalive_connections=sum(LANES.values()) + HELD_MAX
+        ),
         "trust_env": False,
         "verify": (tls or Tls()).context or True,
     }
