@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from distributed import Scheduler
@@ -22,6 +23,12 @@ class Worker(ProcessInterface):  # type: ignore[misc]
             "command": command + options,
             "cpus": 1,
             "mem": 768,
+            # A worker finds the same files, modules and tools as this program.
+            "work_dir": os.getcwd(),
+            "env": {
+                "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
+                "PATH": os.environ["PATH"],
+            },
         }
 
     async def start(self) -> None:
