@@ -1,3 +1,5 @@
+//! Tests of what a restore or a recovery adopts and holds.
+
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
     AttachAgent, DiscardHeld, DrainAgent, ReactivateAgent, StartMaintenance,
