@@ -33,7 +33,10 @@ const COLUMNS = [
 function content({ held }) {
   if (held.length === 0) return empty("Nothing is held", link("Go to the overview", []));
   const command = code("caprock restore resolve (ITEM... | --all) [--discard]");
-  return [h("p", null, "Decide with ", command, "."), h("section.card", null, table(COLUMNS, held))];
+  return [
+    h("p", null, "Decide with ", command, "."),
+    h("section.card", null, table(COLUMNS, held)),
+  ];
 }
 
 /** @returns {View} */
