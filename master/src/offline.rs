@@ -15,7 +15,9 @@ use caprock_pki::UnlockKey;
 use caprock_proto::caprock::registry::Entry;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 pub use caprock_raft_store::offline::survey;
-pub use caprock_raft_store::offline::{Recovered, RestoreTarget, Survey, TailEntry, next_epoch};
+pub use caprock_raft_store::offline::{
+    NewEpoch, Recovered, RestoreTarget, Survey, TailEntry, next_epoch,
+};
 pub use caprock_raft_store::{FileError, OpenError, SnapshotFile, SnapshotInfo};
 use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
@@ -152,9 +154,10 @@ pub fn restore(
         file.chunks.push(piece);
         Ok(())
     })?;
-    let index = caprock_raft_store::offline::restore(&file, target)?;
-    prepared.write(&target.data_dir)?;
-    secrets::restore::write(&secret_keys, &target.data_dir)?;
+    let index = caprock_raft_store::offline::restore(&file, target, &|| {
+        prepared.write(&target.data_dir)?;
+        Ok(secrets::restore::write(&secret_keys, &target.data_dir)?)
+    })?;
     Ok((index, prepared.ca, held))
 }
 
@@ -208,7 +211,7 @@ pub fn command_name(command: &Bytes) -> String {
     }
 }
 
-fn machine() -> (RegistryMachine, Arc<Published>) {
+pub(crate) fn machine() -> (RegistryMachine, Arc<Published>) {
     let published = Arc::new(Published::new(Shown {
         completed_frameworks: 0,
         completed_tasks_per_framework: 0,

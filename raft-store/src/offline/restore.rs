@@ -35,11 +35,16 @@ pub struct RestoreTarget {
 }
 
 /// Makes the directory of a member of a new cluster that starts with the snapshot. Returns the
-/// index of the snapshot; the log continues after it.
+/// index of the snapshot; the log continues after it. `complete` writes the caller's own files, and
+/// the restore counts as unfinished until it has succeeded.
 ///
 /// # Errors
 /// Fails if the directory is not empty or not writable, or if the target is inconsistent.
-pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, OpenError> {
+pub fn restore(
+    file: &SnapshotFile,
+    target: &RestoreTarget,
+    complete: &dyn Fn() -> anyhow::Result<()>,
+) -> Result<LogIndex, OpenError> {
     let (dir, epoch) = (&target.data_dir, target.epoch.number);
     let options = crate::Options {
         member_id: target.member_id,
@@ -95,6 +100,7 @@ pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, 
         file.chunks.iter().cloned().try_for_each(sink)
     })
     .map_err(failed)?;
+    complete().map_err(failed)?;
     let finished = std::fs::remove_file(dir.join(UNFINISHED));
     let finished = finished.and_then(|()| File::open(dir)?.sync_all());
     finished.map_err(|error| unusable(dir, error))?;

@@ -216,11 +216,12 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
         };
         let mut oversized = SnapshotFile::read(&path).unwrap();
         oversized.chunks = vec![vec![0; crate::CHUNK_BYTES_MAX + 1].into()];
-        offline::restore(&oversized, &target).unwrap_err();
+        offline::restore(&oversized, &target, &|| Ok(())).unwrap_err();
+        offline::restore(&file, &target, &|| anyhow::bail!("no keys")).unwrap_err();
         let refusal = offline::check_finished(&target.data_dir).unwrap_err();
         assert!(refusal.to_string().contains("did not finish"), "{refusal}");
-        offline::restore(&file, &target).unwrap();
-        let again = offline::restore(&file, &target).unwrap_err();
+        offline::restore(&file, &target, &|| Ok(())).unwrap();
+        let again = offline::restore(&file, &target, &|| Ok(())).unwrap_err();
         assert!(matches!(again, OpenError::NotEmpty { .. }), "{again}");
         cluster.start(id).await;
     }
