@@ -42,6 +42,11 @@ impl Operator {
             ensure!(!is_ok, "the directory of a running master was recovered");
         }
         let since = self.catch_up(at).await?;
+        if self.errs("recovers from a master that has missed a deployment") {
+            let process = self.site.members[at].process.as_mut();
+            process.context("the master is not running")?.kill()?;
+            self.deploy().await?;
+        }
         let mut dropped = self.lose_all_masters().await?;
         let mut survivor = dropped.remove(at);
         if !self.errs("skips the inspection") {

@@ -1,3 +1,5 @@
+//! Each checker accepts a history that keeps its promise, and rejects one that breaks it.
+
 use super::*;
 
 const SECOND: u64 = 1_000_000_000;
