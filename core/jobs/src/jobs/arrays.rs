@@ -153,6 +153,13 @@ impl Jobs {
                 "must not overlap with job {other} of the same schedule: wait for that job"
             )));
         }
+        if let Some(other) = self.namesakes(&job.spec, std::iter::empty()).first() {
+            let text = format!(
+                "is a singleton: wait for job {} of the same name",
+                other.job
+            );
+            return Err(job.conflict(&text));
+        }
         // The dependencies of a job that has had a task were satisfied.
         let has_started = job.runs.iter().any(|run| run.last.is_some());
         let mut phase = Phase::Active;
@@ -163,9 +170,13 @@ impl Jobs {
                     phase = Phase::Blocked;
                     continue;
                 }
+                Some(Phase::Succeeded) if dependency.unless_succeeded => {
+                    "which had to fail and has succeeded: submit it without that dependency"
+                }
                 Some(Phase::Succeeded) => continue,
-                _ if dependency.any => continue,
+                Some(_) if dependency.any => continue,
                 Some(_) => "which has not succeeded: retry that job first",
+                None if dependency.any && !dependency.unless_succeeded => continue,
                 None => "which is no longer known: submit it again",
             };
             return Err(job.conflict(&format!("waits for job {other}, {obstacle}")));

@@ -287,7 +287,7 @@ impl Jobs {
 
     /// Returns the batch jobs that a singleton waits for, including the `earlier` ones of its
     /// submission.
-    fn namesakes<'a>(
+    pub(super) fn namesakes<'a>(
         &'a self,
         spec: &Spec,
         earlier: impl Iterator<Item = (&'a Spec, &'a JobId)>,

@@ -1,16 +1,19 @@
 //! Requests that change single tasks of a batch job.
 
 use bytes::Bytes;
-use caprock_http::Reply;
+use caprock_http::{Reply, reply};
 use caprock_jobs::api::{CancelTasks, ChangedTasks, Retry};
 use caprock_jobs::spec::IndexSet;
+use caprock_jobs::view::State;
 use caprock_jobs::{JobId, Spec};
 use caprock_model::sizes::truncated;
+use http::StatusCode;
 use serde::de::DeserializeOwned;
 
 use super::{Answered, Request, bad, refused, unmet};
 use crate::acl::owners;
 use crate::acl::selection::check_exists;
+use crate::secrets::environments;
 
 /// A longer list of indexes is shortened in the audit trail.
 const AUDITED_BYTES_MAX: usize = 256;
@@ -38,7 +41,9 @@ impl Request<'_> {
         // The definition of a batch job never changes, so it can be checked in a step of its own.
         let access = self.access();
         let spec = self.ask(move |jobs, _| -> Result<Option<Spec>, Box<Reply>> {
+            // A job that has succeeded is refused below. Its environment may have been deleted.
             let spec = jobs.spec(id);
+            let spec = spec.filter(|_| jobs.state(id) != Some(State::Succeeded));
             if let Some(spec) = spec {
                 access.check_user(owners::of_spec(spec))?;
                 access.check_spec(jobs, spec)?;
@@ -48,6 +53,7 @@ impl Request<'_> {
         if let Some(spec) = spec.await?? {
             check_exists(self.master.acls.common().teams(), spec.team())?;
             self.check_secrets_exist(&spec)?;
+            self.check_environment(&spec)?;
         }
         self.change(move |jobs, _| {
             jobs.check_change(id, &precondition, &key)
@@ -57,6 +63,20 @@ impl Request<'_> {
             Ok(changed("retried", id, retried))
         })
         .await
+    }
+
+    /// Checks that the environment of a script is the caller's. It may hold tokens, and others may
+    /// have changed the files that the script reads.
+    fn check_environment(&self, spec: &Spec) -> Result<(), Box<Reply>> {
+        let registry = self.master.published.registry();
+        let principal = self.principal.as_deref().unwrap_or_default();
+        let is_own = |name| environments::belongs_to(&registry, name, principal);
+        if spec.stored_environment().is_none_or(is_own) {
+            return Ok(());
+        }
+        let text = "Not authorized to retry the job, because it has the environment of the \
+                    principal that submitted it: submit the script yourself";
+        Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)))
     }
 }
 

@@ -212,6 +212,20 @@ fn retried_job_waits_for_the_dependency_that_failed_it() {
 }
 
 #[test]
+fn retry_bypasses_neither_a_singleton_nor_a_dependency_on_a_failure() {
+    let mut world = World::new(&[2]);
+    let singleton = |it: &mut Spec| it.slurm.get_or_insert_default().singleton = true;
+    let first = world.submit("a", "fail 1", singleton);
+    world.run_until_over(first);
+    let second = world.submit("a", "ok 1", singleton);
+    let cleanup = world.submit("b", "ok 1", |it| it.after = vec!["a:failed".into()]);
+    assert!(retry(&mut world, first, None).contains("is a singleton"));
+    world.run_until_over(second);
+    assert!(retry(&mut world, cleanup, None).contains("had to fail"));
+    assert_eq!(retry(&mut world, first, None), "0");
+}
+
+#[test]
 fn gang_is_cancelled_and_retried_only_as_a_whole() {
     let mut world = World::new(&[2]);
     let id = world.submit("a", "ok 9", |it| (it.count, it.gang) = (2, true));
