@@ -159,6 +159,7 @@ impl Gateway {
 
     /// Lets the direct streams end with the leadership, because this master is about to stop.
     /// Resuming them at the next leader would only delay the schedulers' move to another master.
+    /// From now on, a stream that closes is not taken for a scheduler that has left.
     pub fn prepare_to_stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
     }

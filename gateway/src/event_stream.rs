@@ -11,12 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_http::{Reply, backlog};
-use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
+use caprock_master_api::headers::{
+    self, DRIVER_PROOF, FRAMEWORK_REMOVED, SCHEDULER_LEFT, STREAM_ID, SUBSCRIBE_ERROR, TERM,
+};
 use caprock_process::pauses::Stopwatch;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use http::StatusCode;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
@@ -25,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
 use super::direct::{Direct, DirectStream};
-use super::forward::{RETRY, Responded};
+use super::forward::{Attempt, RETRY, Responded};
 use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::session_table::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
@@ -37,6 +39,8 @@ use crate::faults::{self, Fault};
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// A view with fewer tasks is sent whole, which takes less time than a rejected summary would.
 const SUMMARIZED_FROM: usize = 500;
+/// How long the leader has to take note of a scheduler that has left.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Session {
     gateway: Gateway,
@@ -153,11 +157,40 @@ impl Session {
     }
 
     /// Follows one subscription to its end. `resumed` is how the previous one ended.
-    async fn follow(&mut self, opened: Opened, resumed: Option<End>) -> End {
+    async fn follow(&mut self, mut opened: Opened, resumed: Option<End>) -> End {
         if !opened.is_tracked {
             tracked::reconcile(&self.gateway, &self.shared, self.parts.clone());
         }
-        self.relay(opened.answer, resumed).await
+        let end = self.relay(&mut opened.answer, resumed).await;
+        // The leader's stream stays open until the report has arrived.
+        if end == End::Finished && self.has_scheduler_left() {
+            Box::pin(self.report_departure(&opened.answer)).await;
+        }
+        end
+    }
+
+    /// Returns whether the scheduler has ended its stream by itself.
+    fn has_scheduler_left(&self) -> bool {
+        if self.parts.headers.contains_key(DRIVER_PROOF) {
+            return self.shared.has_driver_exited();
+        }
+        self.shared.scheduler_left().now_or_never().is_some() && !self.gateway.is_stopping()
+    }
+
+    /// Reports to the leader that the scheduler has left. Without the report, the leader assumes
+    /// that this process has failed, and keeps the framework for the reconnect grace.
+    async fn report_departure(&self, answer: &Responded) {
+        let mut parts = self.parts.clone();
+        let stream_id = answer.response.headers().get(STREAM_ID).cloned();
+        parts.headers.extend(stream_id.map(|id| (STREAM_ID, id)));
+        let marker = HeaderValue::from_static("1");
+        parts.headers.insert(SCHEDULER_LEFT, marker);
+        let forwarder = &self.gateway.forwarder;
+        let report = forwarder.attempt(&answer.leader, &parts, Bytes::new(), None);
+        let outcome = tokio::time::timeout(DEPARTURE_TIMEOUT, report).await;
+        if !matches!(outcome, Ok(Attempt::Responded(_))) {
+            tracing::debug!(stream = %self.stream_id, "cannot report that a scheduler has left");
+        }
     }
 
     /// Resumes the stream at one leader after another, until the scheduler's stream ends.
@@ -200,10 +233,10 @@ impl Session {
 
     /// Forwards events until the leader or the scheduler ends the stream. `resumed` is how the
     /// previous subscription ended.
-    async fn relay(&mut self, answer: Responded, resumed: Option<End>) -> End {
+    async fn relay(&mut self, answer: &mut Responded, resumed: Option<End>) -> End {
         let code = headers::text(answer.response.headers(), &SUBSCRIBE_ERROR);
         let code = code.map(str::to_owned);
-        let mut body = answer.response.into_body();
+        let body = answer.response.body_mut();
         let mut decoder = recordio::Decoder::new(RECORD_BYTES_MAX);
         let mut first = resumed.is_some();
         loop {

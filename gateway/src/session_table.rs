@@ -51,6 +51,8 @@ pub struct SharedSession {
     media: MediaType,
     /// Whether a TEARDOWN was sent, so that the end of the stream is expected.
     tearing_down: AtomicBool,
+    /// Whether the libmesos driver of this session has exited.
+    driver_exited: AtomicBool,
     pub in_flight: InFlight,
     /// Set if the session began at this master while it was the leader.
     pub(crate) direct: Option<Direct>,
@@ -70,6 +72,7 @@ impl SharedSession {
             to_scheduler,
             media,
             tearing_down: AtomicBool::new(false),
+            driver_exited: AtomicBool::new(false),
             in_flight: InFlight::default(),
             direct: None,
         };
@@ -205,6 +208,16 @@ impl SharedSession {
     /// Waits while the scheduler's queue is nearly full, at most until the deadline.
     pub async fn wait_for_space(&self, deadline: Instant) {
         self.to_scheduler.wait_for_space(deadline).await;
+    }
+
+    /// Records that the session's libmesos driver has exited. The stream of a driver also ends
+    /// whenever it is renewed, so its end alone says nothing.
+    pub fn note_driver_exit(&self) {
+        self.driver_exited.store(true, Ordering::Release);
+    }
+
+    pub fn has_driver_exited(&self) -> bool {
+        self.driver_exited.load(Ordering::Acquire)
     }
 
     /// Waits until the scheduler disconnects.

@@ -195,6 +195,11 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, None, leadership)?;
     tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
+    let stopping = gateway.clone();
+    let shutdown = async move {
+        shutdown.await;
+        stopping.prepare_to_stop();
+    };
     let service = Service {
         gateway,
         drivers,

@@ -17,6 +17,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::pipelining::statuses;
+use crate::quorum_faults::succeeds;
 use crate::secure_cluster::SecureCluster;
 
 /// Makes the master with this index the leader.
@@ -229,6 +230,36 @@ async fn stopping_leader_leaves_its_frameworks_the_grace_of_an_election() -> Res
     let log = cluster.masters[home].log();
     assert!(log.contains("leadership transferred"), "{log}");
     assert!(!log.contains("the leader's stream ended"), "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn framework_gets_the_grace_only_if_its_follower_stops() -> Result<()> {
+    let flags = [&LASTING_LEADER[..], &["--framework-reconnect-grace=1hrs"]].concat();
+    let mut cluster = Cluster::start_with(3, 0, &flags).await?;
+    let follower = cluster.follower().await;
+    let address = cluster.masters[follower].address();
+    let subscribe = |name| WireScheduler::subscribe(&address, MediaType::Json, impatient(name));
+    let (_stays, leaves) = (subscribe("stays").await?, subscribe("leaves").await?);
+    let listed = async |cluster: &Cluster| succeeds(cluster, "framework list").await;
+    drop(leaves);
+    eventually("the removal of the framework that left", async || {
+        let frameworks = listed(&cluster).await;
+        ensure!(!frameworks.contains("leaves"), "{frameworks}");
+        Ok(())
+    })
+    .await;
+    assert!(cluster.masters[follower].stop().await.success());
+    eventually("the framework of the stopped follower", async || {
+        let frameworks = listed(&cluster).await;
+        let row = frameworks.lines().find(|row| row.contains("stays"));
+        ensure!(
+            row.is_some_and(|it| it.contains("disconnected")),
+            "{frameworks}"
+        );
+        Ok(())
+    })
+    .await;
     Ok(())
 }
 

@@ -35,6 +35,9 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempot
 const STANDARD_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks a SUBSCRIBE with which a gateway resumes a stream that it holds.
 pub const RESUMES: HeaderName = HeaderName::from_static("caprock-resumes");
+/// Marks a request without a call, with which a gateway reports that the scheduler of the stream
+/// has disconnected.
+pub const SCHEDULER_LEFT: HeaderName = HeaderName::from_static("caprock-scheduler-left");
 /// In the response to SUBSCRIBE, the reason why the stream ends after an ERROR event.
 pub const SUBSCRIBE_ERROR: HeaderName = HeaderName::from_static("caprock-subscribe-error");
 /// The value of [`SUBSCRIBE_ERROR`] for a framework that was removed.

@@ -144,6 +144,9 @@ pub enum Input {
     },
     /// The scheduler closed its stream or was disconnected.
     SessionClosed(SessionId),
+    /// A gateway reports that the scheduler of the stream with this ID has disconnected. The stream
+    /// closes next, and its framework then gets no more time than its own `failover_timeout`.
+    SchedulerLeft(String),
     /// An operator API call that modifies state. The shell has checked that the principal is
     /// authorized.
     Operator {

@@ -277,6 +277,7 @@ impl LeaderState {
                 call,
             } => self.job_call(cx, request, &caller, &framework, call),
             Input::SessionClosed(session) => self.session_closed(cx, session),
+            Input::SchedulerLeft(stream_id) => self.sessions.note_departure(&stream_id),
             Input::Operator {
                 request,
                 principal,
@@ -355,6 +356,7 @@ fn refuse(cx: &mut StepContext<'_>, input: &Input) {
         Input::Elected { .. }
         | Input::Deposed
         | Input::SessionClosed(_)
+        | Input::SchedulerLeft(_)
         | Input::AgentConnected { .. }
         | Input::AgentMessage { .. }
         | Input::AgentDisconnected(_)

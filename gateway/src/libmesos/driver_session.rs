@@ -195,6 +195,12 @@ impl Session {
         {
             return Err(last);
         }
+        if matches!(end, End::Unreachable(_))
+            && let Err(error) = Link::open(&stream.master_pid, &self.sender.0).await
+            && is_gone(&error)
+        {
+            stream.session.note_driver_exit();
+        }
         Err(end)
     }
 

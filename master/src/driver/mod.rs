@@ -85,6 +85,11 @@ pub(crate) enum Command {
         answer: oneshot::Sender<Answer>,
     },
     /// Requests the allocator's view, which is `None` if this member is not the leader.
+    /// A gateway reports that the scheduler of this stream has disconnected.
+    SchedulerLeft {
+        stream_id: String,
+        noted: oneshot::Sender<()>,
+    },
     ClusterView(oneshot::Sender<Option<Box<ClusterView>>>),
     AgentOpened {
         session: AgentSessionId,
@@ -158,6 +163,16 @@ impl DriverHandle {
             answer,
         })
         .await
+    }
+
+    /// Reports that the scheduler behind a gateway has disconnected. It returns once the leader
+    /// knows, because the gateway closes the stream next.
+    pub async fn scheduler_left(&self, stream_id: String) {
+        let (noted, done) = oneshot::channel();
+        let command = Command::SchedulerLeft { stream_id, noted };
+        if self.commands.send(command).await.is_err() || done.await.is_err() {
+            tracing::debug!("scheduler disconnected after the driver stopped");
+        }
     }
 
     /// Sends a claim or the demand of the job runner, and returns its reply.

@@ -12,8 +12,8 @@ use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, body, call as request_call, reply};
 use caprock_leader::{Caller, Reply as LeaderReply, SubscribeError};
 use caprock_master_api::headers::{
-    self, FORWARDED_BY, FRAMEWORK_REMOVED, RESUMES, STREAM_ID, SUBSCRIBE_ERROR, TERM,
-    VOUCHED_ACCEPT,
+    self, FORWARDED_BY, FRAMEWORK_REMOVED, RESUMES, SCHEDULER_LEFT, STREAM_ID, SUBSCRIBE_ERROR,
+    TERM, VOUCHED_ACCEPT,
 };
 use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::call::ApiCall;
@@ -76,6 +76,14 @@ where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
+    // The stream ID is the proof, as for any call: it would also suffice for a TEARDOWN.
+    if parts.headers.contains_key(SCHEDULER_LEFT)
+        && let Some(stream_id) = headers::text(&parts.headers, &STREAM_ID)
+    {
+        let noted = api.driver.scheduler_left(stream_id.to_owned());
+        noted.boxed().await;
+        return Ok(reply::empty(StatusCode::ACCEPTED));
+    }
     let (call, from_body, body) = read(&parts.headers, body, &api.config.limits).await?;
     let caller = caller(principal, &parts.headers, from_body)?;
     let place = admit(api, &caller, &call)?;

@@ -23,7 +23,7 @@ pub(crate) struct Session {
     pub stream_id: String,
     /// The key of its SUBSCRIBE call.
     pub key: Option<String>,
-    /// Whether the stream belongs to a gateway instead of the scheduler itself.
+    /// Whether the stream belongs to a gateway, so that it may end although the scheduler runs.
     pub through_gateway: bool,
     /// Whether a gateway is resuming the stream that an earlier SUBSCRIBE with this key opened.
     pub resumes: bool,
@@ -88,6 +88,14 @@ impl Sessions {
 
     pub fn is_connected(&self, framework: &FrameworkId) -> bool {
         self.current.contains_key(framework)
+    }
+
+    /// Records that the end of a gateway's stream will be the scheduler's own doing.
+    pub fn note_departure(&mut self, stream_id: &str) {
+        let mut sessions = self.current.values_mut();
+        if let Some(session) = sessions.find(|session| session.stream_id == stream_id) {
+            session.through_gateway = false;
+        }
     }
 
     /// Returns whether a SUBSCRIBE of this framework is in the log but not answered yet.

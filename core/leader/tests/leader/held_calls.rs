@@ -569,10 +569,11 @@ fn offer_rescinded_by_an_agent_report_can_still_be_accepted() {
 /// `failover_timeout` is 0: Mesos removes such a framework as soon as its stream ends.
 #[test]
 fn framework_has_the_reconnect_grace_after_losing_its_gateway() {
-    for (through_gateway, comes_back, stays) in [
-        (true, true, true),
-        (true, false, false),
-        (false, false, false),
+    for (through_gateway, has_left, comes_back, stays) in [
+        (true, false, true, true),
+        (true, false, false, false),
+        (true, true, false, false),
+        (false, false, false, false),
     ] {
         let mut harness = Harness::new();
         let caller = Caller {
@@ -589,10 +590,14 @@ fn framework_has_the_reconnect_grace_after_losing_its_gateway() {
         };
         let scheduler = harness.subscribe_by(caller.clone(), subscribe(None));
         let id = scheduler.id.as_str();
+        if has_left {
+            let stream_id = caprock_core_testing::leader::caller(scheduler.session).stream_id;
+            harness.step(Input::SchedulerLeft(stream_id.unwrap()));
+        }
         harness.step(Input::SessionClosed(scheduler.session));
         harness.pass(29_000);
         let is_there = harness.registry.framework(&id.into()).is_some();
-        assert_eq!(is_there, through_gateway);
+        assert_eq!(is_there, through_gateway && !has_left);
         if comes_back {
             let value = id.to_owned();
             harness.subscribe_by(caller, subscribe(Some(FrameworkId { value })));

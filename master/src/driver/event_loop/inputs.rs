@@ -53,6 +53,12 @@ impl Driver {
                 }
             }
             Command::AgentClosed(session) => self.agent_closed(session),
+            Command::SchedulerLeft { stream_id, noted } => {
+                self.step(Input::SchedulerLeft(stream_id));
+                if noted.send(()).is_err() {
+                    tracing::debug!("gateway disconnected before the response");
+                }
+            }
             Command::Probe(answer) => {
                 if answer.send(()).is_err() {
                     tracing::debug!("health probe was cancelled before its reply");
