@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_proto::caprock::session::Hello;
-use caprock_quorum::epochs::{Claim, Testimony};
+use caprock_quorum::epochs::{Activity, Claim, Testimony};
 use caprock_raft_store::Witnesses;
 use caprock_tls::{Material, Role, Tls};
 use futures::future::{BoxFuture, join_all};
@@ -17,6 +17,9 @@ use crate::published::Published;
 const SAMPLE_MAX: usize = 32;
 /// How long a witness has to answer. A cluster that starts waits this long for one that is off.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an agent that has fallen silent still counts as having its leader. A needless recovery
+/// would otherwise begin to serve while that agent restarts, and then take it over.
+const LEADER_PRESUMED: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(crate) struct Witness {
@@ -28,6 +31,8 @@ pub(crate) struct Witness {
     /// The epochs of the connected agents that have seen a newer one. They stand in for agents that
     /// cannot be asked, such as those behind a firewall or of an older release.
     newer: Mutex<BTreeMap<String, Arc<u64>>>,
+    /// The agents whose last answer was that they have a leader, by address.
+    led: Mutex<BTreeMap<Arc<str>, (Instant, Claim)>>,
 }
 
 /// Keeps an agent's newer epoch on record while its session is open.
@@ -55,6 +60,7 @@ impl Witness {
             anonymous: Tls::new(tls.mode())?,
             tls,
             newer: Mutex::default(),
+            led: Mutex::default(),
         })
     }
 
@@ -87,6 +93,20 @@ impl Witness {
         sample.collect()
     }
 
+    /// Records an agent's answer, or recalls that it had a leader if it gave none.
+    fn or_recalled(&self, address: &Arc<str>, answer: Option<Claim>) -> Option<Claim> {
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        led.retain(|_, (at, _)| at.elapsed() < LEADER_PRESUMED);
+        match answer {
+            Some(claim) if claim.activity == Activity::Led => {
+                led.insert(Arc::clone(address), (Instant::now(), claim));
+            }
+            Some(_) => drop(led.remove(address)),
+            None => return led.get(address).map(|(_, claim)| *claim),
+        }
+        answer
+    }
+
     async fn testimony(&self, cluster_id: &str, masters: &[String]) -> Testimony {
         let sample = self.sample();
         if sample.is_empty() && masters.is_empty() {
@@ -106,7 +126,8 @@ impl Witness {
         let to_agents = &self.anonymous.link(Role::Agent);
         let agents = sample.into_iter().map(|(address, of_session)| async move {
             let asked = probe::ask(to_agents, (&address, AGENT_PATH), cluster_id, TIMEOUT);
-            asked.await.or(of_session)
+            let answer = asked.await.or(of_session);
+            self.or_recalled(&address, answer)
         });
         let (masters, agents) = tokio::join!(join_all(masters), join_all(agents));
         Testimony {
