@@ -55,7 +55,9 @@ pub use restore::{ResolveFlags, RestoreCommand};
 pub use run::{ExecFlags, RunFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
-pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
+pub use snapshot::{
+    KeyFlags, RehearseFlags, RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags,
+};
 pub use team::{TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
 pub use ui::UiFlags;
 pub use values::duration;

@@ -59,7 +59,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("migrate import", "from"),
     ("quorum add", "learner"),
     ("quorum promote", "force"),
-    ("quorum recover", "data-dir"),
+    ("quorum recover", "data-dir take-over"),
     ("quorum remove", "force"),
     ("quorum replace", "with deadline"),
     ("quorum transfer-leader", "to"),
@@ -70,8 +70,9 @@ const ALWAYS: &[(&str, &str)] = &[
     ("secret delete", "force"),
     ("secret set", "file"),
     ("service resolve", "port"),
-    ("snapshot restore", "data-dir id quorum epoch key-file unlock-key-file new-ca \
-        without-secrets"),
+    ("snapshot rehearse", "key-file unlock-key-file new-ca without-secrets"),
+    ("snapshot restore", "data-dir id quorum epoch take-over key-file unlock-key-file new-ca \
+        no-hold without-secrets"),
     ("snapshot save", "no-key stale"),
     ("task cp", "framework"),
     ("task exec", "interactive tty framework"),

@@ -16,6 +16,7 @@ mod cmd;
 mod config_file;
 mod connection;
 mod contexts;
+mod epochs;
 #[cfg(test)]
 mod flag_effects_test;
 mod hints;
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
     };
     cli.connection.install();
     let prepared = match cli.command.asks_a_cluster() {
-        true => operator::share(),
+        true => operator::share().inspect(|()| epochs::load()),
         false => Ok(()),
     };
     if let Err(error) = prepared {
@@ -85,7 +86,9 @@ fn main() -> ExitCode {
         cli.command,
         Command::Cluster(ClusterCommand::Status(_)) | Command::Quorum(_)
     );
-    match run(cli) {
+    let result = run(cli);
+    epochs::store();
+    match result {
         Ok(status) if is_report && status != ExitCode::SUCCESS => {
             if let Some(advice) = wrong_port::after_failure(None) {
                 eprintln!("caprock: {advice}");

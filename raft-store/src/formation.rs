@@ -23,7 +23,7 @@ use crate::node::Node;
 use crate::options::describe_members;
 use crate::peers::{self, Peers};
 use crate::types::Command;
-use crate::{Leader, MemberId, OpenError, ProposeError, epoch, supervision};
+use crate::{Leader, MemberId, OpenError, ProposeError, epoch, removal, supervision};
 
 /// The interval between rounds of peer queries.
 const ROUND: Duration = Duration::from_millis(100);
@@ -35,9 +35,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
     let mine = node.identity.cluster_id();
     let peers = peers::query_all(node).await;
-    if let Some(error) = epoch::out_of_date(node, &peers).await {
-        return Err(error);
-    }
+    epoch::check_at_start(node, &peers).await?;
+    removal::check(node, &peers).await?;
     if let Some(cluster_id) = cluster_that_knows_another_disk(node, &peers) {
         return Err(OpenError::WipedMember {
             member_id: node.id(),
@@ -242,9 +241,10 @@ fn cluster_that_knows_another_disk(node: &Node, peers: &Peers) -> Option<String>
     let knows =
         |peer: &&pb::IdentifyResponse| !peer.bound_disk.is_empty() && peer.bound_disk != mine;
     let peer = peers.iter().map(|(_, peer)| peer).find(knows)?;
-    // If this disk belongs to another cluster, report that instead of a lost disk.
-    let cluster_id = node.identity.cluster_id();
-    (cluster_id.is_empty() || cluster_id == peer.cluster_id).then(|| peer.cluster_id.clone())
+    // A disk of another cluster or epoch is not a lost one, and other checks report it.
+    let is_new = node.identity.cluster_id().is_empty();
+    (is_new || node.identity.shares_log(&peer.cluster_id, peer.epoch))
+        .then(|| peer.cluster_id.clone())
 }
 
 /// Asks the leader to admit this member. If a peer's log already binds this ID to this disk, no
@@ -418,6 +418,10 @@ impl AdmitJoin for Node {
         let known = self.identity.cluster_id();
         let asking = request.header.as_ref();
         if !known.is_empty() && asking.is_some_and(|header| header.cluster_id == known) {
+            self.standing.note_request(self.identity.epoch(), request);
+        }
+        // A recovered copy of a member's disk must not be taken for that member.
+        if asking.is_some_and(|it| self.identity.shares_log(&it.cluster_id, it.epoch)) {
             self.links
                 .addresses
                 .claim(request.member_id, &request.address);
@@ -437,6 +441,7 @@ impl AdmitJoin for Node {
         let entry_checksum =
             asked.and_then(|question| self.integrity.landmark.answer(self.id(), question));
         let leader = self.known_leader().unwrap_or_default();
+        let claim = self.claim().to_string();
         let cluster = self.cluster.borrow();
         let bound_disk = cluster
             .disks
@@ -467,6 +472,7 @@ impl AdmitJoin for Node {
             acknowledged: self.integrity.rollback.acknowledged(),
             voted: self.integrity.rollback.voted(),
             entry_checksum,
+            claim,
             differing: self.integrity.differing.members(),
         }
     }

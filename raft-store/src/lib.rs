@@ -21,7 +21,7 @@
 //! | | |
 //! |---|---|
 //! | state of `Node` | `lifecycle`, `published`, `storage`, `parts` |
-//! | membership | `identity`, `formation`, `membership`, `joint`, `epoch` |
+//! | membership | `identity`, `formation`, `membership`, `joint`, `removal`, `epoch` |
 //! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
 //! | leases and reads | `acks`, `lease`, `reads`, `read_rounds`, `heartbeat_pause`, `resignation` |
 //! | elections | `timeouts`, `contact`, `early_election`, `transfer` |
@@ -83,6 +83,7 @@ mod published;
 mod read_rounds;
 mod readiness;
 mod reads;
+mod removal;
 mod replication;
 mod resignation;
 mod revisions;
@@ -112,6 +113,7 @@ mod usable;
 
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
 pub use departure::{Departure, LastContact};
+pub use epoch::Witnesses;
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
 pub use file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use keys::KeySource;

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::contact::Contact;
+use crate::epoch::Standing;
 use crate::faults::{self, Fault};
 use crate::identity::MemberIdentity;
 use crate::lease::{engine_refuses_writes, followed_at, lease_left};
@@ -54,6 +55,7 @@ pub(crate) struct Node {
     pub(crate) read_rounds: ReadRounds,
     pub(crate) compaction: Compaction,
     pub(crate) lifecycle: Lifecycle,
+    pub(crate) standing: Standing,
     pub(crate) writes: Writes,
     pub(crate) storage: Storage,
 }

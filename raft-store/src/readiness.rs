@@ -1,5 +1,6 @@
 //! Decides whether this member is ready: it is usable (see `usable`), and its state is current.
 
+use caprock_quorum::epochs::Ruling;
 use tokio::time::Instant;
 
 use crate::Leadership;
@@ -23,6 +24,9 @@ pub enum NotReady {
     /// Syncs of the log hang, so this member cannot help to commit entries.
     #[error("writes to the disk do not complete")]
     DiskStalled,
+    /// This member must not serve until an operator has chosen between two epochs.
+    #[error("waiting, because masters or agents follow another epoch")]
+    OtherEpoch,
     /// This member is shutting down.
     #[error("stopping")]
     Stopping,
@@ -35,6 +39,7 @@ impl Node {
         match leadership {
             Leadership::Stopped => Err(NotReady::Stopping),
             _ if self.storage.syncs.in_flight() > Some(recently) => Err(NotReady::DiskStalled),
+            _ if matches!(self.standing.ruling(), Ruling::Wait(_)) => Err(NotReady::OtherEpoch),
             Leadership::Unknown => Err(NotReady::NoLeader),
             Leadership::Preparing | Leadership::Ready { .. } => Err(NotReady::Behind),
             Leadership::Leading { .. } if !self.has_quorum_lease() => Err(NotReady::NoQuorum),

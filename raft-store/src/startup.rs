@@ -10,6 +10,7 @@ use tonic::service::Routes;
 use crate::contact::Contact;
 use crate::contradiction::Landmark;
 use crate::db::Db;
+use crate::epoch::Standing;
 use crate::identity::MemberIdentity;
 use crate::lifecycle::Lifecycle;
 use crate::log::LogStore;
@@ -121,6 +122,7 @@ impl Node {
             read_rounds: ReadRounds::default(),
             compaction,
             lifecycle,
+            standing: Standing::new(&options),
             writes: Writes::new(&options),
             storage,
             options,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_quorum::epochs::{Claim, Ruling};
 use caprock_quorum::{KeyId, MissingKey, Unusable};
 use futures::stream::BoxStream;
 use tokio::sync::watch;
@@ -257,6 +258,37 @@ impl<S> Store<S> {
     /// Returns the cluster's epoch, or 0 until the cluster is formed and this member knows it.
     pub fn epoch(&self) -> u64 {
         self.node.cluster.borrow().epoch
+    }
+
+    /// Returns what this member reports about its epoch to other masters, agents and clients.
+    pub fn claim(&self) -> Claim {
+        self.node.claim()
+    }
+
+    /// Returns another epoch of this cluster that masters or agents follow at the same time.
+    pub fn other_epoch(&self) -> Option<u64> {
+        match self.node.standing.ruling() {
+            Ruling::Conflict(epoch) | Ruling::Wait(epoch) => Some(epoch),
+            Ruling::Continue | Ruling::GiveWay(_) => None,
+        }
+    }
+
+    /// Returns when a recovery or restore of this member's directory started the current epoch.
+    pub fn epoch_began_ms(&self) -> Option<i64> {
+        let began_ms = self.node.identity.with_epoch_record(|it| it.began_ms);
+        Some(began_ms).filter(|ms| *ms != 0)
+    }
+
+    /// Returns the members that were removed, or dropped by a recovery or restore.
+    pub fn former_members(&self) -> BTreeSet<MemberId> {
+        let cluster = self.node.cluster.borrow();
+        let used = cluster.used.iter().copied();
+        used.filter(|id| !cluster.members.contains(id)).collect()
+    }
+
+    /// Returns whether a disk of this member has ever joined the cluster.
+    pub fn has_joined(&self, member: MemberId) -> bool {
+        self.node.cluster.borrow().disks.contains_key(&member)
     }
 
     /// Returns whether this member has applied the log as far as the entry that made it a member.

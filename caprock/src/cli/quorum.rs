@@ -81,7 +81,11 @@ pub enum QuorumCommand {
     /// member first. Without --yes, the command only prints the state that the member holds, the
     /// changes that are uncertain or lost, and the members that would be removed. With --yes, the
     /// member becomes a single-member cluster in a new epoch: agents and tasks continue with it,
-    /// and the previous members are rejected. Add new members afterwards.
+    /// and the previous members are shut out and their certificates revoked. Add new members
+    /// afterwards.
+    ///
+    /// The command refuses while the other members still have a leader; to repair one master, use
+    /// `caprock quorum replace`.
     Recover(RecoverFlags),
 }
 
@@ -126,6 +130,9 @@ pub struct RecoverFlags {
     /// Perform the recovery instead of a dry run
     #[arg(short, long, alias = "force")]
     pub yes: bool,
+    /// Recover although the other members still have a leader, and make them stop
+    #[arg(long)]
+    pub take_over: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,

@@ -36,9 +36,9 @@ pub enum SnapshotCommand {
     ///
     /// The command refuses while the masters in the snapshot still have a leader; to repair one
     /// master, use `caprock quorum replace`. The cluster keeps its id and starts a new epoch, which
-    /// shuts out the old masters. Changes made after the snapshot are lost, but tasks that still run
-    /// are adopted. Start the master with the same --data-dir, --id and --listen, then add members
-    /// with `caprock quorum add`.
+    /// shuts out the old masters. Changes made after the snapshot are lost, but tasks that still
+    /// run are adopted. Start the master with the same --data-dir, --id and --listen, then add
+    /// members with `caprock quorum add`.
     Restore(RestoreFlags),
 }
 

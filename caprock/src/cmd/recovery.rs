@@ -47,8 +47,8 @@ pub fn new_epoch(previous: u64, old: &OldMembers, takes_over: bool) -> NewEpoch 
     }
 }
 
-/// Under `sudo`, continues as the owner of the data directory, or of its parent if it does not exist
-/// yet. Even an inspection rewrites files, and the master could not open those of root.
+/// Under `sudo`, continues as the owner of the data directory, or of its parent if it does not
+/// exist yet. Even an inspection rewrites files, and the master could not open those of root.
 ///
 /// This changes the calling thread and the threads that it starts, which includes RocksDB's.
 pub fn act_as_owner(data_dir: &Path) -> anyhow::Result<()> {

@@ -11,6 +11,12 @@ use crate::{Check, Problem};
 pub const UNREADABLE_SECRETS_ADVICE: &str = "if --unlock-key-file has changed, give the masters \
     the old key in --previous-unlock-key-file; otherwise set these secrets again";
 
+/// What to do about a voter that has never joined. A majority of empty masters forms a new cluster,
+/// so the one that kept its disk looks like the odd one out.
+pub const NEVER_JOINED_ADVICE: &str = "has never joined this cluster. If the other masters were \
+    reinstalled, its directory may be the only copy of the real cluster: inspect it with `caprock \
+    quorum recover --data-dir DIR` before you replace or wipe it";
+
 /// A voter that has not answered the leader for this long counts as down.
 const SILENCE_MAX_MS: u64 = 5_000;
 
@@ -54,6 +60,15 @@ impl Quorum {
             None => check.mention(&format!(
                 "member {id} follows, so it knows only its own state"
             )),
+        }
+        if own.other_epoch != 0 {
+            let message = format!(
+                "masters or agents follow epoch {}, but member {id} is in epoch {}; stop the \
+                 masters of the epoch that should end, and run `caprock quorum recover` if agents \
+                 reject the remaining ones",
+                own.other_epoch, own.epoch
+            );
+            check.report(Problem::new("other_epoch", Critical, message).with_alarm());
         }
         self.check_storage(&mut check);
         check
@@ -122,6 +137,9 @@ impl Quorum {
             let mut message = format!("member {id} ({}) is down", member.address);
             if tolerance == 0 {
                 message += ", and one more failure would lose the quorum";
+            }
+            if member.never_joined {
+                message += &format!("; it {NEVER_JOINED_ADVICE}");
             }
             let problem = Problem::new("member_down", Warning, message);
             check.report(problem.about(id).with_urgent_alarm(tolerance == 0));

@@ -5,9 +5,11 @@
 //! enough: a member whose disk hangs still answers.
 //!
 //! Reading order: `survey` (the definition, and every decision that uses it), `log_ends` (what
-//! "recently" requires), `digests` (when a state is known to differ).
+//! "recently" requires), `digests` (when a state is known to differ). `epochs` decides between the
+//! masters of a recovery and the previous ones.
 
 mod digests;
+pub mod epochs;
 pub mod faults;
 mod keys;
 mod log_ends;

@@ -71,6 +71,7 @@ impl AdminService {
             agent_sessions: Some(self.published.open().agent_streams as u64),
             unreadable_secrets: secrets::count_unreadable(&self.secrets),
             epoch: status.epoch,
+            other_epoch: self.store.other_epoch().unwrap_or(0),
             not_ready: Some(self.store.why_not_ready().unwrap_or_default()),
             removed_member_ids: self.store.removed_members(),
             failure_tolerance: self.store.failure_tolerance(),
@@ -99,6 +100,7 @@ impl AdminService {
             replication: reports.get(&status.id).map(replication),
             last_contact_ms: contact(status.id),
             rolled_back: self.store.is_rolled_back(status.id),
+            never_joined: status.voter && !self.store.has_joined(status.id),
             ..member(status)
         });
         members.collect()
@@ -311,6 +313,7 @@ fn member(status: MemberStatus) -> Member {
         vote_changes: status.vote_changes,
         state_differs: false,
         rolled_back: false,
+        never_joined: false,
         replication: None,
         missing_key: String::new(),
     }

@@ -26,6 +26,7 @@ use crate::consistency::{Checker, Verdicts};
 use crate::console::Console;
 use crate::discovery::Discovery;
 use crate::driver::{Driver, DriverHandle};
+use crate::epochs::Witness;
 use crate::events::http::Timeline;
 use crate::framework_metrics::FrameworkMetrics;
 use crate::freshness::Freshness;
@@ -109,11 +110,12 @@ pub(super) async fn assemble(
     let published = Arc::new(Published::new(shown(&config)));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
+    let witness = Arc::new(Witness::new(Arc::clone(&published), tls.clone())?);
     let needs = part! {
         Needs: published, tls, keyring, manages_certificates = keystore.are_managed(),
         cannot_fetch = AtomicBool::default()
     };
-    let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs).await?;
+    let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs, &witness).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
     // This starts the proposer, whose batches stay intact only on the Raft threads.
@@ -158,7 +160,8 @@ pub(super) async fn assemble(
     let keys = part! { Keys: config, store, tls, keyring, needs };
     let pki = part! { Pki: config, store, published, authenticator, keys, keystore = keystore };
     let secrets = part! {
-        SecretStore: config, store, published, tls, acls, access, jobs, keys
+        SecretStore: config, store, published, tls, acls, access, jobs, keys,
+        submitting = tokio::sync::RwLock::default()
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets
@@ -175,7 +178,7 @@ pub(super) async fn assemble(
     // These parts answer requests.
     let access_service = part! { AccessService: store, published, access, session_log };
     let agent_service = part! {
-        AgentService: store, published, driver, access, agent_versions, requests, takeover,
+        AgentService: store, published, driver, access, agent_versions, requests, takeover, witness,
         manages_certificates = pki.keystore.are_managed()
     };
     let mesos_host = part! {
@@ -229,12 +232,14 @@ async fn open_store(
     tls: &Tls,
     keystore: &Keystore,
     needs: &Arc<Needs>,
+    witness: &Arc<Witness>,
 ) -> anyhow::Result<(RaftThreads, RegistryStore)> {
     let machine = RegistryMachine::new(Arc::clone(&needs.published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;
     let options = Options {
         new_cluster_id: keystore.new_cluster_id(),
         keys: Some(Arc::<Needs>::clone(needs)),
+        witnesses: Some(witness.clone()),
         ..store_options(config, tls)
     };
     let opening = Store::open(options, machine);

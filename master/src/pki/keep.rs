@@ -16,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::authority::failure;
 use super::issue::{IssueRequest, issue};
-use super::removed::Removals;
+use super::removed::{Removals, predates_epoch};
 use super::{Keystore, Pki};
 use crate::machine::Leading;
 
@@ -77,7 +77,6 @@ impl Keystore {
             return Ok(());
         }
         self.apply(pki)?;
-        removals.reconcile(pki).await?;
         let registry = pki.published.registry_to_keep();
         let leads = pki.store.leads();
         let Some(record) = registry.pki().authorities().last().cloned() else {
@@ -90,12 +89,15 @@ impl Keystore {
         };
         self.reissue_if_unusable(pki).await?;
         let signing = CertificateDer::from(record.certificate.to_vec());
-        if self.needs_renewal(registry.pki(), &signing) {
+        let mut renewed = Ok(());
+        if self.needs_renewal(pki, registry.pki(), &signing) {
             // An older leader takes the renewal as proof that this master has the unlock key. A
             // master that cannot get it must still renew, and `keys::keep` reports that.
             drop(self.signing(pki).await);
-            self.renew(pki, &signing).await?;
+            renewed = self.renew(pki, &signing).await;
         }
+        // This follows the renewal, because it revokes the certificate from before a recovery.
+        removals.reconcile(pki).await.and(renewed)?;
         if leads {
             let sealed = self.seal_outside(pki).await;
             let retired = self.retire_authorities(pki).await;
@@ -147,6 +149,7 @@ impl Keystore {
 
     fn needs_renewal(
         &self,
+        pki: &Pki,
         logged: &caprock_registry::PkiState,
         signing: &CertificateDer<'_>,
     ) -> bool {
@@ -157,6 +160,7 @@ impl Keystore {
         let id = self.member.to_string();
         let record = logged.certificate(IdentityRole::Master, &id, own.serial.as_bytes());
         (record.is_none() && !state.is_from_leader)
+            || record.is_some_and(|it| predates_epoch(pki, it))
             || !self.is_confirmed(logged, signing)
             || own.is_old(SystemTime::now(), Some(signing))
             || own.hosts != self.names

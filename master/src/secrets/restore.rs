@@ -36,6 +36,16 @@ pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>,
     Ok(saved.cloned().collect())
 }
 
+/// Returns the name of each secret, and whether one of the keys decrypts it.
+pub(crate) fn try_to_decrypt(registry: &Registry, keys: &Keys) -> Vec<(String, bool)> {
+    let tried = super::of_users(registry).map(|secret| {
+        let mut given = keys.saved.iter().chain(&keys.external);
+        let opens = given.any(|key| super::cipher::open(key, secret).is_ok());
+        (secret.name.clone(), opens)
+    });
+    tried.collect()
+}
+
 pub(crate) fn write(keys: &[UnlockKey], data_dir: &Path) -> Result<(), IdentityError> {
     match keys.is_empty() {
         true => Ok(()),

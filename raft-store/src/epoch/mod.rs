@@ -170,7 +170,12 @@ async fn ask_masters(node: &Node, peers: &Peers, with_previous: bool) -> (Testim
     let (cluster_id, epoch) = (node.identity.cluster_id(), node.identity.epoch());
     let claim = |peer: &pb::IdentifyResponse| {
         // An older release may name a leader that is long gone, but not itself.
-        let older = || Claim::plain(peer.epoch.max(FIRST_EPOCH), peer.leader_id == peer.member_id);
+        let older = || {
+            Claim::plain(
+                peer.epoch.max(FIRST_EPOCH),
+                peer.leader_id == peer.member_id,
+            )
+        };
         (peer.cluster_id == cluster_id).then(|| peer.claim.parse().unwrap_or_else(|_| older()))
     };
     let mut heard = node.standing.unasked();

@@ -187,13 +187,13 @@ impl Service {
                 from = header.from,
                 peer_epoch = theirs,
                 local_epoch = mine,
-                "rejected a member from another epoch; the cluster was recovered without the \
-                 member in the lower epoch, which must be stopped"
+                "rejected a member from another epoch; one of the two was recovered or restored \
+                 without the other"
             );
         }
         Err(Status::permission_denied(format!(
-            "this member is in epoch {mine}, not {theirs}: the cluster was recovered without \
-             the member in the lower epoch"
+            "this member is in epoch {mine}, not {theirs}: the one in the higher epoch was \
+             recovered or restored"
         )))
     }
 

@@ -304,6 +304,11 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         row.vote_changes = member.vote_changes;
         row.rolled_back = member.rolled_back;
         row.state_differs = member.state_differs;
+        if let Some(error) = row.error.as_mut().filter(|_| row.role != MISMATCH)
+            && member.never_joined
+        {
+            *error += &format!("; it {}", caprock_health::NEVER_JOINED_ADVICE);
+        }
         row.missing_key = Some(member.missing_key.clone()).filter(|it| !it.is_empty());
         if !row.serving {
             row.lag_entries = member.lag_entries;

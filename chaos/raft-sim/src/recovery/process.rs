@@ -31,7 +31,9 @@ pub async fn run(id: MemberId, machine: Host, world: World, site: Site) -> turmo
         ..member::options(id, &world)
     };
     options.members.insert(id, address(machine));
-    let stop = |reason: &str| site.note_stop(world.now_ms(), machine, &member::without_path(reason));
+    let stop = |reason: &str| {
+        site.note_stop(world.now_ms(), machine, &member::without_path(reason));
+    };
     let store = match Store::open(options, Machine::new(id, world.clone())).await {
         Ok(store) => store,
         Err(error) => {
@@ -50,7 +52,12 @@ pub async fn run(id: MemberId, machine: Host, world: World, site: Site) -> turmo
     };
     let write = async {
         for number in 0.. {
-            if serves() && store.propose(large_entries::entry(number, 64)).await.is_ok() {
+            if serves()
+                && store
+                    .propose(large_entries::entry(number, 64))
+                    .await
+                    .is_ok()
+            {
                 site.note_accepted(world.now_ms(), store.epoch());
             }
             tokio::time::sleep(INTERVAL * 5).await;

@@ -1,3 +1,5 @@
+//! Tests the rule on epochs, case by case and for all pairs of claims.
+
 use super::Ruling::{Conflict, Continue, GiveWay, Wait};
 use super::*;
 
@@ -115,7 +117,8 @@ fn two_epochs_never_both_give_way_or_both_start() {
 
 #[test]
 fn agent_that_has_a_leader_is_taken_only_on_an_operators_decision() {
-    let may = |own: &str, agent: &str| may_claim_agent(own.parse().unwrap(), agent.parse().unwrap());
+    let claim = |text: &str| text.parse().unwrap();
+    let may = |own, agent| may_claim_agent(claim(own), claim(agent));
     assert!(!may("7 led", "1 led"));
     assert!(may("7 led", "1") && may("7", "7 led") && may("7 takes-over", "1 led"));
 }
