@@ -90,22 +90,35 @@ pub(crate) async fn admit(pki: &Pki, role: Role, request: &JoinRequest) -> Resul
     let id = by_token(&registry, pki, role, request)?;
     if role != Role::Operator {
         let superseded = superseded(&registry, request.role(), &id, &key);
-        let mut issued = registry.pki().certificates_of(request.role(), &id);
-        let is_taken = issued.any(|it| {
+        let issued = || registry.pki().certificates_of(request.role(), &id);
+        let is_repeated = issued().any(|it| it.token == request.token_id && it.key_hash == key[..]);
+        let is_taken = issued().any(|it| {
             it.key_hash != key[..] && is_valid(&registry, it) && !superseded.contains(&it.serial)
         });
-        if role == Role::Master && is_taken {
-            return Err(Status::permission_denied(format!(
-                "member {id} has a certificate already, of another key. A new or reinstalled \
-                 master needs an ID that was never used, also in --quorum: `caprock token create \
-                 --role master` prints one"
-            )));
+        if is_taken && !is_repeated {
+            return Err(identity_taken(role, &id));
         }
         for serial in superseded {
             revoke(pki, request.role(), &id, serial, "superseded").await?;
         }
     }
     Ok(id)
+}
+
+/// Explains a join that the registry would reject, with the remedy.
+fn identity_taken(role: Role, id: &str) -> Status {
+    let remedy = match role {
+        Role::Master => "A new or reinstalled master needs an ID that was never used, also in \
+                         --quorum: `caprock token create --role master` prints one"
+            .to_owned(),
+        _ => format!(
+            "If this process is its rightful holder, as after the restore of an older snapshot, \
+             run `caprock cert revoke {role}/{id}` and start it again with a new token"
+        ),
+    };
+    Status::permission_denied(format!(
+        "The identity {role}/{id} has a certificate already, of another key. {remedy}"
+    ))
 }
 
 fn by_credentials(pki: &Pki, role: Role, request: &JoinRequest) -> Result<String, Status> {

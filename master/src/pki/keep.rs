@@ -76,6 +76,11 @@ impl Keystore {
         if !pki.store.has_applied_its_admission() {
             return Ok(());
         }
+        // The same holds for a member that has missed a rotation, and has returned with a token.
+        if self.state().is_ahead_of_log && pki.store.readiness().is_err() {
+            return Ok(());
+        }
+        self.state().is_ahead_of_log = false;
         self.apply(pki)?;
         let registry = pki.published.registry_to_keep();
         let leads = pki.store.leads();

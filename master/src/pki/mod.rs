@@ -84,6 +84,8 @@ struct State {
     /// Whether the leader issued `own` to this process. The log then has it, even if this member
     /// has not applied that entry yet.
     is_from_leader: bool,
+    /// Whether this process has joined again with a token, and its log has not caught up since.
+    is_ahead_of_log: bool,
     /// When the leader last issued a certificate whose validity period disagrees with this
     /// machine's clock.
     skew_seen_at: Option<Instant>,
@@ -179,7 +181,10 @@ impl Keystore {
         };
         let joining = self.join(config, &token, Some(&stored));
         let error = match tokio::time::timeout(REJOIN_TIMEOUT, joining).await {
-            Ok(Ok(own)) => return own,
+            Ok(Ok(own)) => {
+                self.state().is_ahead_of_log = true;
+                return own;
+            }
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "no other master answered".to_owned(),
         };
