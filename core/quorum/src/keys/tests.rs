@@ -1,3 +1,5 @@
+//! Tests the decisions that depend on keys.
+
 use caprock_model::DurationMs;
 
 use super::*;
