@@ -26,6 +26,7 @@ use checks::health_check;
 use command::command;
 pub(crate) use container::signal_name;
 pub(crate) use resources::{demand, divisible, fixed_ports, take};
+pub(crate) use slurm::node_name;
 pub(crate) use templates::placeholder_port;
 
 /// The label with the version of a service's task. The leader also recognizes service instances

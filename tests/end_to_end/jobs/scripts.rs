@@ -21,6 +21,10 @@ echo "$1 $2 $SEED $(greet) $(umask) $SLURM_JOB_NAME"
 srun --label sh -c 'echo $SLURM_PROCID of $SLURM_NTASKS' | sort
 srun sh -c 'exit $((SLURM_PROCID * 3))'
 echo "status $?"
+ln -s /bin/echo lr=1 && srun -n1 ./lr=1 ran
+hold='echo $CUDA_VISIBLE_DEVICES; echo >> began; until [ $(wc -l < began) = 2 ]; do sleep 0.1; done'
+export SLURM_JOB_GPUS=0,1
+{ srun -n1 --gres=gpu:1 sh -c "$hold" & srun -n1 -G1 sh -c "$hold"; wait; } | sort | xargs
 "#;
 
 const CHECKPOINT: &str = "#!/bin/bash
@@ -51,7 +55,7 @@ async fn script_means_what_it_means_under_slurm() -> Result<()> {
 
     job(&cluster, &["wait", "1", "--deadline=60secs"]);
     let read = |name: &str| fs::read_to_string(project.path().join(name));
-    let expected = "--count 5 it's 7 hello 0002 fit.v2\n0: 0 of 2\n1: 1 of 2\nstatus 3\n";
+    let expected = "--count 5 it's 7 hello 0002 fit.v2\n0: 0 of 2\n1: 1 of 2\nstatus 3\nran\n0 1\n";
     assert_eq!(read("logs/fit.v2-1.out")?, expected);
     let errors = read("fit.v2.err")?;
     assert!(

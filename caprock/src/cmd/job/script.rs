@@ -60,6 +60,9 @@ impl Submitter {
                 Err(_) => submitter.unreadable.push(name),
             }
         }
+        // The job compares it with its own user, to decide whether `HOME` applies.
+        let user = submitter.variables.entry("USER".to_owned());
+        user.or_insert_with(crate::user::current);
         Ok(submitter)
     }
 }

@@ -171,6 +171,9 @@ impl Jobs {
         } = allotment;
         let mut info = task::info(job, &place, agent, &resources);
         task::add_variables(&mut info, variables);
+        if spec.slurm.is_some() {
+            task::add_variables(&mut info, &[task::node_name(host.hostname())]);
+        }
         let (live, operation) = if spec.sidecars.is_empty() {
             info.resources.extend(volumes.resources);
             self.sizes.count_launch(job, sizes::of(&info));

@@ -37,6 +37,13 @@ fn job_id(spec: &Spec, (job, index): Ids) -> u128 {
     }
 }
 
+/// Returns the variable with the agent's short name, which `--nodelist` and `--exclude` match.
+pub(crate) fn node_name(hostname: &str) -> (&'static str, String) {
+    let is_address = hostname.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let short = hostname.split('.').next().filter(|_| !is_address);
+    ("SLURMD_NODENAME", short.unwrap_or(hostname).to_owned())
+}
+
 /// Returns the variables that do not depend on the agent's name. `attempt` counts from 1.
 pub(super) fn variables(
     (spec, slurm): (&Spec, &Slurm),
@@ -100,7 +107,6 @@ pub(super) fn variables(
 pub(super) fn shell_command((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String {
     // Writing to a string cannot fail.
     let mut text = String::from("_path=$PATH; PATH=/usr/bin:/bin:$PATH; ");
-    text += r#"_node=$(uname -n); export SLURMD_NODENAME="${_node%%.*}"; "#;
     if !spec.gang {
         text += r#"export SLURM_JOB_NODELIST="$SLURMD_NODENAME" "#;
         text += r#"SLURM_NODELIST="$SLURMD_NODENAME" SLURM_TASK_PID=$$; "#;

@@ -57,6 +57,11 @@ impl Directives {
         if let Err(error) = this.allocation.apply(spec, flags) {
             this.refusals.push(format!("{file}: {error}"));
         }
+        let sizes = ["mem", "mem-per-cpu", "mem-per-gpu"].map(|it| this.places.contains_key(it));
+        if sizes.into_iter().filter(|it| *it).count() > 1 {
+            let text = "of --mem, --mem-per-cpu and --mem-per-gpu, only the last applies";
+            this.warnings.push(format!("{file}: {text}"));
+        }
         if this.places.contains_key("signal") && spec.time_limit.or(flags.time_limit).is_none() {
             this.ignore("signal (there is no --time)");
         }

@@ -78,7 +78,9 @@ impl Export {
         }
         chosen.retain(|name, _| !spec.env.contains_key(*name) && !spec.secrets.contains_key(*name));
         for (name, (value, is_public)) in chosen {
-            if is_public {
+            // As part of the private environment, it would apply only to the submitter's account.
+            let is_named = |it: &Item| matches!(it, Item::Name(n) | Item::Pair(n, _) if n == name);
+            if is_public || (name == "HOME" && self.0.iter().any(is_named)) {
                 spec.env.insert(name.clone(), value.clone().into());
             } else {
                 let environment = &mut spec.slurm.get_or_insert_default().environment;

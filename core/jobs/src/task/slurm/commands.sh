@@ -18,7 +18,7 @@ fi
 
 _tasks= _per_node= _cpus=${SRUN_CPUS_PER_TASK:-$SLURM_CPUS_PER_TASK} _gpus=$SLURM_GPUS_PER_TASK
 _out= _err= _in= _mode= _label= _kill=$SLURM_KILL_BAD_EXIT _waits= _overlap= _overcommit= _chdir=
-_mpi=$SLURM_MPI_TYPE _export=ALL _name=$SLURM_JOB_NAME
+_mpi=$SLURM_MPI_TYPE _export=ALL _name=$SLURM_JOB_NAME _own_cpus=1 _own_gpus= _step_gpus=0
 while [ $# -gt 0 ]; do
   case $1 in
     --) shift; break;;
@@ -54,8 +54,18 @@ while [ $# -gt 0 ]; do
   case $_option in
     -n|--ntasks) _tasks=$_value;;
     --ntasks-per-node|--tasks-per-node) _per_node=$_value;;
-    -c|--cpus-per-task) _cpus=$_value;;
-    --gpus-per-task) _gpus=${_value##*:};;
+    -c|--cpus-per-task) _cpus=$_value _own_cpus=$_value;;
+    -G|--gpus|--gpus-per-node) _step_gpus=${_value##*:} _gpus=${_own_gpus:-0};;
+    --gres)
+      case ,$_value in *,gpu*) _value=gpu${_value#*gpu} _value=${_value%%,*};; *) continue;; esac
+      _step_gpus=${_value##*:} _gpus=${_own_gpus:-0}
+      case $_step_gpus in *[!0-9]*) _step_gpus=1;; esac;;
+    -w|--nodelist)
+      case ,$SLURMD_NODENAME.,$(command -p uname -n). in
+        *,"${_value%%.*}".*) ;;
+        *) _fail "the job has no node '$_value'";;
+      esac;;
+    --gpus-per-task) _gpus=${_value##*:} _own_gpus=${_value##*:};;
     -N|--nodes) [ "${_value%%-*}" = 1 ] || _fail "$_option $_value: the job has one node";;
     -o|--output) _out=$_value;;
     -e|--error) _err=$_value;;
@@ -74,8 +84,24 @@ _tasks=${_tasks:-${_per_node:-${SLURM_NTASKS:-1}}} _cpus=${_cpus:-1}
 _whole --ntasks "$_tasks"
 _whole --cpus-per-task "$_cpus"
 _all=${SLURM_CPUS_ON_NODE:-$_tasks}
-[ "$_tasks" -le "$_all" ] || [ -n "$_overcommit$SLURM_OVERCOMMIT" ] ||
-  _fail "$_tasks tasks exceed the job's $_all CPUs: add '#SBATCH --ntasks=$_tasks'"
+[ $((_tasks * _own_cpus)) -le "$_all" ] || [ -n "$_overcommit$SLURM_OVERCOMMIT" ] ||
+  _fail "the step needs $((_tasks * _own_cpus)) CPUs, and the job has $_all: ask for more"
+[ "${_gpus:=0}" = 0 ] || _whole --gpus-per-task "$_gpus"
+[ "$_step_gpus" = 0 ] || _whole --gpus "$_step_gpus"
+[ "$_step_gpus" -ge $((_tasks * _gpus)) ] || _step_gpus=$((_tasks * _gpus))
+# Sets _devices to the first GPUs that are not in a list, and fails if there are too few.
+_choose() {
+  _devices= _missing=$_step_gpus _list=${SLURM_STEP_GPUS:-$SLURM_JOB_GPUS},
+  while [ "$_missing" -gt 0 ] && [ -n "${_list%%,*}" ]; do
+    case ,$1, in
+      *,"${_list%%,*}",*) ;;
+      *) _devices=${_devices:+$_devices,}${_list%%,*} _missing=$((_missing - 1));;
+    esac
+    _list=${_list#*,}
+  done
+  [ "$_missing" = 0 ]
+}
+_choose '' || _fail "the step needs $_step_gpus GPUs, and the job has fewer: ask for more"
 [ -z "$_chdir" ] || cd "$_chdir" || _fail "cannot enter $_chdir"
 _list=$_export,
 while [ -n "$_list" ]; do
@@ -98,23 +124,25 @@ done
 echo "$_number" >"$_dir/next"
 _step=$_dir/step.$_number
 
-# Scripts start many exclusive steps in the background, and rely on them to wait for free CPUs.
-if [ -n "$_waits" ] && [ -z "$_overlap$SLURM_OVERLAP$SLURM_STEP_ID" ]; then
+# Scripts start many steps in the background, and rely on them to wait for free CPUs and GPUs.
+_needed=$((${_waits:-0} * _tasks * _cpus))
+if [ $((_needed + _step_gpus)) -gt 0 ] && [ -z "$_overlap$SLURM_OVERLAP$SLURM_STEP_ID" ]; then
   {
     command -p flock 9 2>/dev/null
     while :; do
-      _used=0
-      for _file in "$_dir"/cpus.*; do
-        { read -r _count <"$_file" && kill -0 "${_file##*.}"; } 2>/dev/null &&
-          _used=$((_used + _count))
+      _used=0 _taken=
+      for _file in "$_dir"/held.*; do
+        { read -r _count _held <"$_file" && kill -0 "${_file##*.}"; } 2>/dev/null &&
+          _used=$((_used + _count)) _taken=$_taken,$_held
       done
-      [ "$_used" -gt 0 ] && [ $((_used + _tasks * _cpus)) -gt "$_all" ] || break
+      { [ "$_used" = 0 ] || [ $((_used + _needed)) -le "$_all" ]; } && _choose "$_taken" && break
       command -p sleep 0.2 2>/dev/null || command -p sleep 1
     done
-    echo $((_tasks * _cpus)) >"$_dir/cpus.$$"
+    echo "$_needed $_devices" >"$_dir/held.$$"
   } 9>"$_dir/lock"
 fi
-trap 'command -p rm -f "$_dir/cpus.$$" "$_dir/tasks.$$"' EXIT
+[ -z "$_devices" ] || export CUDA_VISIBLE_DEVICES="$_devices" SLURM_STEP_GPUS="$_devices"
+trap 'command -p rm -f "$_dir/held.$$" "$_dir/tasks.$$"' EXIT
 
 export SLURM_STEP_ID="$_number" SLURM_STEPID="$_number" SLURM_STEP_NUM_NODES=1 \
   SLURM_NTASKS="$_tasks" SLURM_NPROCS="$_tasks" SLURM_STEP_NUM_TASKS="$_tasks" \
@@ -183,13 +211,14 @@ done
 # A shell makes its background commands ignore these signals.
 _env=$(command -pv env) _signals=--default-signal=INT,QUIT
 "$_env" "$_signals" "$_env" >/dev/null 2>&1 || _signals=
+# `env` would take a program with '=' in its path for a variable.
+case $1 in *=*) set -- "${BASH:-/bin/sh}" -c 'exec "$@"' srun "$@";; esac
 _pids= _rank=0
 while [ "$_rank" -lt "$_tasks" ]; do
   { (
     export SLURM_PROCID="$_rank" SLURM_LOCALID="$_rank"
     if [ "${_gpus:-0}" -gt 0 ] && [ "$_tasks" -gt 1 ]; then
       _first=$((_rank * _gpus))
-      _devices=${CUDA_VISIBLE_DEVICES:-$(command -p seq -s, 0 $((_first + _gpus - 1)))}
       _devices=$(echo "$_devices," | command -p cut -d, -f$((_first + 1))-$((_first + _gpus)))
       export CUDA_VISIBLE_DEVICES="$_devices"
     fi
