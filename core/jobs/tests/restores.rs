@@ -5,10 +5,12 @@
 use caprock_core_testing::ClusterRig;
 use caprock_jobs::hold::Restart;
 use caprock_jobs::view::State;
-use caprock_jobs::{JobId, Spec};
+use caprock_jobs::{Action, Index, JobId, Spec};
 use caprock_model::lending::Lending;
+use caprock_proto::MesosMessage;
 use caprock_proto::caprock::registry::DiscardHeld;
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::mesos::v1::master;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -220,6 +222,60 @@ fn resubmitted_database_waits_for_a_late_agent_and_gets_its_volume() {
         assert!(rig.processes[0].ends_at <= rig.processes[1].started_at);
         assert_eq!((volumes(&rig), held(&rig).len()), (1, 0));
     }
+}
+
+/// Moves a database to the second agent after a snapshot, and restores that without this agent.
+fn restore_before_a_move() -> ClusterRig {
+    let mut rig = cluster();
+    let id = submit(&mut rig, "db", FOREVER, database(&["hostname == host1"]));
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "db", FOREVER, database(&[]));
+    rig.run(60.0);
+    let agents = Vec::from_iter(rig.leader.registry.agents().cloned());
+    let first = agents
+        .iter()
+        .find(|it| it.info.hostname == "host1")
+        .unwrap();
+    let call = json!({
+        "type": "DEACTIVATE_AGENT",
+        "deactivate_agent": {"agent_id": {"value": first.id.as_str()}},
+    });
+    let call = master::Call::from_json(call.to_string().as_bytes()).unwrap();
+    rig.leader.operate(None, call);
+    rig.run(2.0);
+    rig.request(|jobs, now| jobs.act(now, id, Action::Detach(Index(0)), "").unwrap());
+    rig.run(60.0);
+    assert_eq!(volumes(&rig), 2);
+    rig.late.insert(1);
+    rig.restore(&snapshot, Restart::Restore);
+    rig
+}
+
+#[test]
+fn instance_that_has_moved_since_the_snapshot_keeps_its_newer_volume() {
+    let mut rig = restore_before_a_move();
+    let earlier = rig.processes.len();
+    rig.run(20.0);
+    rig.rejoin(1);
+    rig.run(100.0);
+    submit(&mut rig, "db", "8000000", database(&[]));
+    rig.run(60.0);
+    assert_eq!(
+        Vec::from_iter(rig.processes[earlier..].iter().map(|it| it.agent)),
+        [1]
+    );
+}
+
+#[test]
+fn submission_does_not_kill_a_task_on_other_volumes_than_those_of_its_instance() {
+    let mut rig = restore_before_a_move();
+    let moved = rig.processes.len() - 1;
+    rig.run(100.0);
+    rig.rejoin(1);
+    submit(&mut rig, "db", "8000000", database(&[]));
+    rig.run(60.0);
+    assert!(!rig.processes[moved].is_stopped);
+    assert_eq!(held(&rig), ["kill db"]);
 }
 
 #[test]

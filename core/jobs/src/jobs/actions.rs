@@ -234,7 +234,7 @@ impl Jobs {
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
             self.plan_start(id);
-            self.confirm_service(id);
+            self.cancel_strays(id);
             self.cancel_runs(now, id);
         }
     }

@@ -6,7 +6,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 use caprock_registry::Registry;
 
 use super::{Jobs, Refusal};
@@ -15,6 +15,8 @@ use crate::job::{Index, Job, JobId};
 use crate::record::Key;
 use crate::record::held::{Decision, Held, Subject};
 
+/// How long an instance that has volumes waits for agents to which it may have moved.
+const MOVE_GRACE: DurationMs = DurationMs::from_secs(60);
 const ADVICE: &str = "see 'caprock restore status'";
 
 /// The runner's part of the hold.
@@ -31,6 +33,9 @@ pub(super) struct Hold {
     strays: BTreeMap<JobId, strays::Strays>,
     /// The host name of an agent that may have volumes without a claim.
     awaited_agent: Option<String>,
+    /// When this leader first looked, and whether [`MOVE_GRACE`] has passed since.
+    began_at: Option<Millis>,
+    is_late: bool,
     needs_reconciliation: bool,
 }
 
@@ -102,10 +107,14 @@ impl Jobs {
         }
     }
 
-    /// Records that a user has submitted or cancelled a service. Its definition is then current,
-    /// and replaces the instances that the lost entries have started.
+    /// Records that a user has submitted a service. Its definition is then current, and replaces
+    /// the instances that the lost entries have started.
     pub(super) fn confirm_service(&mut self, id: JobId) {
         self.decide(Subject::Service, id, Decision::Proceed);
+    }
+
+    /// Kills the strays of a service that a user has cancelled.
+    pub(super) fn cancel_strays(&mut self, id: JobId) {
         if self.hold.records.contains_key(&(Subject::Service, id)) {
             self.decide(Subject::Tasks, id, Decision::Proceed);
         }
@@ -160,6 +169,7 @@ impl Jobs {
 
     /// Cancels the discarded jobs that have no task, and holds the runs that schedules have missed.
     pub(super) fn review_hold(&mut self, now: Millis) {
+        self.hold.is_late = now >= *self.hold.began_at.get_or_insert(now) + MOVE_GRACE;
         // A job that depends on another is cancelled first, because it would otherwise fail.
         for (subject, id) in self.hold.due.clone().into_iter().rev() {
             let is_idle = |job: &Job| job.live().next().is_none();
@@ -199,7 +209,9 @@ impl Jobs {
             ));
         }
         let (spec, host) = (job.target(index).0, self.hold.awaited_agent.as_ref()?);
-        (spec.is_stateful() && self.binding_claim(spec, index).is_none()).then(|| {
+        let may_have_moved = !self.hold.is_late && !self.is_confirmed(job.id);
+        let is_unsure = may_have_moved || self.binding_claim(spec, index).is_none();
+        (spec.is_stateful() && is_unsure).then(|| {
             format!(
                 "instance {index} may have volumes on {host}, which has not reported since the \
                  restore: start that agent, or {ADVICE}"

@@ -72,10 +72,12 @@ impl Jobs {
             return false;
         }
         let proceeds = |subject| self.hold.decision(subject, place.job) == Some(Decision::Proceed);
+        let name = team::qualify(&task.info.name, label_of(&task.info, team::LABEL));
+        let is_detached = self.is_detached(&name, place, task);
         let is_killed = !self.hold.is_enabled
             || task.state == TaskState::TaskKilling
             || proceeds(Subject::Tasks)
-            || proceeds(Subject::Service);
+            || (proceeds(Subject::Service) && !is_detached);
         let fits = |job: &Job| job.phase == Phase::Cancelling || self.is_instance(job, place, task);
         if job.is_some_and(|job| is_killed || fits(job)) {
             return false;
@@ -83,8 +85,6 @@ impl Jobs {
         if is_killed {
             self.kill(id, &task.agent.id);
         }
-        let name = team::qualify(&task.info.name, label_of(&task.info, team::LABEL));
-        let is_detached = self.is_detached(&name, place, task);
         let strays = self.hold.strays.entry(place.job).or_default();
         strays.name = name;
         let command = task.info.command.as_ref();
@@ -203,7 +203,7 @@ impl Jobs {
     }
 
     /// Returns whether a service was submitted after the restore.
-    fn is_confirmed(&self, id: JobId) -> bool {
+    pub(super) fn is_confirmed(&self, id: JobId) -> bool {
         self.hold.decision(Subject::Service, id) != Some(Decision::Open)
     }
 
@@ -214,7 +214,7 @@ impl Jobs {
         }
         let (name, pin) = (job.spec.qualified_name(), job.pins.get(index.position()));
         let is_in_the_way = |stray: &Stray| match self.is_confirmed(job.id) {
-            true => job.stops_first(),
+            true => job.stops_first() || (stray.is_detached && stray.index == index),
             false => pin.map_or(stray.index == index, |agent| *agent == stray.agent),
         };
         let mut tasks = self.strays_named(&name).flat_map(|(_, it)| &it.tasks);

@@ -5,6 +5,7 @@ use caprock_proto::caprock::registry::FoundVolume;
 use caprock_registry::hold::Hold;
 use caprock_registry::{Agent, Registry};
 
+use crate::job::Index;
 use crate::jobs::{Claim, Jobs};
 use crate::record::Key;
 use crate::task::volumes;
@@ -39,6 +40,17 @@ impl Jobs {
         }
     }
 
+    /// Returns whether the claimed volumes of an instance may have newer data than a found one.
+    fn relies_on_claim(&self, name: &str, index: Index, is_found_in_use: bool) -> bool {
+        let job = self.updatable_named(name);
+        let Some((job, run)) = job.and_then(|job| Some((job, job.runs.get(index.position())?)))
+        else {
+            return !is_found_in_use;
+        };
+        let has_started_since = run.next_number() > self.first_number(job.id).max(1);
+        has_started_since || (!is_found_in_use && (run.live.is_some() || self.is_confirmed(job.id)))
+    }
+
     fn claim_found_volume(
         &mut self,
         registry: &Registry,
@@ -51,17 +63,20 @@ impl Jobs {
         else {
             return;
         };
-        // The instance has moved since the snapshot if its earlier agent has not returned.
-        let is_binding =
-            |claim: &&Claim| claim.created && !registry.awaits_report(&claim.agent.as_str().into());
-        let earlier = self.claim(name, index);
-        if earlier.filter(is_binding).is_some() {
-            return;
-        }
         let tasks = agent.tasks.iter();
         let mut tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
         let is_found = |it: &Resource| it.persistence_id() == Some(&found.id);
         let task = tasks.find(|task| task.resources.iter().any(is_found));
+        let earlier = self.claim(name, index);
+        // Otherwise the instance has moved since the snapshot, and the found volume is current.
+        let stays = |claim: &Claim| {
+            claim.created
+                && !registry.awaits_report(&claim.agent.as_str().into())
+                && self.relies_on_claim(name, index, task.is_some())
+        };
+        if earlier.is_some_and(stays) {
+            return;
+        }
         let user = task
             .and_then(|task| task.info.without_resources().command?.user)
             .or_else(|| Some(earlier?.user.clone()))
