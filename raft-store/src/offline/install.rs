@@ -1,6 +1,7 @@
 //! Replaces the content of a data directory by one snapshot and an empty log, in a new epoch.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,8 +17,12 @@ use crate::{LogIndex, MemberId};
 
 /// Added to the term, so that it exceeds any term that a lost member may have seen.
 const TERM_GAP: u64 = 1_000;
-/// The minimum added to the index. Agents identify launches by log index, so entries that only lost
-/// members had must not share an index with new entries.
+/// The number of indexes for each second of an epoch. No cluster commits this many entries in a
+/// second, so an epoch begins after all entries of the earlier ones, including the lost ones.
+const INDEXES_PER_SECOND: u64 = 1_000_000;
+/// The first indexes of the epochs that are plausible times. They stay exact as JSON numbers.
+const TIMED_INDEXES: Range<u64> = 1_000_000_000 * INDEXES_PER_SECOND..1 << 53;
+/// The minimum added to the index if the epoch is not a usable time.
 const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The new contents of a directory, apart from the state.
@@ -30,13 +35,17 @@ pub(super) struct Content {
     pub last: pb::LogId,
 }
 
-/// Returns the term and index of the new snapshot, given those of the recovered state. A second
-/// recovery from the same state, in a later epoch, gets a higher index than any that the first
-/// recovered cluster has reached.
+/// Returns the term and index of the new snapshot, given those of the recovered state. Agents
+/// identify launches by log index, so no lost entry may share an index with a new one. The index
+/// therefore follows from the epoch alone: the state may be older than other recoveries.
 pub(super) fn gap(term: u64, index: LogIndex, epoch: u64) -> pb::LogId {
+    let timed = epoch.saturating_mul(INDEXES_PER_SECOND);
     pb::LogId {
         term: term + TERM_GAP,
-        index: (index.0 + INDEX_GAP).max(epoch.saturating_mul(1_000)),
+        index: match TIMED_INDEXES.contains(&timed) && timed > index.0 {
+            true => timed,
+            false => (index.0 + INDEX_GAP).max(epoch.saturating_mul(1_000)),
+        },
     }
 }
 
@@ -74,4 +83,25 @@ pub(super) fn install(
     log::reset(db, &mut batch, &vote, &content.last);
     db.accept_damage(&mut batch);
     snapshots.switch_to(&generation, batch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_begins_after_the_entries_of_every_earlier_recovery() {
+        let now = 1_800_000_000;
+        let backup = LogIndex(gap(1, LogIndex(50), now).index + 10);
+        let lost = LogIndex(gap(1, backup, now + 1).index + 10_000);
+        let lost = gap(1, lost, now + 2).index + 10_000;
+        assert!(gap(1, backup, now + 3).index > lost);
+    }
+
+    #[test]
+    fn index_grows_whatever_the_epoch_is() {
+        for (index, epoch) in [(50, 7), (1 << 52, 1_800_000_000), (50, 1_800_000_000_000)] {
+            assert!(gap(1, LogIndex(index), epoch).index >= index + INDEX_GAP);
+        }
+    }
 }
