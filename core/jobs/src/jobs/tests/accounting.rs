@@ -167,11 +167,14 @@ fn task_that_is_lost_with_the_whole_site_is_not_charged_for_the_downtime() {
     world.run(2 * 3600);
     let before = totals(&world).1;
     world.now += DurationMs::from_secs(20 * 86_400);
-    world.restore();
-    world.jobs.reconcile(world.now, Vec::new());
+    // The agent never returns, so the next leader gives its task up.
+    world.lost.extend(world.places("web"));
+    world.elect();
+    world.run(900);
     let (attempts, charged, _) = totals(&world);
     assert_eq!(attempts, 1);
-    assert!((0..=20 * 60).contains(&(charged - before)), "{charged}");
+    let longest = 20 * 60 + 900;
+    assert!((0..=longest).contains(&(charged - before)), "{charged}");
 }
 
 #[derive(Clone, Copy, Debug)]
