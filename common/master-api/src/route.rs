@@ -70,6 +70,7 @@ pub enum Endpoint {
     Migration,
     MigrationImport,
     MigrationFinish,
+    Restore,
     Console(ConsoleEndpoint),
 }
 

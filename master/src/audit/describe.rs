@@ -31,6 +31,7 @@ pub enum Kind {
     Migration,
     Quota,
     Reservation,
+    Restore,
     Secret,
     Session,
     Task,

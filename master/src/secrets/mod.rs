@@ -7,8 +7,8 @@
 //!                          crate::keys ──► decrypt ──► grpc ──► the agent of the task
 //! ```
 //!
-//! `cipher` chooses the key, `rotation` re-encrypts secrets, and [`restore`] gives a restored member
-//! its keys. `identity` keeps the keys that sign the tokens of tasks in a secret of its own, and
+//! `cipher` chooses the key, `rotation` re-encrypts secrets, and [`restore`] gives a restored
+//! member its keys. `identity` keeps the keys that sign tokens in a secret of its own, and
 //! `environments` the environments of batch scripts.
 
 mod cipher;
@@ -51,6 +51,8 @@ pub(crate) struct SecretStore {
     pub access: Arc<Access>,
     pub jobs: JobsHandle,
     pub keys: Arc<Keys>,
+    /// Submissions share this lock until their jobs exist, so their environments are not deleted.
+    pub submitting: tokio::sync::RwLock<()>,
 }
 
 /// Why a secret cannot be stored or decrypted. No variant contains a value.

@@ -126,7 +126,7 @@ pub(super) fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
         Ca::Absent => ("absent", "the snapshot has no CA"),
         Ca::Restored => (
             "restored",
-            "restored the CA: existing certificates stay valid",
+            "restored the CA: the certificates that it has issued stay valid",
         ),
         Ca::RestoredWithExternalKey => (
             "restored",
