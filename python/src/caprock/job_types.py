@@ -140,11 +140,11 @@ class Job(_Job, total=False):
     """A batch job, a service or a schedule. It needs `command` or `image`."""
 
     after: list[str]
-    """Jobs that must succeed first. `NAME:any` only has to finish."""
+    """Jobs that must succeed first. `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
     args: list[str]
     """Arguments for the entrypoint of the image."""
     array: str
-    """The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`."""
+    """The indexes of the tasks of a batch job, such as \"1-10\" or \"1,3,7-20:2\". It sets `count`."""
     backoff: Duration
     """The delay before the first retry. It doubles with each failure."""
     command: str | list[str]
@@ -225,6 +225,8 @@ class Job(_Job, total=False):
     """Makes the job a service, whose tasks are replaced when they exit."""
     sidecars: list[Sidecar]
     """Containers that start before each task, in this order, and share its network and volumes."""
+    slurm: Slurm
+    """Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it."""
     spread: str
     """The agent attribute over whose values the tasks are distributed."""
     stop_grace: Duration
@@ -268,6 +270,8 @@ class JobStatus(_JobStatus, total=False):
     """One job with its tasks."""
 
     after: list[int]
+    details_expired: bool
+    """Whether the job has left the history, so that only its outcome is known. `spec` then lacks most fields, and only a batch job with one task has `runs`."""
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
     expected_ms: int
@@ -435,7 +439,7 @@ class Route(TypedDict, total=False):
 class _Run(TypedDict):
     failures: int
     index: int
-    """The position of a run in its job, starting at 0."""
+    """The index of a task or an instance."""
     state: str
     """`waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome."""
 
@@ -575,6 +579,35 @@ class Sidecar(_Sidecar, total=False):
     """Environment variables, each with the name of its secret."""
 
 
+class Slurm(TypedDict, total=False):
+    """What a batch script gets besides Slurm's variables, its file name patterns and `srun`."""
+
+    all_cpus: bool
+    """Each task gets all CPUs of an agent that has at least `cpus`."""
+    all_memory: bool
+    """Each task gets all memory of an agent that has at least `mem`."""
+    append: bool
+    """Appends to the output files instead of truncating them."""
+    environment: dict[str, str]
+    """Variables that override all others. They are stored encrypted, and never returned."""
+    error: str
+    """The file for standard error, instead of `output`."""
+    input: str
+    """The file to read as standard input."""
+    job_name: str
+    """The name in `%x` and `$SLURM_JOB_NAME`, if it is not the job's."""
+    ntasks: int
+    """The number of processes that `srun` starts. They share the task's CPUs."""
+    signal: str
+    """A signal before the time limit, as in `sbatch --signal`, such as \"B:USR1@60\"."""
+    singleton: bool
+    """Waits until the user's earlier jobs with the same name have finished."""
+    stored_environment: str
+    """Replaces `environment` in a submitted job. Only the same principal can submit it again."""
+    umask: str
+    """The umask in octal, such as \"0022\"."""
+
+
 class TaskAgent(TypedDict):
     """The agent of a task."""
 
@@ -642,7 +675,7 @@ class VolumeSummary(TypedDict):
     id: str
     """The persistence ID, as `caprock volume` shows it."""
     index: int
-    """The position of a run in its job, starting at 0."""
+    """The index of a task or an instance."""
     name: str
     """The name in the job file, or `*` for all volumes on an agent that was removed."""
     size_mb: float | None
