@@ -94,7 +94,11 @@ impl KeyFile {
 
     /// Changes the keys, and returns once they are on disk.
     fn change(&self, change: impl FnOnce(&mut Vec<UnlockKey>)) -> Result<(), IdentityError> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another change holds the lock for as long as the disk hangs. Waiting for it on a worker
+        // thread would stop all requests.
+        let _changing = self.changing.try_lock().ok().unwrap_or_else(|| {
+            threads::compute(true, || self.changing.lock()).unwrap_or_else(PoisonError::into_inner)
+        });
         let before = self.keys.load_full();
         let mut keys = Vec::clone(&before);
         change(&mut keys);
