@@ -271,7 +271,7 @@ pub struct SubmitFlags {
     #[command(flatten)]
     pub definition: DefinitionFlags,
     /// Print the parsed jobs as JSON instead of submitting them
-    #[arg(long, conflicts_with_all = ["wait", "if_revision"])]
+    #[arg(long, conflicts_with_all = ["wait", "if_revision", "idempotency_key"])]
     pub dry_run: bool,
     /// Unique key for this submission; repeating it with the same key prints the same IDs and
     /// submits nothing

@@ -58,7 +58,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("sbatch train.sh", "'caprock job submit FILE'"),
     ("squeue", "'caprock job list'"),
     ("job submit --wrap hostname", "'--command'"),
-    ("job submit --command true --array 1-10", "'--count'"),
+    ("job submit --command true --ntasks 10", "'--count'"),
     ("job submit --command true --gres gpu:1", "'--gpus'"),
     ("job submit --command true --time 60", "'--time-limit'"),
     ("job submit --command true --partition gpu", "--constraint"),

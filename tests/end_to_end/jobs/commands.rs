@@ -81,6 +81,7 @@ async fn variables_and_flags_change_a_submitted_file() -> Result<()> {
         "submit --command x",
         "scale b 1",
         "restart b",
+        "retry b",
         "rollback b",
         "promote b",
         "run b",

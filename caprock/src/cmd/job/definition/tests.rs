@@ -20,7 +20,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("health-http", "/up", "--service --ports 1"), ("health-tcp", "", "--service --ports 1"),
     ("health-command", "up", "--service"),
     ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
-    ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
+    ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
 ];
 
 const BATCH: &str = "name: a\ncommand: x\n";
