@@ -178,7 +178,7 @@ const CASES: &[Case] = &[
     Fails("caprock migrate finish", "No migration has begun"),
     Prints("caprock snapshot save backup", ""),
     Prints("caprock snapshot inspect backup", "agents"),
-    Prints("caprock snapshot rehearse backup", "agent"),
+    Prints("caprock snapshot rehearse backup", "yearly"),
     Prints("caprock snapshot restore backup --take-over --data-dir restored --listen $SPARE", ""),
     Prints("caprock quorum recover --data-dir restored", "epoch"),
     Prints("caprock quorum transfer-leader", ""),

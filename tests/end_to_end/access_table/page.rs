@@ -83,7 +83,7 @@ impl Reference {
             return true;
         };
         // The sample requests for these routes need only the first action of their rows.
-        let routes = ["/api/v1/scheduler", " /jobs", " /job-plan"];
+        let routes = ["/api/v1/scheduler", " /jobs", " /job-plan", "{job}/retry"];
         let is_simple = routes.iter().any(|route| row.name.ends_with(route));
         let needed = if is_simple { 1 } else { usize::MAX };
         actions.split(", ").take(needed).all(|action| {

@@ -112,7 +112,7 @@ async fn environment_of_a_script_is_shown_to_nobody_and_deleted_with_its_job() -
     // An environment that only a successful job has used is deleted.
     fs::write(cluster.path("run.sh"), "#!/bin/sh\n#SBATCH --mem=50\n")?;
     let again = "TOKEN=other caprock job submit --wait --user nobody --chdir /tmp --output-file - \
-                 run.sh > /dev/null && caprock job status 2 -o json";
+                 run.sh > /dev/null 2>&1 && caprock job status 2 -o json";
     let status: serde_json::Value = serde_json::from_str(&cluster.output(again).await?)?;
     let slurm = &status["spec"]["slurm"];
     assert!(slurm["stored_environment"].is_string(), "{status}");

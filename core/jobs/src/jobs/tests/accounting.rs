@@ -163,12 +163,12 @@ fn task_is_charged_until_its_exit_however_late_that_is_reported() {
 #[test]
 fn task_that_is_lost_with_the_whole_site_is_not_charged_for_the_downtime() {
     let mut world = World::new(&[1]);
-    deploy(&mut world, web("ok 9000000", 1));
+    world.submit("step", "ok 9000000", |_| {});
     world.run(2 * 3600);
     let before = totals(&world).1;
     world.now += DurationMs::from_secs(20 * 86_400);
     // The agent never returns, so the next leader gives its task up.
-    world.lost.extend(world.places("web"));
+    world.lost.extend(world.agents.keys().cloned());
     world.elect();
     world.run(900);
     let (attempts, charged, _) = totals(&world);
