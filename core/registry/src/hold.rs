@@ -194,7 +194,7 @@ impl Registry {
         let Some(hold) = self.hold_mut() else { return };
         hold.unreported.remove_mut(&after.id);
         hold.awaited.remove_mut(&after.id);
-        for volume in after.total.iter() {
+        for volume in &after.total {
             let is_new = before.is_none_or(|before| !has_volume(before, volume));
             if let Some(id) = volume.persistence_id().filter(|_| is_new) {
                 hold.found_volumes.push_back_mut(FoundVolume {

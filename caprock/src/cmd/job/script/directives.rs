@@ -193,11 +193,11 @@ impl Directives {
                 }
             }
             "exclusive" if ["user", "mcs"].contains(&value) => {
-                self.ignore(&format!("{name}={value}"))
+                self.ignore(&format!("{name}={value}"));
             }
             "exclusive" => self.allocation.exclusive = true,
             "constraint" | "batch" => {
-                drop(self.constraints.insert(name, values::constraints(value)?))
+                self.constraints.insert(name, values::constraints(value)?);
             }
             "nodelist" | "exclude" => self.select_hosts(name, value)?,
             _ => self.set_other(name, value, spec)?,
