@@ -78,7 +78,9 @@ fn every_flag_changes_the_job_or_is_refused() {
     let sources = sources
         .into_iter()
         .chain(["variables", "two", "batch full"]);
-    for flag in definition.get_arguments().filter_map(clap::Arg::get_long) {
+    let flags = definition.get_arguments().filter_map(clap::Arg::get_long);
+    // None of these sources is a script. The tests of scripts check the effect of --export.
+    for flag in flags.filter(|flag| *flag != "export") {
         let sample = SAMPLES.iter().find(|(name, ..)| *name == flag);
         let (_, value, needs) = sample.unwrap_or_else(|| panic!("add --{flag} to SAMPLES"));
         for verb in ["submit", "plan"] {
@@ -130,6 +132,7 @@ fn ambiguous_flags_are_refused_with_a_remedy() {
         ("plan batch full --count 2", "there are 2"),
         ("submit full --user ann", "remove the flag or the field"),
         ("submit batch --health-tcp", "add --service"),
+        ("submit batch --export NONE", "only to scripts"),
         (
             "submit batch --overlap",
             "--overlap: there is no 'schedule'",
