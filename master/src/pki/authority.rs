@@ -108,7 +108,8 @@ impl Keystore {
         let cluster = registry.cluster_id().unwrap_or_default();
         let authority = Authority::new(cluster, before, SystemTime::now()).map_err(refused)?;
         let cross = authority.cross_certificate();
-        let unlock = self.next_unlock_key(pki).await.map_err(status_of)?;
+        let unlock = self.next_unlock_key(pki).await;
+        let unlock = unlock.map_err(|it| status_of(&it))?;
         let record = AuthorityRecord {
             certificate: Bytes::copy_from_slice(authority.certificate()),
             cross_certificate: cross.map_or_else(Bytes::new, |der| Bytes::copy_from_slice(der)),
@@ -137,7 +138,7 @@ impl Keystore {
         };
         let authority = self.open(pki, record).await.map_err(refused)?;
         let shared = pki.keys.replicate(Purpose::Ca, unlock, Holders::AllRunning);
-        Box::pin(shared).await.map_err(status_of)?;
+        Box::pin(shared).await.map_err(|it| status_of(&it))?;
         record.sealed_key = authority.sealed_key(unlock).map_err(refused)?.into();
         let command = Command::ReplaceAuthorities(ReplaceAuthorities {
             generation: registry.pki().generation(),

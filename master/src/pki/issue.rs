@@ -121,7 +121,10 @@ pub(crate) async fn propose(pki: &Pki, principal: &str, command: Command) -> Res
 pub(crate) fn check_leads(pki: &Pki) -> Result<(), Status> {
     let now = pki.store.current_leadership();
     if now.leading_term().is_some() {
-        return pki.keys.check_leader().map_err(super::unlock::status_of);
+        return pki
+            .keys
+            .check_leader()
+            .map_err(|it| super::unlock::status_of(&it));
     }
     let mut status = Status::unavailable(match &now {
         Leadership::Following(leader) => format!("member {} leads", leader.member_id),

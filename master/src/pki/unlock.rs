@@ -73,8 +73,7 @@ impl Keystore {
 }
 
 /// Converts the error of a request that needs a key.
-#[allow(clippy::needless_pass_by_value, reason = "`map_err` hands it over")]
-pub(super) fn status_of(error: KeyError) -> Status {
+pub(super) fn status_of(error: &KeyError) -> Status {
     match error.is_temporary() {
         true => Status::unavailable(error.to_string()),
         // Clients repeat a request whose precondition fails.
