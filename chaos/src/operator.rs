@@ -32,7 +32,7 @@ use site::Site;
 use tasks::Tasks;
 
 /// The time within which a step succeeds on a healthy cluster, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Clone, Copy)]
 enum Procedure {

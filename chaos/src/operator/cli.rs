@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::STEP_TIMEOUT;
 use super::event::{Event, Journal};
 use crate::settings::Settings;
 
 /// The pause between two attempts. Each starts a process, so it is longer than that of a poll.
 const PAUSE: Duration = Duration::from_millis(400);
 
-/// Repeats an attempt until it succeeds, or returns its last error after [`PATIENCE`].
+/// Repeats an attempt until it succeeds, or returns its last error after [`STEP_TIMEOUT`].
 pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {
         match Box::pin(attempt()).await {
-            Err(_) if started.elapsed() < PATIENCE => tokio::time::sleep(PAUSE).await,
+            Err(_) if started.elapsed() < STEP_TIMEOUT => tokio::time::sleep(PAUSE).await,
             result => return result.with_context(|| format!("timed out waiting for {what}")),
         }
     }
@@ -103,7 +103,7 @@ impl Cli {
 
     /// Runs a command that may fail.
     pub async fn run(&self, words: &[&str]) -> Result<Output> {
-        Box::pin(self.run_for(words, PATIENCE)).await
+        Box::pin(self.run_for(words, STEP_TIMEOUT)).await
     }
 
     /// Runs a command that has to succeed, and returns what it prints.

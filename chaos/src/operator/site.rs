@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{Launcher, Process, Signal, Spec, free_addresses, quorum_flag};
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::STEP_TIMEOUT;
 use super::cli::{Cli, eventually, flag, joined};
 use super::event::{Event, Journal};
 use crate::settings::Settings;
@@ -176,7 +176,7 @@ impl Site {
         let process = self.members[at].process.take();
         let mut process = process.context("the master is not running")?;
         process.signal(signal)?;
-        process.wait_for_exit(PATIENCE).await?;
+        process.wait_for_exit(STEP_TIMEOUT).await?;
         Ok(process.spec.clone())
     }
 
@@ -198,7 +198,7 @@ impl Site {
         let masters = format!("--masters={}", joined(&self.addresses()));
         for agent in &mut self.agents {
             agent.signal(Signal::TERM)?;
-            agent.wait_for_exit(PATIENCE).await?;
+            agent.wait_for_exit(STEP_TIMEOUT).await?;
             let arguments = agent.spec.arguments.iter_mut();
             for argument in arguments.filter(|it| it.starts_with("--masters=")) {
                 argument.clone_from(&masters);

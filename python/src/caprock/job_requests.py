@@ -277,7 +277,7 @@ class JobRequests:
         called_at = self._clock()
         end_turn = None if lane is None else (yield Turn(lane))
         try:
-            # The time in the lane counts against the patience only while no master responds.
+            # Time in the lane counts towards the timeout only while no master responds.
             since = max(called_at, self._answered_at)
             answer = yield from deliver(route, call, self._clock, patience_seconds, since)
         finally:

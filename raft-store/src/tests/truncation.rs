@@ -75,7 +75,7 @@ fn member_starts_after_a_crash_between_a_snapshot_and_the_purge() {
         let stale = (0..=5).map(|index| Entry::new_blank(id(1, index)));
         log.blocking_append(stale).await.unwrap();
         log.save_committed(Some(id(1, 2))).await.unwrap();
-        // The writer takes that operation and stalls.
+        // The paused clock advances only once the writer has taken that operation and stalls.
         tokio::time::sleep(Duration::from_secs(1)).await;
 
         log.truncate_after(Some(id(1, 2))).await.unwrap();
