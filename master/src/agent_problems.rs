@@ -7,7 +7,7 @@ use http::request::Parts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::published::Published;
 
 /// The problems of one agent. The response lists only agents that have any.

@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_registry::{Framework, Registry};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::published::Published;
 use crate::reads::Snapshot;
 

@@ -28,14 +28,12 @@
 #![allow(rustdoc::bare_urls)]
 
 mod access;
-mod acl;
 mod admission;
 pub mod agent_problems;
 mod agent_proxy;
 mod agent_versions;
 mod alarm_checks;
 pub mod audit;
-mod auth;
 mod backups;
 mod change;
 pub mod config;

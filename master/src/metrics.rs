@@ -18,7 +18,7 @@ use caprock_process::metrics::{Family, Values};
 use caprock_process::{clock, host, open_files};
 use caprock_tls::Tls;
 
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::admission::Admission;
 use crate::backups::Backups;
 use crate::config::MasterConfig;

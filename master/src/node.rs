@@ -26,8 +26,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::acl::Acls;
-use crate::auth::Authenticator;
+use crate::access::{Acls, Authenticator};
 use crate::config::MasterConfig;
 use crate::discovery;
 use crate::events;

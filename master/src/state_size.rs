@@ -2,7 +2,7 @@
 
 use caprock_process::metrics::{Family, Values};
 
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::config::MasterConfig;
 use crate::published::Published;
 

@@ -24,7 +24,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::selection::check_exists;
+use crate::access::selection::check_exists;
 use crate::audit::{self, Requester};
 use crate::jobs::JobContext;
 

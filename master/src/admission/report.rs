@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Admission, lock};
-use crate::acl::Audience;
+use crate::access::Audience;
 
 /// The number of clients that have metrics of their own.
 const CLIENTS_WITH_METRICS: usize = 20;

@@ -43,7 +43,7 @@ use serde_json::Value;
 
 use permission::Permission;
 
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::audit::Requester;
 use crate::audit::exec_sessions::SessionLog;
 use crate::config::MasterConfig;

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::published::Published;
 
 /// A record as the endpoint shows it.

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Parameters, Reader, not_found, tally};
-use crate::acl::owners;
+use crate::access::owners;
 
 /// The overview names this many jobs that need attention, and counts the rest.
 const TROUBLED_SHOWN: usize = 5;

@@ -38,7 +38,7 @@ pub(super) async fn handle(console: &Console, parts: &Parts, body: &[u8]) -> Bui
     let status = LoginStatus {
         groups: groups.cloned().collect(),
         principal,
-        refusal: crate::auth::Authenticator::refusal(parts).map(ToString::to_string),
+        refusal: crate::access::Authenticator::refusal(parts).map(ToString::to_string),
         has_provider: logins.has_provider(),
         redirect_port: logins.redirect_port(),
     };

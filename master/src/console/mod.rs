@@ -46,10 +46,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::acl::{Acls, Selection};
+use crate::access::{Acls, Authenticator, Selection};
 use crate::admission::{Admission, Kind};
 use crate::agent_versions::AgentVersions;
-use crate::auth::Authenticator;
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
 use crate::health_facts::HealthSources;

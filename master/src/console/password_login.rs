@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Built;
-use crate::auth::Authenticator;
+use crate::access::Authenticator;
 use crate::published::Published;
 
 const LIFETIME_MS: i64 = 8 * 60 * 60 * 1000;

@@ -10,8 +10,7 @@ use caprock_proto::mesos::v1::FrameworkInfo;
 use http::request::Parts;
 use serde_json::{Value, json};
 
-use crate::acl::Acls;
-use crate::auth::Authenticator;
+use crate::access::{Acls, Authenticator};
 
 /// The user that the form proposes for a job of the default team, because every agent has it.
 const DEFAULT_USER: &str = "nobody";

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Reader, jobs};
-use crate::acl::owners;
+use crate::access::owners;
 
 /// A row names this many jobs, and counts the rest.
 const JOBS_SHOWN_MAX: usize = 10;

@@ -7,7 +7,7 @@ use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
 use caprock_jobs::view::Summary;
 
 use super::{Built, Reader, frameworks, jobs, tasks};
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::health_facts;
 
 /// A job runner that hangs must not delay the other checks for longer than this.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Amounts, Built, Reader, not_found};
-use crate::acl::owners::TaskOwner;
+use crate::access::owners::TaskOwner;
 use crate::reads::{Snapshot, shown_state};
 
 /// A list shows this many characters of a status message.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Reader, tasks};
-use crate::acl::owners;
+use crate::access::owners;
 use crate::reads::Snapshot;
 
 pub(super) fn show(reader: &Reader) -> Built {

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::page::Page;
 use super::query::Query;
 use super::visibility::Reader;
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::machine::{Leading, RegistryStore};
 use crate::member::MemberInfo;
 use crate::published::Published;

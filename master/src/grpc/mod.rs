@@ -1,11 +1,9 @@
-//! The gRPC services other than Raft: agent sessions, access, administration and certificates.
+//! The gRPC services other than Raft: agent sessions, administration and certificates.
 
-mod access;
 mod admin;
 mod agent;
 mod certificates;
 
-pub(crate) use access::AccessService;
 pub(crate) use admin::AdminService;
 pub(crate) use agent::AgentService;
 pub use certificates::CertificateService;

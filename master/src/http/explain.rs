@@ -21,7 +21,7 @@ use http::request::Parts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::{Acls, Viewer};
+use crate::access::{Acls, Viewer};
 use crate::driver::DriverHandle;
 use crate::published::Published;
 

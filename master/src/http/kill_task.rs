@@ -11,8 +11,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::answer;
-use crate::acl::Acls;
-use crate::acl::owners::TaskOwner;
+use crate::access::Acls;
+use crate::access::owners::TaskOwner;
 use crate::driver::{Answer, DriverHandle};
 use crate::events::Notice;
 use crate::published::Published;

@@ -13,7 +13,7 @@ use http::request::Parts;
 
 use super::migration::{self, Migration};
 use super::{explain, kill_task};
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::admission::{Admission, Kind};
 use crate::audit::Requester;
 use crate::driver::DriverHandle;

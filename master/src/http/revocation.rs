@@ -9,8 +9,7 @@ use caprock_master_api::headers::DRIVER_PROOF;
 use caprock_model::FrameworkId;
 use http::HeaderMap;
 
-use crate::acl::Acls;
-use crate::auth::Authenticator;
+use crate::access::{Acls, Authenticator};
 use crate::published::Published;
 
 /// The access with which an operator's request began.

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
 use super::answer::mark_state;
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::discovery::Discovery;
 use crate::published::Published;
 use crate::secrets::identity::TaskCaller;

@@ -29,9 +29,8 @@ use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::access::JobAccess;
 use super::{JobContext, Trace};
-use crate::acl::Selection;
+use crate::access::{JobAccess, Selection};
 use crate::audit::{Kind, Requester};
 use crate::idempotency::Claim;
 use crate::secrets::SecretStore;

@@ -10,7 +10,6 @@
 //!                             └──── events ◄─────────────────┘
 //! ```
 
-mod access;
 mod actions;
 pub(crate) mod held;
 pub(crate) mod http;
@@ -38,7 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use session::{Failure, Mode, Session};
 use waiters::Waiters;
 
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::agent_proxy::AgentProxy;
 use crate::agent_versions::AgentVersions;
 use crate::config::MasterConfig;

@@ -7,8 +7,8 @@ use caprock_process::{clock, threads};
 use http::request::Parts;
 
 use super::JobContext;
-use super::access::JobAccess;
 use super::http::not_ready;
+use crate::access::JobAccess;
 
 const PARAMETERS: [&str; 4] = ["from", "to", "by", "team"];
 

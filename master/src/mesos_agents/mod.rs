@@ -39,8 +39,7 @@ use tokio_util::task::TaskTracker;
 
 use transport::Route;
 
-use crate::access::Access;
-use crate::auth::Authenticator;
+use crate::access::{Access, Authenticator};
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
 use crate::machine::RegistryStore;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::{Name, Quantities, Role, Scalar};
 use caprock_process::metrics::{Family, Values};
 
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::reads::{RoleUse, Snapshot};
 
 static GUARANTEE: Family = Family {

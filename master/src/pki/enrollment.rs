@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::Pki;
 use super::issue::propose;
-use crate::auth::Authenticator;
+use crate::access::Authenticator;
 use crate::config::MasterConfig;
 
 /// Names that have rights through `--acls`, `--credentials` or `--operators`. Logging in under one

@@ -36,7 +36,7 @@ use caprock_pki::{
 use caprock_tls::{Identity, Material, Mode, Role, Tls};
 use rustls::pki_types::CertificateDer;
 
-use crate::auth::Authenticator;
+use crate::access::Authenticator;
 use crate::config::MasterConfig;
 use crate::keys::{Keyring, Keys};
 use crate::machine::RegistryStore;

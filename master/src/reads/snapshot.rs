@@ -8,7 +8,7 @@ use caprock_model::{AgentId, FrameworkId, Millis, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource};
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
-use crate::acl::Viewer;
+use crate::access::Viewer;
 use crate::published::{Published, Shown};
 
 /// The state as readers see it.

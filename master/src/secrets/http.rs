@@ -19,8 +19,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{SecretError, SecretStore, cipher, propose};
-use crate::acl::Selection;
-use crate::acl::selection::check_exists;
+use crate::access::Selection;
+use crate::access::selection::check_exists;
 use crate::audit::Requester;
 use crate::keys::KeyError;
 

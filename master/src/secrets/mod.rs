@@ -27,8 +27,7 @@ use caprock_raft_store::ProposeError;
 use caprock_registry::Registry;
 use caprock_tls::Tls;
 
-use crate::access::Access;
-use crate::acl::Acls;
+use crate::access::{Access, Acls};
 use crate::config::MasterConfig;
 use crate::jobs::JobsHandle;
 use crate::keys::{KeyError, Keys};

@@ -12,7 +12,7 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::http::leadership;
 use crate::http::operator::OperatorApi;
 use crate::machine::Leading;

@@ -30,7 +30,7 @@ use super::operator::OperatorApi;
 use super::operator::asker::Asker;
 use super::operator::change::submit;
 use super::operator::state_read::answer;
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::reads::{Question, Snapshot};
 
 /// Decoded query parameters.

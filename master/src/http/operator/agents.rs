@@ -5,7 +5,7 @@ use caprock_http::Reply;
 use caprock_proto::mesos::v1::master::response;
 
 use super::{Context, answer as respond, of_type};
-use crate::acl::Acls;
+use crate::access::Acls;
 use crate::reads;
 
 /// Returns whether the principal may read the schedule, or the status.

@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::master::{Event, event};
 use caprock_proto::mesos::v1::{self, TaskStatus};
 use caprock_registry::{Framework, PackedStatus, Task};
 
-use crate::acl::Viewer;
+use crate::access::Viewer;
 use crate::change::Change;
 use crate::published::Shown;
 use crate::reads::{self, Snapshot};

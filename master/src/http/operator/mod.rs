@@ -25,8 +25,7 @@ use caprock_proto::mesos::v1::master::{Call, Response, call, response};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode};
 
-use crate::access::{self, Access};
-use crate::acl::Acls;
+use crate::access::{self, Access, Acls};
 use crate::admission::Admission;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;

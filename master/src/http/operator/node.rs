@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::{Flag, Metric};
 use http::StatusCode;
 
 use super::{Context, answer, of_type};
-use crate::acl::Audience;
+use crate::access::Audience;
 use crate::metrics as gauges;
 
 pub(super) fn health(context: &Context<'_>) -> Reply {

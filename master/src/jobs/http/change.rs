@@ -7,7 +7,7 @@ use caprock_jobs::api::{Affected, Cancelled};
 use caprock_jobs::{Action, JobId, Spec};
 
 use super::{Answered, Request, bad, refused, unmet};
-use crate::acl::owners;
+use crate::access::owners;
 use crate::jobs::actions;
 
 impl Request<'_> {

@@ -9,7 +9,7 @@ use caprock_master_api::headers::WAIT;
 
 use super::parameters::{Parameters, word};
 use super::{Answered, Request, encode, refused, tags};
-use crate::acl::owners;
+use crate::access::owners;
 use crate::jobs::limits;
 
 const LIST_PARAMETERS: &[&str] = &[

@@ -11,8 +11,8 @@ use caprock_jobs::{JobId, Spec, Submission};
 use caprock_model::team;
 
 use super::{Answered, Request, refused, unmet};
-use crate::acl::owners;
-use crate::acl::selection::check_exists;
+use crate::access::owners;
+use crate::access::selection::check_exists;
 use crate::job_file::Found;
 use crate::jobs::{limits, networks};
 use crate::secrets::{SecretStore, environments};

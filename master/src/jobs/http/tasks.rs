@@ -11,8 +11,8 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 
 use super::{Answered, Request, bad, refused, unmet};
-use crate::acl::owners;
-use crate::acl::selection::check_exists;
+use crate::access::owners;
+use crate::access::selection::check_exists;
 use crate::secrets::environments;
 
 /// A longer list of indexes is shortened in the audit trail.

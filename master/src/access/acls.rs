@@ -1,17 +1,6 @@
 //! Applies the ACL file to the objects of a master: frameworks, tasks, roles, reservations and
 //! agents (Mesos: src/authorizer/local/authorizer.cpp).
 
-mod agents;
-mod audience;
-mod changes;
-pub mod frameworks;
-mod operations;
-pub mod owners;
-mod secrets;
-pub mod selection;
-mod users;
-mod viewer;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -21,10 +10,6 @@ use caprock_login::Callers;
 use serde::Deserialize;
 
 use crate::published::Published;
-pub use audience::Audience;
-pub use selection::Selection;
-pub use users::may_reach_host;
-pub use viewer::Viewer;
 
 /// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,
 /// everything is allowed.
@@ -94,7 +79,7 @@ impl Acls {
         self.allows(Action::GetQuotas, principal, Some(role))
     }
 
-    fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+    pub(super) fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
         self.common().allows(action, principal, object)
     }
 }

@@ -12,9 +12,9 @@ use caprock_jobs::{JobId, Jobs, Refusal, Spec};
 use caprock_model::{Invalid, team};
 use http::StatusCode;
 
-use super::JobContext;
-use crate::acl::frameworks::denied_role;
-use crate::acl::{Acls, may_reach_host, owners};
+use crate::access::frameworks::denied_role;
+use crate::access::{Acls, may_reach_host, owners};
+use crate::jobs::JobContext;
 
 /// Why a caller may not change a job.
 #[derive(Debug, thiserror::Error)]
