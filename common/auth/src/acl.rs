@@ -1,203 +1,66 @@
-//! Decides what a principal may do. Masters and agents share this code.
-//!
-//! Two sources grant permissions: the ACL file of `--acls`, and the membership of teams. Every
-//! object belongs to one team. The file governs the default team, and what concerns the whole
-//! cluster. It reaches into other teams only for principals that it does not restrict to some
-//! users, such as administrators; `teams` has these rules.
+//! Reads the ACL file of `--acls`. Its rules are in `caprock-access`.
 
-mod action;
-mod file;
-mod groups;
-mod roles;
-mod teams;
+pub use caprock_access::*;
+use caprock_process::source;
+use serde::de::DeserializeOwned;
+
+/// Why a value of `--acls` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum BadAcls {
+    #[error("cannot read --acls: {0}")]
+    Unreadable(#[from] std::io::Error),
+    #[error("invalid --acls: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("invalid --acls: the file is empty; write {{}} for no rules")]
+    Empty,
+    #[error("invalid --acls: unknown key '{0}'; correct or remove it")]
+    Unknown(String),
+}
+
+/// Reads the ACLs that the flag names. Without the flag there are none.
+pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
+    read_with(flag, |name| {
+        tracing::warn!(name, "ignoring an unknown action in --acls");
+        Ok(())
+    })
+}
+
+/// Reads the ACLs again. A misspelled key is an error here, because it could lift all restrictions
+/// while the previous rules are still at hand.
+pub fn reload<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
+    read_with(flag, |name| Err(BadAcls::Unknown(name)))
+}
+
+fn read_with<T: DeserializeOwned + Default>(
+    flag: Option<&str>,
+    on_unknown: fn(String) -> Result<(), BadAcls>,
+) -> Result<T, BadAcls> {
+    let Some(value) = flag else {
+        return Ok(T::default());
+    };
+    let text = source::read(value)?;
+    if text.trim().is_empty() {
+        return Err(BadAcls::Empty);
+    }
+    unknown_keys(&text)?.into_iter().try_for_each(on_unknown)?;
+    Ok(serde_json::from_str(&text)?)
+}
+
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
 
-use std::sync::Arc;
-
-use caprock_model::team::{self, Teams};
-use serde::Deserialize;
-
-pub use action::Action;
-use file::File;
-pub use file::{BadAcls, Invalid, read, reload};
-pub use groups::Groups;
-pub use roles::reference;
-pub use teams::{permissions_name, permissions_named};
-
-/// The ACL file and the teams at one moment. Without a file, everything is allowed. A clone is
-/// cheap.
-#[derive(Debug, Default, Clone, Deserialize)]
-#[serde(from = "File")]
-pub struct Common {
-    file: Arc<File>,
-    teams: Arc<Teams>,
-    groups: Arc<Groups>,
-}
-
-impl From<File> for Common {
-    fn from(file: File) -> Self {
-        let file = Arc::new(file);
-        Self {
-            file,
-            ..Self::default()
-        }
-    }
-}
-
-/// The owner of a job, a framework, a task, an executor or a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Owner<'a> {
-    /// `None` is the default team.
-    pub team: Option<&'a str>,
-    /// The operating system user that it runs as.
-    pub user: &'a str,
-}
-
-impl Common {
-    /// Returns the same file with other teams.
-    #[must_use]
-    pub fn with_teams(&self, teams: Arc<Teams>) -> Self {
-        let (file, groups) = (Arc::clone(&self.file), Arc::clone(&self.groups));
-        Self {
-            file,
-            teams,
-            groups,
-        }
+    #[test]
+    fn empty_file_is_refused() {
+        let empty = read::<Common>(Some("/dev/null"));
+        assert!(matches!(empty, Err(BadAcls::Empty)));
     }
 
-    pub fn teams(&self) -> &Teams {
-        &self.teams
-    }
-
-    /// Returns whether a principal may perform an action on a role, on a secret with its qualified
-    /// name, or on the cluster. `None` is the anonymous principal, or an object that only the types
-    /// `ANY` and `NONE` match. Use [`Self::allows_on`] for an object that runs as a user.
-    pub fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
-        self.allows_in(action, principal, self.team_of(action, object), object)
-    }
-
-    /// Returns the team that owns the role or the secret which an action names.
-    pub fn team_of<'a>(&'a self, action: Action, object: Option<&'a str>) -> Option<&'a str> {
-        match action.objects()? {
-            "roles" => self.teams.of_role(object?),
-            "secrets" => team::split(object?).1,
-            _ => None,
-        }
-    }
-
-    /// Returns whether a principal may perform an action on an existing object of this owner.
-    pub fn allows_on(&self, action: Action, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        self.allows_in(action, principal, owner.team, Some(owner.user))
-    }
-
-    /// Returns whether a principal may start a process in a team as this user. A membership allows
-    /// only the users of the team.
-    pub fn allows_start(&self, action: Action, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        let team = self.teams.get(owner.team);
-        let has_user = team.is_some_and(|team| team.users.iter().any(|it| it == owner.user));
-        self.file_allows(action, principal, owner.team, Some(owner.user))
-            || (has_user && self.membership_allows(action, principal, owner.team, None))
-    }
-
-    /// Returns whether a principal may perform an action on an object of this team.
-    pub fn allows_in(
-        &self,
-        action: Action,
-        principal: Option<&str>,
-        team: Option<&str>,
-        object: Option<&str>,
-    ) -> bool {
-        self.file_allows(action, principal, team, object)
-            || self.membership_allows(action, principal, team, object)
-    }
-
-    /// Returns whether the principal may perform the action on every object of every team.
-    pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
-        self.file.allows_all(action, self.subject(principal))
-            && (self.teams.is_empty() || self.file_reaches_teams(action, principal))
-    }
-
-    /// Returns whether the file lets the principal perform the action on an object that it lists.
-    pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
-        self.file.allows_some(action, self.subject(principal))
-    }
-
-    /// Returns whether the principal may do something under `before` that it may not do now.
-    pub fn has_lost_permissions(&self, before: &Self, principal: Option<&str>) -> bool {
-        let in_file = |&action: &Action| {
-            let mut objects = before.file.objects(action).chain(self.file.objects(action));
-            let mut users = before.file.named_users().map(Some).chain([principal]);
-            let is_lost = |object| {
-                before
-                    .file
-                    .allows(action, before.subject(principal), object)
-                    && !self.file.allows(action, self.subject(principal), object)
-            };
-            objects.any(is_lost) || users.any(is_lost)
-        };
-        let in_teams = before.teams_of(principal).any(|team| {
-            self.permissions(Some(&team.name), principal) < before.permissions_in(team, principal)
-        });
-        let is_same = Arc::ptr_eq(&self.file, &before.file)
-            && self.groups_of(principal) == before.groups_of(principal);
-        in_teams || (!is_same && Action::ALL.iter().any(in_file))
-    }
-
-    /// Returns the operating system users that `run_tasks` and the role bindings name.
-    pub fn named_users(&self) -> impl Iterator<Item = &str> {
-        self.file.named_users()
-    }
-
-    /// Returns whether the file has entries for the action.
-    pub fn has_list(&self, action: Action) -> bool {
-        self.file.has_list(action)
-    }
-
-    /// Returns whether the file specifies who may perform the action, by a list or by roles.
-    pub fn mentions(&self, action: Action) -> bool {
-        self.file.mentions(action)
-    }
-
-    /// Returns whether this principal may see the flags.
-    pub fn may_view_flags(&self, principal: Option<&str>) -> bool {
-        self.allows(Action::ViewFlags, principal, None)
-    }
-
-    /// Returns whether this principal may read the log of this process.
-    pub fn may_read_log(&self, principal: Option<&str>) -> bool {
-        self.allows(Action::AccessMesosLogs, principal, None)
-    }
-
-    /// Returns whether this principal may see a role, its weight and its resources.
-    pub fn may_view_role(&self, principal: Option<&str>, role: &str) -> bool {
-        self.allows(Action::ViewRoles, principal, Some(role))
-    }
-
-    /// Returns whether this principal may see the frameworks of an owner.
-    pub fn may_view_framework(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        self.allows_on(Action::ViewFrameworks, principal, owner)
-    }
-
-    /// Returns whether this principal may see the tasks and jobs of an owner.
-    pub fn may_view_task(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        self.allows_on(Action::ViewTasks, principal, owner)
-    }
-
-    /// Returns whether this principal may see the executors of an owner.
-    pub fn may_view_executor(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        self.allows_on(Action::ViewExecutors, principal, owner)
-    }
-
-    /// Returns whether every principal may see all frameworks, tasks and executors.
-    pub fn hides_nothing(&self) -> bool {
-        self.file.hides_nothing()
-    }
-
-    /// Returns whether no role, framework or task is hidden from this principal.
-    pub fn may_view_everything(&self, principal: Option<&str>) -> bool {
-        [Action::ViewRoles, Action::ViewFrameworks, Action::ViewTasks]
-            .into_iter()
-            .all(|action| self.allows_all(action, principal))
+    #[test]
+    fn misspelled_key_is_refused_by_a_reload() {
+        let misspelled = Some(r#"{"role_binding": []}"#);
+        assert!(read::<Common>(misspelled).is_ok());
+        let error = reload::<Common>(misspelled).unwrap_err().to_string();
+        assert!(error.contains("'role_binding'"), "{error}");
     }
 }

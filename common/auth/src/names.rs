@@ -1,10 +1,10 @@
 //! The names that only a token can prove. No password or certificate stands for one of them, so a
 //! provider cannot name a local principal, nor the reverse.
 
+pub use caprock_access::GROUP;
+
 /// The prefix of a person's name at the OpenID Connect provider.
 pub const PERSON: &str = "oidc:";
-/// The prefix of a group at the provider, as a member of a team or in the ACL file.
-pub const GROUP: &str = "group:";
 /// The prefix of a CI pipeline.
 pub const PIPELINE: &str = "ci:";
 

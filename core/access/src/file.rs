@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use caprock_process::source;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -56,51 +55,9 @@ enum EntityType {
     None,
 }
 
-/// Why a value of `--acls` cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum BadAcls {
-    #[error("cannot read --acls: {0}")]
-    Unreadable(#[from] std::io::Error),
-    #[error("invalid --acls: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error("invalid --acls: the file is empty; write {{}} for no rules")]
-    Empty,
-    #[error("invalid --acls: unknown key '{0}'; correct or remove it")]
-    Unknown(String),
-}
-
-/// Reads the ACLs that the flag names. Without the flag there are none.
-pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
-    read_with(flag, |name| {
-        tracing::warn!(name, "ignoring an unknown action in --acls");
-        Ok(())
-    })
-}
-
-/// Reads the ACLs again. A misspelled key is an error here, because it could lift all restrictions
-/// while the previous rules are still at hand.
-pub fn reload<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
-    read_with(flag, |name| Err(BadAcls::Unknown(name)))
-}
-
-fn read_with<T: DeserializeOwned + Default>(
-    flag: Option<&str>,
-    on_unknown: fn(String) -> Result<(), BadAcls>,
-) -> Result<T, BadAcls> {
-    let Some(value) = flag else {
-        return Ok(T::default());
-    };
-    let text = source::read(value)?;
-    if text.trim().is_empty() {
-        return Err(BadAcls::Empty);
-    }
-    unknown(&text)?.into_iter().try_for_each(on_unknown)?;
-    Ok(serde_json::from_str(&text)?)
-}
-
 /// Returns the unknown keys of a file. A misspelled action would silently allow what it should
 /// deny.
-pub(super) fn unknown(text: &str) -> serde_json::Result<Vec<String>> {
+pub fn unknown_keys(text: &str) -> serde_json::Result<Vec<String>> {
     let file: Map<String, Value> = serde_json::from_str(text)?;
     let is_known = |key: &str| {
         matches!(key, "permissive" | "role_bindings")

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use super::file::unknown;
 use super::*;
 
 const ADMINISTRATION: [Action; 5] = [
@@ -46,9 +45,7 @@ fn first_matching_entry_decides() {
 #[test]
 fn misspelled_action_is_reported() {
     let text = r#"{"permissive":false,"run_task":[],"run_tasks":[],"role_bindings":[]}"#;
-    assert_eq!(unknown(text).unwrap(), ["run_task"]);
-    let empty = read::<Common>(Some("/dev/null"));
-    assert!(matches!(empty, Err(BadAcls::Empty)));
+    assert_eq!(unknown_keys(text).unwrap(), ["run_task"]);
 }
 
 #[test]
@@ -183,12 +180,4 @@ fn restricted_principals_get_only_the_secrets_that_are_granted() {
             assert!(!bound.allows(action, Some("ann"), Some(name)), "{name}");
         }
     }
-}
-
-#[test]
-fn misspelled_key_is_refused_by_a_reload() {
-    let misspelled = Some(r#"{"role_binding": []}"#);
-    assert!(read::<Common>(misspelled).is_ok());
-    let error = reload::<Common>(misspelled).unwrap_err().to_string();
-    assert!(error.contains("'role_binding'"), "{error}");
 }

@@ -140,7 +140,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::acl::Owner;
+    use crate::Owner;
 
     /// Returns ACLs in which `ann` has these permissions in the team `shop`, and the submitter
     /// `bob` of the file has the same user as that team.

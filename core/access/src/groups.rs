@@ -8,7 +8,9 @@ use std::sync::Arc;
 use caprock_model::team::{Permissions, Team};
 
 use super::Common;
-use crate::names::GROUP;
+
+/// The prefix of a group at the provider, as a member of a team or in the ACL file.
+pub const GROUP: &str = "group:";
 
 /// The groups of each principal, without their prefix.
 pub type Groups = BTreeMap<String, Arc<BTreeSet<String>>>;
@@ -81,7 +83,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::acl::Action;
+    use crate::Action;
 
     const ANN: Option<&str> = Some("oidc:ann");
 
