@@ -1,12 +1,21 @@
-//! The state machine of the job runner. Each submodule handles one kind of input or decision.
+//! The state machine of the job runner.
+//!
+//! [`Jobs`] consists of parts that own their data, and that are given the jobs that they work on.
+//! Its own methods are the inputs, and the steps that involve several parts.
+//!
+//! | Part | Owns |
+//! |---|---|
+//! | [`JobTable`] | the jobs, by ID, name and idempotency key |
+//! | `ready::Queue` | the runs that wait |
+//! | `services::Services` | the timers of updates, the volumes and the routes of services |
+//! | `schedules::Schedules` | the next starts, and the unfinished runs of each schedule |
+//! | `history::History` | which finished jobs keep their details or their outcomes |
 
 mod accounting;
 mod actions;
 mod agents;
 mod arrays;
-mod canaries;
 mod capacity;
-mod claims;
 mod classes;
 mod downtime;
 mod drain_plan;
@@ -22,7 +31,6 @@ mod lanes;
 mod launch;
 mod names;
 mod need;
-mod outcomes;
 mod pauses;
 mod phases;
 mod plan;
@@ -31,17 +39,15 @@ mod ready;
 mod reconcile;
 mod restore;
 mod roles;
-mod rollout;
 mod room;
 mod round;
-mod routing;
 mod schedules;
+mod services;
 mod sizes;
 mod spread;
 mod status;
 mod submit;
-mod surplus;
-mod versions;
+mod table;
 mod wall_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,24 +62,26 @@ use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
-use crate::routes::Published;
 use crate::task::{self, Place};
 use crate::usage::Ledger;
 
 pub use actions::Action;
-pub(crate) use claims::Claim;
 pub use drain_plan::{Displaced, Fate};
 pub(crate) use explain::Explainer;
 pub(crate) use fairness::Average;
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
-pub(crate) use rollout::FAILURES_MAX;
 pub use room::QueueLimits;
+pub(crate) use services::{Claim, FAILURES_MAX};
 pub use sizes::split_write;
 pub use submit::{Refusal, Submission};
+pub(crate) use table::JobTable;
 
 /// Maximum number of job names with a remembered duration.
 const LEARNT_MAX: usize = 1_000;
+
+/// The records that have to be written.
+type Changed = BTreeSet<Key>;
 
 /// A record for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,25 +123,11 @@ pub(crate) struct Learnt {
     pub at: Millis,
 }
 
-/// The state of the services.
-#[derive(Clone, Debug, Default)]
-struct Services {
-    unfinished: BTreeSet<JobId>,
-    /// When each service has to be evaluated again.
-    rollouts: BTreeSet<(Millis, JobId)>,
-    /// The volume claims, by service name and instance index.
-    claims: BTreeMap<(String, Index), Claim>,
-    /// The routes of the active services, as they are stored.
-    routes: BTreeMap<JobId, Published>,
-    /// The agents whose instances are withdrawn from service discovery, as they are stored.
-    silent: BTreeSet<String>,
-}
-
 /// The state of the job runner.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     common: Common,
-    pub(crate) jobs: BTreeMap<JobId, Job>,
+    pub(crate) jobs: JobTable,
     learnt: BTreeMap<String, Learnt>,
     fairness: fairness::Fairness,
     ledger: Ledger,
@@ -141,7 +135,9 @@ pub struct Jobs {
 
     hosts: Hosts,
     queue: ready::Queue,
-    services: Services,
+    services: services::Services,
+    schedules: schedules::Schedules,
+    history: history::History,
     evictions: eviction::Evictions,
     hold: held::Hold,
     roles: roles::Roles,
@@ -150,29 +146,18 @@ pub struct Jobs {
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
-    names: BTreeMap<String, BTreeSet<JobId>>,
-    /// Pairs of the idempotency key of a job's last submission and the job.
-    keys: BTreeSet<(String, JobId)>,
-    /// The last service or schedule of each name.
-    updatable: BTreeMap<String, JobId>,
     /// Pairs of an unfinished job and a job that waits for it.
     dependents: BTreeSet<(JobId, JobId)>,
-    /// Pairs of a schedule and an unfinished job that it started.
-    children: BTreeSet<(JobId, JobId)>,
-    history: history::History,
-    outcomes: outcomes::Outcomes,
     occupancy: room::Occupancy,
     /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
-    /// The next start of each schedule.
-    starts: BTreeSet<(Millis, JobId)>,
-    /// The wall-clock time minus the steady-clock time. The times in `starts` are wall-clock times.
+    /// The wall-clock time minus the steady-clock time.
     wall_offset: Option<DurationMs>,
     /// The sum of the leader's pauses.
     paused: DurationMs,
 
     /// Records that changed since the last [`Effects`].
-    changed: BTreeSet<Key>,
+    changed: Changed,
     calls: Vec<Call>,
     claims: Vec<JobCall>,
     /// Why the runner cannot launch tasks; empty if it can.
@@ -279,8 +264,8 @@ impl Jobs {
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
             self.queue.delayed.first().map(|(at, ..)| *at),
-            self.starts.first().map(|(at, _)| self.steady_time(*at)),
-            self.services.rollouts.first().map(|(at, _)| now.max(*at)),
+            self.schedules.next_start().map(|at| self.steady_time(at)),
+            self.services.next_wakeup().map(|at| now.max(at)),
             self.hosts.next_lost,
             self.needs_round().then_some(now),
             (self.hosts.are_known && self.hosts.have_changed).then_some(now),
@@ -291,7 +276,7 @@ impl Jobs {
 
     /// Returns the pending effects. The state assumes that the caller applies them in order.
     pub fn take_effects(&mut self) -> Effects {
-        self.publish_routes();
+        self.services.publish_routes(&self.jobs, &mut self.changed);
         self.end_step();
         self.limit_history();
         self.store_totals();
@@ -315,12 +300,16 @@ impl Jobs {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));
                 version.map(Stored::encode)
             }
-            Key::Routes(id) => self.services.routes.get(id).map(Stored::encode),
-            Key::Silent(agent) => self.services.silent.contains(agent).then(|| b"{}".to_vec()),
+            Key::Routes(id) => self.services.routes_of(*id).map(Stored::encode),
+            Key::Silent(agent) => self
+                .services
+                .withdrawn()
+                .contains(agent)
+                .then(|| b"{}".to_vec()),
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
-            Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
+            Key::Claim(name, index) => self.services.volumes.get(name, *index).map(Stored::encode),
             Key::Held(subject, id) => self.hold.records.get(&(*subject, *id)).map(Stored::encode),
             Key::ClaimedVolumes => Some(self.hold.claimed_volumes.to_string().into_bytes()),
         };
@@ -373,23 +362,34 @@ impl Jobs {
 
     /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
     fn insert(&mut self, job: Job) {
-        let (id, name) = (job.id, job.spec.qualified_name());
         self.roles.note(&job);
-        self.keys.insert((job.key.clone(), id));
-        self.names.entry(name.clone()).or_default().insert(id);
-        if job.is_updatable() {
-            self.updatable.insert(name, id);
-        }
         if !job.phase.is_finished() {
             self.occupancy.note(&job);
             self.evictions.note(&job);
-            self.services
-                .unfinished
-                .extend(job.is_service().then_some(id));
-            self.children
-                .extend(job.started_by.map(|parent| (parent, id)));
+            self.services.note(&job);
+            self.schedules.note_run(&job);
         }
-        self.jobs.insert(id, job);
+        self.jobs.insert(job);
+    }
+
+    /// Has a service evaluated at the next tick. Other jobs are ignored.
+    fn wake_service(&mut self, id: JobId) {
+        if let Some(job) = self.jobs.get_mut(&id) {
+            self.services.wake(job);
+        }
+    }
+
+    /// Applies the limits of finished jobs.
+    fn limit_history(&mut self) {
+        if self.is_enabled() {
+            let limits = history::Limits {
+                quota: self.sizes.quota,
+                queued_jobs: self.limits.jobs,
+                common_revision: self.common_revision,
+            };
+            let now = self.fairness.now;
+            (self.history).limit(now, limits, &mut self.jobs, &mut self.changed);
+        }
     }
 
     /// Queues the runs of an active job that have no task.

@@ -19,7 +19,7 @@ use crate::spec::{Spec, is_default};
 /// The names of stored environments begin with this. No secret of a user can.
 pub const ENVIRONMENT_PREFIX: &str = "caprock:environment:";
 /// Stands for the name of an environment that has not been stored.
-const NOT_STORED: &str = "(hidden)";
+pub(crate) const NOT_STORED: &str = "(hidden)";
 const ENVIRONMENT_BYTES_MAX: usize = 160 * 1024;
 const TEXT_BYTES_MAX: usize = 1024;
 /// These describe the submitter's account, and would be wrong for another user.

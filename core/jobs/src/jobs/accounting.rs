@@ -74,7 +74,7 @@ impl Run {
 impl Jobs {
     /// Returns the totals of some days, including the tasks that are running.
     pub fn usage_totals(&self, now: Millis, days: &RangeInclusive<Day>) -> Ledger {
-        let services = self.services.unfinished.iter();
+        let services = self.services.ids().iter();
         let instances = services.flat_map(|id| self.indexes(*id).map(|index| (*id, index)));
         let batch = self.batch_tasks().map(|(job, index, _)| (job.id, index));
         let mut by_job: BTreeMap<_, Vec<(Millis, Held)>> = BTreeMap::new();

@@ -9,7 +9,7 @@ use caprock_registry::JOBS_SCHEMA_2_REVISION;
 
 use super::sizes::Change;
 use super::submit::invalid;
-use super::{Jobs, Refusal, linked};
+use super::{Jobs, Refusal};
 use crate::check::check_count;
 use crate::job::{Index, JobId, Phase};
 use crate::record::Key;
@@ -73,7 +73,7 @@ impl Jobs {
             return Ok(done.id);
         }
         let spec = Arc::clone(&job.spec);
-        let mut affected = id;
+        let (mut affected, wall) = (id, self.wall_time(now));
         match action {
             Action::Scale(count) => self.scale(now, id, &spec, count)?,
             Action::Restart if job.awaits_promotion() => {
@@ -84,10 +84,13 @@ impl Jobs {
             }
             Action::Restart => {
                 self.take_space_to_change(id, &spec, Change::NewVersion)?;
-                self.start_version(now, id, spec);
-                self.skip_canaries(id);
+                self.change_service(id, |versions| versions.start(now, spec));
+                self.change_service(id, |versions| versions.skip_canaries());
             }
-            Action::Promote => self.promote(id)?,
+            Action::Promote => {
+                job.check_promotion()?;
+                self.change_service(id, |versions| versions.skip_canaries());
+            }
             Action::Detach(index) => self.detach(now, id, index)?,
             Action::Rollback(version) => self.roll_back_to(now, id, version)?,
             Action::Run => {
@@ -96,9 +99,9 @@ impl Jobs {
             }
             Action::Pause => {
                 self.require_revision(JOBS_SCHEMA_2_REVISION, "paused schedules")?;
-                self.set_paused(now, id, true);
+                self.schedules.set_paused(&mut self.jobs[&id], true, wall);
             }
-            Action::Resume => self.set_paused(now, id, false),
+            Action::Resume => self.schedules.set_paused(&mut self.jobs[&id], false, wall),
         }
         if let Some(job) = self.jobs.get_mut(&affected) {
             key.clone_into(&mut job.action_key);
@@ -185,16 +188,6 @@ impl Jobs {
         Ok(())
     }
 
-    fn set_paused(&mut self, now: Millis, id: JobId, paused: bool) {
-        let wall = self.wall_time(now);
-        let job = self.jobs.get_mut(&id);
-        if let Some(job) = job.filter(|job| job.schedule.paused != paused) {
-            job.schedule.paused = paused;
-            job.scheduled_to = job.scheduled_to.max(Some(wall));
-            self.plan_start(id);
-        }
-    }
-
     /// Cancels a job: queued tasks never start and running ones are killed. A finished job is
     /// left as it is. A schedule that is given by name is cancelled with its unfinished runs.
     ///
@@ -218,7 +211,7 @@ impl Jobs {
 
     /// Cancels a job and, if `with_runs` is set, the unfinished runs of a schedule.
     pub fn cancel_id(&mut self, now: Millis, id: JobId, with_runs: bool) {
-        let runs = linked(&self.children, id).filter(|_| with_runs);
+        let runs = self.schedules.runs_of(id).filter(|_| with_runs);
         let ids: Vec<JobId> = runs.chain([id]).collect();
         for id in ids {
             if self.disabled.is_some() {
@@ -233,7 +226,7 @@ impl Jobs {
             }
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
-            self.plan_start(id);
+            self.schedules.plan(job);
             self.cancel_strays(id);
             self.cancel_runs(now, id);
         }

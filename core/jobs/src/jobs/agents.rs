@@ -26,10 +26,7 @@ const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
 impl Jobs {
     /// Returns the agents that run instances of services, or `None` until the tasks are known.
     pub(crate) fn agents_of_services(&self) -> Option<BTreeSet<&str>> {
-        let services = self.services.unfinished.iter();
-        let tasks = services
-            .filter_map(|id| self.jobs.get(id))
-            .flat_map(Job::live);
+        let tasks = self.services.all(&self.jobs).flat_map(Job::live);
         let tasks = tasks.filter(|task| task.unreachable_since.is_none());
         let agents = tasks.map(|task| task.agent.id.as_str());
         self.hosts.are_known.then(|| agents.collect())
@@ -37,7 +34,7 @@ impl Jobs {
 
     /// Returns the agents whose instances are withdrawn from service discovery.
     pub(crate) fn withdrawn_agents(&self) -> &BTreeSet<String> {
-        &self.services.silent
+        self.services.withdrawn()
     }
 
     /// Withdraws the instances on exactly these agents. Every master learns that from the log.
@@ -46,21 +43,17 @@ impl Jobs {
         if self.common_revision.is_some_and(|it| it < SILENT_REVISION) {
             agents.clear();
         }
-        for agent in agents.symmetric_difference(&self.services.silent) {
-            self.changed.insert(Key::Silent(agent.clone()));
-            self.hosts.have_changed = true;
-        }
-        self.services.silent = agents;
+        self.hosts.have_changed |= self.services.withdraw(agents, &mut self.changed);
     }
 
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(super) fn review_agents(&mut self, now: Millis) {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
         self.queue.is_due = true;
-        self.review_claims(false);
+        (self.services.volumes).review(&self.hosts, false, &mut self.changed);
         let with_tasks = self.live.iter().map(|(id, _)| *id);
         let ids: BTreeSet<JobId> = with_tasks
-            .chain(self.services.unfinished.iter().copied())
+            .chain(self.services.ids().iter().copied())
             .collect();
         for id in ids {
             for index in self.indexes(id) {
@@ -92,7 +85,7 @@ impl Jobs {
             let host = self.hosts.get(&task.agent.id);
             // A removed agent leaves the supply before its tasks are reported as lost.
             task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
-            task.is_withdrawn = self.services.silent.contains(task.agent.id.as_str());
+            task.is_withdrawn = self.services.withdrawn().contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
             let since = task.lost_since().filter(|_| !is_kept);
             let deadline = since.map(|since| since + timeout + self.paused);
@@ -184,7 +177,7 @@ impl Jobs {
     /// any of those belongs to a service.
     fn busy_draining_agents(&self) -> BTreeMap<&str, bool> {
         let with_tasks = self.live.iter().map(|(id, _)| id);
-        let ids: BTreeSet<&JobId> = with_tasks.chain(&self.services.unfinished).collect();
+        let ids: BTreeSet<&JobId> = with_tasks.chain(self.services.ids()).collect();
         let jobs = ids.into_iter().filter_map(|id| self.jobs.get(id));
         let mut busy = BTreeMap::new();
         for job in jobs.filter(|job| !job.spec.every_agent) {

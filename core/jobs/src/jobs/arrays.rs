@@ -2,7 +2,7 @@
 
 use caprock_model::Millis;
 
-use super::{Jobs, Refusal, linked};
+use super::{Jobs, Refusal};
 use crate::job::{Index, Job, JobId, Killed, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::spec::IndexSet;
@@ -148,7 +148,7 @@ impl Jobs {
         self.check_limits(&job.owner(), 1, job.runs.len())?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
         let exclusive = schedule.filter(|it| !it.spec.overlap);
-        if let Some(other) = exclusive.and_then(|it| linked(&self.children, it.id).next()) {
+        if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
             return Err(job.conflict(&format!(
                 "must not overlap with job {other} of the same schedule: wait for that job"
             )));
@@ -186,9 +186,7 @@ impl Jobs {
 
     /// Makes a finished job unfinished.
     fn reopen(&mut self, id: JobId, phase: Phase) {
-        let Some(mut job) = self.jobs.remove(&id) else {
-            return;
-        };
+        let mut job = self.jobs.remove(id);
         self.history.remove(&job);
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();

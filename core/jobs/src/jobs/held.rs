@@ -193,7 +193,7 @@ impl Jobs {
         };
         job.scheduled_to = Some(wall);
         self.changed.insert(Key::Job(id));
-        self.plan_start(id);
+        self.schedules.plan(job);
         self.set_held(Subject::Schedule, id, Some(held));
     }
 

@@ -4,15 +4,19 @@
 //! exceed them, those with more than an equal part lose results that are no longer recent. Recent
 //! results are bounded by refusing new jobs, which takes more than ten very busy owners.
 
+mod outcomes;
+
 use std::collections::BTreeMap;
 
 use caprock_model::account::{Share, Work};
 use caprock_model::{DurationMs, Millis};
 
-use super::{Jobs, Refusal};
-use crate::job::{Job, JobId};
-use crate::record::Stored;
+use super::{Changed, JobTable, Refusal};
+use crate::job::{Index, Job, JobId};
+use crate::record::{Key, Stored};
 
+/// The first log revision whose leaders know that a job may have lost its details.
+const OUTCOMES_REVISION: u32 = 8;
 pub(super) const JOBS_MAX: usize = 1_000;
 const RUNS_MAX: usize = 20_000;
 /// The records of finished jobs may take this fraction of the quota, because no user can delete
@@ -34,15 +38,30 @@ struct Results {
     size: Size,
 }
 
-/// The finished jobs by owner.
+/// What the limits of the history follow from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// The quota of the replicated state, in bytes.
+    pub quota: usize,
+    /// The number of unfinished jobs that the queue accepts.
+    pub queued_jobs: usize,
+    pub common_revision: Option<u32>,
+}
+
+/// The finished jobs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
+    /// The jobs that have their details, by owner.
     owners: BTreeMap<String, Results>,
     total: Size,
+    outcomes: outcomes::Outcomes,
 }
 
 impl History {
     pub fn add(&mut self, now: Millis, job: &Job) {
+        if job.expired.is_some() {
+            return self.outcomes.add(now, job);
+        }
         let runs = job.runs.iter().map(|run| run.encode().len());
         let versions = job.history.values().map(|version| version.encode().len());
         let bytes = job.encode().len() + runs.chain(versions).sum::<usize>();
@@ -72,6 +91,32 @@ impl History {
              have {} with {}; try again in a few minutes",
             self.total[0], self.total[1], own[0], own[1]
         )))
+    }
+
+    /// Reduces the jobs that exceed the limits to their outcomes, and deletes the oldest of those.
+    pub fn limit(
+        &mut self,
+        now: Millis,
+        limits: Limits,
+        jobs: &mut JobTable,
+        changed: &mut Changed,
+    ) {
+        let size = [JOBS_MAX, RUNS_MAX, limits.quota / QUOTA_DIVISOR];
+        while let Some(id) = self.evict(now, size) {
+            if (limits.common_revision).is_some_and(|it| it < OUTCOMES_REVISION) {
+                delete(id, jobs, changed);
+                continue;
+            }
+            let job = &mut jobs[&id];
+            changed.extend(keys_of(job));
+            *job = job.outcome();
+            self.outcomes.add(now, job);
+        }
+        // All owners together may queue half as many jobs again as the limit.
+        let count = (limits.queued_jobs).saturating_add(limits.queued_jobs.div_ceil(2));
+        for id in self.outcomes.evict(count, limits.quota) {
+            delete(id, jobs, changed);
+        }
     }
 
     /// Removes the oldest job that has to go, if there is one.
@@ -113,16 +158,14 @@ impl History {
     }
 }
 
-impl Jobs {
-    /// Applies the limits of finished jobs.
-    pub(super) fn limit_history(&mut self) {
-        if !self.is_enabled() {
-            return;
-        }
-        let limits = [JOBS_MAX, RUNS_MAX, self.sizes.quota / QUOTA_DIVISOR];
-        while let Some(id) = self.history.evict(self.fairness.now, limits) {
-            self.expire(id);
-        }
-        self.limit_outcomes();
-    }
+/// Deletes a finished job with its records.
+pub(super) fn delete(id: JobId, jobs: &mut JobTable, changed: &mut Changed) {
+    changed.extend(keys_of(&jobs.remove(id)));
+}
+
+fn keys_of(job: &Job) -> impl Iterator<Item = Key> {
+    let id = job.id;
+    let runs = Index::first(job.runs.len()).map(move |index| Key::Run(id, index));
+    let versions = job.history.keys().map(move |it| Key::Version(id, *it));
+    runs.chain(versions).chain([Key::Job(id)])
 }

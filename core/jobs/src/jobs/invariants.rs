@@ -60,7 +60,7 @@ impl Jobs {
             ("classes", classes.collect(), &batch),
             (
                 "services",
-                self.services.unfinished.clone(),
+                self.services.ids().clone(),
                 &ids(&Job::is_service),
             ),
             (

@@ -3,7 +3,7 @@
 use caprock_model::team;
 
 use super::{Jobs, Refusal};
-use crate::job::{Job, JobId};
+use crate::job::JobId;
 use crate::spec::Spec;
 
 impl Jobs {
@@ -18,7 +18,7 @@ impl Jobs {
 
     /// Works like [`Jobs::find`] among some jobs, such as those of one user.
     pub fn find_where(&self, text: &str, fits: impl Fn(&Spec) -> bool) -> Option<JobId> {
-        let named = self.names.get(text).into_iter().flatten().rev().copied();
+        let named = self.jobs.named(text).rev().map(|job| job.id);
         let mut ids = text.parse().ok().into_iter().chain(named);
         ids.find(|id| self.spec(*id).is_some_and(&fits))
     }
@@ -35,7 +35,11 @@ impl Jobs {
 
     /// Works like [`Jobs::find_to_change`] among some jobs.
     pub fn find_to_change_where(&self, text: &str, fits: impl Fn(&Spec) -> bool) -> Option<JobId> {
-        match self.updatable_named(text).filter(|job| fits(&job.spec)) {
+        match self
+            .jobs
+            .updatable_named(text)
+            .filter(|job| fits(&job.spec))
+        {
             Some(job) => Some(job.id),
             None => self.find_where(text, fits),
         }
@@ -59,7 +63,7 @@ impl Jobs {
 
     /// Returns the definition of the service or schedule that a submission would update.
     pub fn spec_replaced_by(&self, spec: &Spec) -> Option<&Spec> {
-        let job = self.updatable_named(&spec.qualified_name());
+        let job = self.jobs.updatable_named(&spec.qualified_name());
         job.map(|job| &*job.spec)
     }
 
@@ -68,10 +72,5 @@ impl Jobs {
         let mut unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
         let job = unfinished.find(|job| job.spec.team() == Some(team));
         job.map(|job| job.id)
-    }
-
-    pub(super) fn updatable_named(&self, qualified_name: &str) -> Option<&Job> {
-        let job = self.jobs.get(self.updatable.get(qualified_name)?);
-        job.filter(|job| job.is_updatable())
     }
 }

@@ -378,7 +378,7 @@ impl Jobs {
     /// Returns what the instances of services use on each agent, in allocated form. They do not
     /// finish, so waiting does not free it.
     pub(super) fn used_by_services(&self) -> BTreeMap<&str, Resources> {
-        let services = self.services.unfinished.iter();
+        let services = self.services.ids().iter();
         let tasks = services
             .filter_map(|id| self.jobs.get(id))
             .flat_map(Job::live);

@@ -1,4 +1,4 @@
-//! Phase transitions of jobs: dependencies, completion, and the deletion of finished jobs.
+//! Phase transitions of jobs: dependencies and completion.
 
 use caprock_model::Millis;
 
@@ -65,13 +65,11 @@ impl Jobs {
         };
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         self.changed.insert(Key::Job(id));
-        self.services.unfinished.remove(&id);
+        self.services.note(job);
         self.evictions.forget(job);
         self.history.add(now, job);
         self.occupancy.note(job);
-        if let Some(parent) = job.started_by {
-            self.scheduled_run_finished(parent, id);
-        }
+        (self.schedules).note_result(id, &mut self.jobs, &mut self.changed);
     }
 
     /// Indexes the unfinished dependencies of a blocked job or of a pending update.
@@ -156,28 +154,6 @@ impl Jobs {
             _ => {}
         }
         false
-    }
-
-    /// Deletes a finished job.
-    pub(super) fn forget(&mut self, id: JobId) {
-        let Some(job) = self.jobs.remove(&id) else {
-            return;
-        };
-        self.keys.remove(&(job.key.clone(), id));
-        let name = &job.spec.qualified_name();
-        if let Some(ids) = self.names.get_mut(name) {
-            ids.remove(&id);
-            if ids.is_empty() {
-                self.names.remove(name);
-                self.updatable.remove(name);
-            }
-        }
-        self.changed.insert(Key::Job(id));
-        let runs = Index::all()
-            .zip(&job.runs)
-            .map(|(index, _)| Key::Run(id, index));
-        let versions = job.history.keys().map(|number| Key::Version(id, *number));
-        self.changed.extend(runs.chain(versions));
     }
 }
 

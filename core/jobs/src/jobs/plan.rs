@@ -150,7 +150,7 @@ impl Jobs {
     }
 
     fn compare(&self, spec: &Spec) -> Plan {
-        let job = self.updatable_named(&spec.qualified_name());
+        let job = self.jobs.updatable_named(&spec.qualified_name());
         let update = self.as_update(spec.clone());
         let changes = job.map(|job| diff(&job.spec, &update));
         let kept_order = (update.named_ports != spec.named_ports).then(|| {

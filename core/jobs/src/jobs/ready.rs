@@ -132,7 +132,7 @@ impl Jobs {
     }
 
     pub(super) fn ready_services(&self) -> impl Iterator<Item = &Job> {
-        let ids = self.services.unfinished.iter();
+        let ids = self.services.ids().iter();
         ids.filter(|id| self.queue.has_ready(**id))
             .filter_map(|id| self.jobs.get(id))
     }

@@ -132,7 +132,7 @@ impl Jobs {
         self.repeat_task_cancellations(now);
         self.resume_evictions(now);
         self.stop_partial_gangs(now);
-        self.review_claims(true);
+        self.queue.is_due |= (self.services.volumes).review(&self.hosts, true, &mut self.changed);
         self.review_agents(now);
     }
 
@@ -221,7 +221,7 @@ impl Jobs {
             live.version = 0;
         }
         self.evictions.note_task(id, &live);
-        let claim = self.services.claims.get(&(spec.qualified_name(), index));
+        let claim = self.services.volumes.get(&spec.qualified_name(), index);
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =

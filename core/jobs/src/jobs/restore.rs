@@ -41,17 +41,14 @@ impl Jobs {
         }
         jobs.note_downtime(now);
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
-            match job.expired {
-                Some(_) => jobs.outcomes.add(now, job),
-                None => jobs.history.add(now, job),
-            }
+            jobs.history.add(now, job);
         }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
         for id in ids {
             jobs.link_dependencies(id);
             jobs.enqueue(id);
-            jobs.plan_start(id);
+            jobs.schedules.plan(&mut jobs.jobs[&id]);
             jobs.wake_service(id);
         }
         Ok(jobs)
@@ -134,13 +131,10 @@ impl Jobs {
                 None => self.delete_orphan(key),
             },
             Key::Claim(name, index) => {
-                self.services
-                    .claims
-                    .insert((name.clone(), *index), Claim::decode(value)?);
+                let claim = Claim::decode(value)?;
+                self.services.volumes.load((name.clone(), *index), claim);
             }
-            Key::Routes(id) => {
-                self.services.routes.insert(*id, Stored::decode(value)?);
-            }
+            Key::Routes(id) => self.services.load_routes(*id, Stored::decode(value)?),
             Key::Usage(owner) => {
                 let mut average = Average::decode(value)?;
                 // The clock of the previous leader may have been ahead by any amount.
@@ -148,9 +142,7 @@ impl Jobs {
                 self.fairness.averages.insert(owner.clone(), average);
             }
             Key::Totals(slot) => self.ledger.load(slot.clone(), Stored::decode(value)?),
-            Key::Silent(agent) => {
-                self.services.silent.insert(agent.clone());
-            }
+            Key::Silent(agent) => self.services.load_withdrawn(agent.clone()),
             Key::Held(subject, id) => self.hold.insert(*subject, *id, Stored::decode(value)?),
             Key::ClaimedVolumes => self.hold.claimed_volumes = serde_json::from_slice(value)?,
             Key::Learnt(name) => {

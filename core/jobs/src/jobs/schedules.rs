@@ -1,10 +1,11 @@
 //! Scheduled jobs: starting their runs, and recording the runs that are skipped or fail.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 
-use super::{Jobs, Refusal, linked};
+use super::{Changed, JobTable, Jobs, Refusal, linked};
 use crate::cron::Timetable;
 use crate::job::{Job, JobId, Outcome, Phase};
 use crate::record::Key;
@@ -23,37 +24,109 @@ pub(super) enum NotStarted {
     NoSpace(#[from] Refusal),
 }
 
-impl Jobs {
-    /// Computes the next start of a schedule.
-    pub(super) fn plan_start(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+/// The state of the schedules. Its times are those of the wall clock.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schedules {
+    /// The next start of each schedule that is active and not paused.
+    starts: BTreeSet<(Millis, JobId)>,
+    /// Pairs of a schedule and an unfinished job that it started.
+    runs: BTreeSet<(JobId, JobId)>,
+}
+
+impl Schedules {
+    /// Computes the next start of a job, which has none unless it is a schedule.
+    pub fn plan(&mut self, job: &mut Job) {
         if let Some(planned) = job.next_start.take() {
-            self.starts.remove(&(planned, id));
+            self.starts.remove(&(planned, job.id));
         }
         if job.phase == Phase::Active && !job.schedule.paused {
             job.next_start = timetable(job).and_then(|times| times.after(job.scheduled_to?));
-            self.starts.extend(job.next_start.map(|next| (next, id)));
+            self.starts
+                .extend(job.next_start.map(|next| (next, job.id)));
         }
     }
 
+    pub fn next_start(&self) -> Option<Millis> {
+        self.starts.first().map(|(at, _)| *at)
+    }
+
+    /// Pauses or resumes a schedule. The runs that it has missed until `wall` do not start.
+    pub fn set_paused(&mut self, job: &mut Job, paused: bool, wall: Millis) {
+        if job.schedule.paused != paused {
+            job.schedule.paused = paused;
+            job.scheduled_to = job.scheduled_to.max(Some(wall));
+            self.plan(job);
+        }
+    }
+
+    /// Lets the schedules that are more than `tolerance` ahead of the clock continue from `wall`.
+    pub fn rewind(
+        &mut self,
+        (wall, tolerance): (Millis, DurationMs),
+        jobs: &mut JobTable,
+        changed: &mut Changed,
+    ) {
+        for (_, id) in self.starts.clone() {
+            let job = &mut jobs[&id];
+            if job.scheduled_to > Some(wall + tolerance) {
+                job.scheduled_to = Some(wall);
+                changed.insert(Key::Job(id));
+                self.plan(job);
+            }
+        }
+    }
+
+    /// Returns the unfinished runs of a schedule.
+    pub fn runs_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        linked(&self.runs, id)
+    }
+
+    /// Records an unfinished job, if a schedule has started it.
+    pub fn note_run(&mut self, job: &Job) {
+        self.runs
+            .extend(job.started_by.map(|parent| (parent, job.id)));
+    }
+
+    /// Records the result of a job in the schedule that has started it, if there is one. There it
+    /// outlives the history.
+    pub fn note_result(&mut self, id: JobId, jobs: &mut JobTable, changed: &mut Changed) {
+        let run = &jobs[&id];
+        let Some(parent) = run.started_by else {
+            return;
+        };
+        self.runs.remove(&(parent, id));
+        let failure = match run.phase {
+            Phase::Failed => Some(format!("job {id}: {}", run.reason)),
+            Phase::Succeeded => None,
+            _ => return,
+        };
+        // A run can outlive a schedule that was cancelled.
+        let Some(log) = jobs.get_mut(&parent).map(|job| &mut job.schedule) else {
+            return;
+        };
+        if failure.is_some() || log.failed > 0 {
+            log.failed = failure.as_ref().map_or(0, |_| log.failed + 1);
+            log.failure = failure.unwrap_or_default();
+            changed.insert(Key::Job(parent));
+        }
+    }
+}
+
+impl Jobs {
     /// Starts the schedules that are due. If several start times were missed, only one run starts.
     pub(super) fn start_scheduled(&mut self, now: Millis) {
         let wall = self.wall_time(now);
-        while let Some((at, id)) = self.starts.first().copied()
+        while let Some((at, id)) = self.schedules.starts.first().copied()
             && at <= wall
         {
-            self.starts.pop_first();
+            self.schedules.starts.pop_first();
             let started = self.start_run(now, id);
-            let Some(job) = self.jobs.get_mut(&id) else {
-                continue;
-            };
+            let job = &mut self.jobs[&id];
             let due = timetable(job).and_then(|times| times.last_until(wall));
             job.scheduled_to = Some(due.unwrap_or(at).max(at));
             job.note_start(&started);
             self.changed.insert(Key::Job(id));
-            self.plan_start(id);
+            self.schedules.plan(job);
         }
     }
 
@@ -74,7 +147,7 @@ impl Jobs {
                     .iter()
                     .all(|it| it.outcome != Some(Outcome::Succeeded))
         };
-        let runs = linked(&self.children, id).filter_map(|run| self.jobs.get(&run));
+        let runs = self.schedules.runs_of(id).map(|run| &self.jobs[&run]);
         let waiting: Vec<JobId> = runs.filter(is_waiting).map(|run| run.id).collect();
         if waiting.is_empty() {
             return;
@@ -97,7 +170,7 @@ impl Jobs {
     /// Starts one run of a schedule. Returns its ID, or the reason why it cannot start.
     pub(super) fn start_run(&mut self, now: Millis, id: JobId) -> Result<JobId, NotStarted> {
         let parent = self.jobs.get(&id).ok_or(NotStarted::NoSchedule)?;
-        if let Some(running) = linked(&self.children, id).next()
+        if let Some(running) = self.schedules.runs_of(id).next()
             && !parent.spec.overlap
         {
             return Err(NotStarted::Overlap(running));
@@ -113,24 +186,6 @@ impl Jobs {
         self.take_space(std::slice::from_ref(&child))?;
         self.add(now, child);
         Ok(self.common.last_id)
-    }
-
-    /// Records the result of a run in its schedule, where it outlives the job history.
-    pub(super) fn scheduled_run_finished(&mut self, parent: JobId, id: JobId) {
-        self.children.remove(&(parent, id));
-        let failure = match self.jobs.get(&id) {
-            Some(run) if run.phase == Phase::Failed => Some(format!("job {id}: {}", run.reason)),
-            Some(run) if run.phase == Phase::Succeeded => None,
-            _ => return,
-        };
-        let Some(log) = self.jobs.get_mut(&parent).map(|job| &mut job.schedule) else {
-            return;
-        };
-        if failure.is_some() || log.failed > 0 {
-            log.failed = failure.as_ref().map_or(0, |_| log.failed + 1);
-            log.failure = failure.unwrap_or_default();
-            self.changed.insert(Key::Job(parent));
-        }
     }
 }
 

@@ -63,7 +63,7 @@ impl Jobs {
         };
         let deadline = job.progress.since.map_or(now, |since| since + self.paused) + MOVE_TIMEOUT;
         if now < deadline && run.not_before.is_none() {
-            self.wake_service_at(id, deadline);
+            self.services.wake_at(&mut self.jobs[&id], deadline);
         } else {
             run.previous.iter_mut().for_each(|it| it.misplaced = false);
             // A single crash does not justify an uneven spread.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use caprock_model::{Millis, team};
 use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
 
+use super::services::Versions;
 use super::{Jobs, QueueLimits};
 use crate::check::{Problem, check};
 use crate::faults::{self, Fault};
@@ -138,7 +139,7 @@ impl Jobs {
         if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
             spec.count = indexes.count();
         }
-        if let Some(job) = self.updatable_named(&spec.qualified_name()) {
+        if let Some(job) = self.jobs.updatable_named(&spec.qualified_name()) {
             spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
         }
         if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
@@ -149,7 +150,7 @@ impl Jobs {
 
     /// Returns the service with a `count` that a specification updates.
     fn counted_service(&self, spec: &Spec) -> Option<&Job> {
-        let job = self.updatable_named(&spec.qualified_name())?;
+        let job = self.jobs.updatable_named(&spec.qualified_name())?;
         (job.is_service() && !job.spec.every_agent && !spec.every_agent).then_some(job)
     }
 
@@ -159,9 +160,7 @@ impl Jobs {
             return None;
         }
         let mut known: BTreeMap<String, VecDeque<JobId>> = BTreeMap::new();
-        let key = |id| (submission.key.clone(), id);
-        let earlier = self.keys.range(key(JobId::MIN)..=key(JobId::MAX));
-        for job in earlier.filter_map(|(_, id)| self.jobs.get(id)) {
+        for job in self.jobs.with_key(&submission.key) {
             known
                 .entry(job.spec.qualified_name())
                 .or_default()
@@ -184,7 +183,7 @@ impl Jobs {
             })?;
             let (revision, feature) = revision::needed_by(spec);
             self.require_revision(revision, &feature)?;
-            self.check_claims(spec)?;
+            (self.services.volumes).check(&self.hosts, spec, self.role_of(spec))?;
             let is_first = positions[&spec.qualified_name()].first() == Some(&at);
             if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
                 return Err(Refusal::Conflict(format!(
@@ -203,8 +202,12 @@ impl Jobs {
     /// Returns the users whose service, schedule or volumes a specification would take over.
     pub fn users_of_replaced(&self, spec: &Spec) -> BTreeSet<&str> {
         let name = spec.qualified_name();
-        let job = self.updatable_named(&name).map(|job| &job.spec.user);
-        let claims = self.claims_of(&name).filter(|_| spec.is_stateful());
+        let job = self.jobs.updatable_named(&name).map(|job| &job.spec.user);
+        let claims = self
+            .services
+            .volumes
+            .of(&name)
+            .filter(|_| spec.is_stateful());
         let users = claims.map(|(_, claim)| &claim.user).chain(job);
         let strays = self.users_of_strays(&name).into_iter();
         let users = users.chain(strays.filter(|_| spec.service.is_some()));
@@ -213,7 +216,7 @@ impl Jobs {
 
     /// Returns the service or schedule that a specification updates.
     fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
-        let Some(job) = self.updatable_named(&spec.qualified_name()) else {
+        let Some(job) = self.jobs.updatable_named(&spec.qualified_name()) else {
             return Ok(None);
         };
         let kind = match job.is_service() {
@@ -295,8 +298,7 @@ impl Jobs {
         if !spec.slurm.as_ref().is_some_and(|it| it.singleton) {
             return Vec::new();
         }
-        let ids = self.names.get(&spec.qualified_name()).into_iter().flatten();
-        let jobs = ids.filter_map(|id| self.jobs.get(id));
+        let jobs = self.jobs.named(&spec.qualified_name());
         let open = jobs.filter(|job| !job.phase.is_finished());
         let all = open.map(|job| (&*job.spec, &job.id)).chain(earlier);
         let same = all.filter(|(other, _)| {
@@ -366,9 +368,9 @@ impl Jobs {
         job.runs = vec![Run::default(); job.width()];
         self.insert(job);
         self.changed.extend([Key::Common, Key::Job(id)]);
-        self.record_version(now, id);
+        Versions::of(&mut self.jobs[&id], &mut self.changed).record(now);
         self.enqueue(id);
-        self.plan_start(id);
+        self.schedules.plan(&mut self.jobs[&id]);
         self.wake_service(id);
     }
 

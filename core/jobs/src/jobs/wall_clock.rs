@@ -3,7 +3,6 @@
 use caprock_model::{DurationMs, Millis};
 
 use super::Jobs;
-use crate::record::Key;
 
 /// Smaller changes of the clock offset are ignored as measurement noise.
 const NOISE: DurationMs = DurationMs::from_secs(1);
@@ -25,16 +24,7 @@ impl Jobs {
             Some(_) => MAX_SKEW,
         };
         self.wall_offset = Some(offset);
-        let planned: Vec<_> = self.starts.iter().map(|(_, id)| *id).collect();
-        for id in planned {
-            if let Some(job) = self.jobs.get_mut(&id)
-                && job.scheduled_to > Some(wall + tolerance)
-            {
-                job.scheduled_to = Some(wall);
-                self.changed.insert(Key::Job(id));
-                self.plan_start(id);
-            }
-        }
+        (self.schedules).rewind((wall, tolerance), &mut self.jobs, &mut self.changed);
     }
 
     /// Converts a time of the steady clock to the wall clock.

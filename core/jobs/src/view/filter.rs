@@ -18,6 +18,8 @@ pub struct Filter {
     /// The job has this name, which may include its team.
     pub name: Option<String>,
     pub user: Option<String>,
+    /// This principal has submitted the job's current definition.
+    pub submitter: Option<String>,
     /// The job has each of these labels, given as `KEY=VALUE`, or as `KEY` for any value.
     pub labels: Vec<String>,
     /// The page starts after this ID. IDs only grow, so this cursor stays valid when jobs are added
@@ -38,6 +40,7 @@ impl Filter {
         };
         self.name.as_ref().is_none_or(has_name)
             && self.user.as_ref().is_none_or(|user| *user == spec.user)
+            && (self.submitter.is_none() || self.submitter == job.principal)
             && self.labels.iter().all(has_label)
             && match self.states.is_empty() {
                 true => self.all || !job.phase.is_finished(),

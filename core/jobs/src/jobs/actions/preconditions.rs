@@ -57,18 +57,18 @@ impl Jobs {
         let is_lasting = |spec: &&Spec| spec.service.is_some() || spec.schedule.is_some();
         let has_only_batch = !specs.iter().any(|spec| is_lasting(&spec));
         let mut checked = specs.iter().filter(|it| has_only_batch || is_lasting(it));
-        checked.try_for_each(|spec| match self.updatable_named(&spec.qualified_name()) {
-            Some(job) => self.check_change(job.id, wanted, ""),
-            None if *wanted == Precondition::Absent => Ok(()),
-            None => Err(Unmet::Missing(spec.name.clone())),
-        })
+        checked.try_for_each(
+            |spec| match self.jobs.updatable_named(&spec.qualified_name()) {
+                Some(job) => self.check_change(job.id, wanted, ""),
+                None if *wanted == Precondition::Absent => Ok(()),
+                None => Err(Unmet::Missing(spec.name.clone())),
+            },
+        )
     }
 
     /// Returns whether a job was last submitted with this idempotency key.
     pub fn has_submitted(&self, key: &str) -> bool {
-        let with = |id| (key.to_owned(), id);
-        let mut jobs = self.keys.range(with(JobId::MIN)..=with(JobId::MAX));
-        !key.is_empty() && jobs.next().is_some()
+        !key.is_empty() && self.jobs.with_key(key).next().is_some()
     }
 
     /// Returns whether the last action on a job had this idempotency key.

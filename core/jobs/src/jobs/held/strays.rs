@@ -118,7 +118,7 @@ impl Jobs {
     /// Returns whether a task has volumes that are not those of its instance.
     fn is_detached(&self, name: &str, place: &Place, task: &KnownTask) -> bool {
         let resources = task::resources_of(&task.info);
-        let claim = self.claim(name, place.index);
+        let claim = self.services.volumes.get(name, place.index);
         resources.iter().any(|it| it.persistence_id().is_some())
             && claim.is_none_or(|claim| claim.agent != task.agent.id)
     }
@@ -226,7 +226,7 @@ impl Jobs {
     /// successor is ready, or waits for their resources or volumes. Call this after a round.
     pub(in crate::jobs) fn replace_strays(&mut self) {
         let is_replaced = |(id, strays): &(&JobId, &Strays)| {
-            let successor = self.updatable_named(&strays.name).filter(|job| {
+            let successor = self.jobs.updatable_named(&strays.name).filter(|job| {
                 job.is_service() && job.phase == Phase::Active && self.is_confirmed(job.id)
             });
             let takes_over = |job: &Job| {

@@ -42,7 +42,7 @@ impl Jobs {
 
     /// Returns whether the claimed volumes of an instance may have newer data than a found one.
     fn relies_on_claim(&self, name: &str, index: Index, is_found_in_use: bool) -> bool {
-        let job = self.updatable_named(name);
+        let job = self.jobs.updatable_named(name);
         let Some((job, run)) = job.and_then(|job| Some((job, job.runs.get(index.position())?)))
         else {
             return !is_found_in_use;
@@ -67,7 +67,7 @@ impl Jobs {
         let mut tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
         let is_found = |it: &Resource| it.persistence_id() == Some(&found.id);
         let task = tasks.find(|task| task.resources.iter().any(is_found));
-        let earlier = self.claim(name, index);
+        let earlier = self.services.volumes.get(name, index);
         // Otherwise the instance has moved since the snapshot, and the found volume is current.
         let stays = |claim: &Claim| {
             claim.created
@@ -80,7 +80,7 @@ impl Jobs {
         let user = task
             .and_then(|task| task.info.without_resources().command?.user)
             .or_else(|| Some(earlier?.user.clone()))
-            .or_else(|| Some(self.updatable_named(name)?.spec.user.clone()));
+            .or_else(|| Some(self.jobs.updatable_named(name)?.spec.user.clone()));
         let claim = Claim {
             agent: found.agent_id.clone(),
             hostname: agent.info.hostname.clone(),
@@ -88,7 +88,8 @@ impl Jobs {
             role: role.to_string(),
             created: true,
         };
-        self.set_claim((name.to_owned(), index), Some(claim));
+        let key = (name.to_owned(), index);
+        (self.services.volumes).set(key, Some(claim), &mut self.changed);
         (self.queue.is_due, self.hold.needs_reconciliation) = (true, true);
     }
 }

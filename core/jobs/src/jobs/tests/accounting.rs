@@ -92,7 +92,7 @@ fn totals_outlive_the_jobs() {
     let id = world.submit("step", "ok 5", |spec| spec.count = 3);
     world.run_until_over(id);
     assert_eq!(world.detail(id).runs[0].cpu_ms, Some(1000));
-    world.jobs.forget(id);
+    crate::jobs::history::delete(id, &mut world.jobs.jobs, &mut world.jobs.changed);
     world.apply_effects();
     world.elect();
     assert_eq!(totals(&world), (3, 15, Some(3)));

@@ -11,14 +11,11 @@ use std::sync::Arc;
 use caprock_model::Millis;
 use caprock_model::sizes::truncated;
 
-use super::Jobs;
-use super::history::JOBS_MAX;
-use crate::job::{Index, Job, JobId, Outcome, Run, Totals};
-use crate::record::{Key, Stored};
+use super::JOBS_MAX;
+use crate::job::{Job, JobId, Outcome, Run, Totals};
+use crate::record::Stored;
 use crate::spec::{Service, Spec};
 
-/// The first log revision whose leaders know that a job may have lost its details.
-const OUTCOMES_REVISION: u32 = 8;
 /// A longer reason or message is shortened.
 const TEXT_BYTES: usize = 256;
 /// Labels that are larger than this together are dropped.
@@ -53,7 +50,7 @@ impl Outcomes {
     }
 
     /// Removes the outcomes that exceed the limits, and returns their jobs.
-    fn evict(&mut self, count: usize, quota: usize) -> Vec<JobId> {
+    pub fn evict(&mut self, count: usize, quota: usize) -> Vec<JobId> {
         let mut evicted = Vec::new();
         while (self.newest.len() > count || self.newest_bytes > quota / NEWEST_DIVISOR)
             && let Some((age, (owner, bytes))) = self.newest.pop_first()
@@ -88,37 +85,10 @@ impl Outcomes {
     }
 }
 
-impl Jobs {
-    /// Reduces a job that has left the history to its outcome.
-    pub(super) fn expire(&mut self, id: JobId) {
-        if (self.common_revision).is_some_and(|it| it < OUTCOMES_REVISION) {
-            return self.forget(id);
-        }
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
-        let runs = Index::first(job.runs.len()).map(|index| Key::Run(id, index));
-        let versions = job.history.keys().map(|number| Key::Version(id, *number));
-        self.changed.extend(runs.chain(versions));
-        self.changed.insert(Key::Job(id));
-        *job = job.outcome();
-        self.outcomes.add(self.fairness.now, job);
-    }
-
-    /// Deletes the outcomes that exceed the limits.
-    pub(super) fn limit_outcomes(&mut self) {
-        // All owners together may queue half as many jobs again as the limit.
-        let count = (self.limits.jobs).saturating_add(self.limits.jobs.div_ceil(2));
-        for id in self.outcomes.evict(count, self.sizes.quota) {
-            self.forget(id);
-        }
-    }
-}
-
 impl Job {
     /// Returns what remains of a finished job. A single task keeps its last attempt, and so its
     /// exit code and the place of its output.
-    fn outcome(&self) -> Self {
+    pub(super) fn outcome(&self) -> Self {
         let runs = || self.used_runs().filter_map(|(_, run)| run.outcome);
         let count = |outcome| runs().filter(|it| *it == outcome).count();
         let mut job = Self {

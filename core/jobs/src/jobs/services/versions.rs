@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use caprock_model::Millis;
 
-use super::sizes::Change;
-use super::{Jobs, Refusal};
 use crate::faults::{self, Fault};
 use crate::job::{Cover, Fallback, Job, JobId, Phase, Version};
+use crate::jobs::sizes::Change;
+use crate::jobs::{Changed, Jobs, Refusal};
 use crate::record::Key;
 use crate::routes::Route;
 use crate::spec::Spec;
@@ -15,53 +15,31 @@ use crate::spec::Spec;
 /// Maximum number of versions in the history of a service.
 const HISTORY_MAX: usize = 10;
 
-impl Jobs {
-    /// Applies a new submission to the service or schedule with the same ID.
-    pub(super) fn resubmit(&mut self, now: Millis, new: Job) {
-        let id = new.id;
-        self.roles.note(&new);
-        self.confirm_service(id);
-        self.unlink_dependencies(id);
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
-        self.keys.remove(&(job.key.clone(), id));
-        self.keys.insert((new.key.clone(), id));
-        (job.key, job.principal, job.after) = (new.key, new.principal, new.after);
-        (job.pending, job.update_failed) = (None, String::new());
-        self.changed.insert(Key::Job(id));
-        if job.is_scheduled() {
-            (job.spec, job.scheduled_to) = (new.spec, new.scheduled_to);
-            self.plan_start(id);
-        } else if job.phase == Phase::Blocked {
-            // No instance has started, so no rolling update is needed.
-            (job.spec, job.phase) = (new.spec, new.phase);
-            self.record_version(now, id);
-            self.restart_progress(id);
-        } else if new.phase == Phase::Blocked {
-            job.pending = Some(new.spec);
-        } else {
-            self.update_service(now, id, new.spec);
-        }
-        if let Some(job) = self.jobs.get(&id) {
-            self.occupancy.note(job);
+/// Changes which definition a service runs. It touches neither the queue nor any task.
+pub(in crate::jobs) struct Versions<'a> {
+    job: &'a mut Job,
+    changed: &'a mut Changed,
+    /// Whether instances may now have to run another version.
+    has_new_goal: bool,
+}
+
+impl<'a> Versions<'a> {
+    pub fn of(job: &'a mut Job, changed: &'a mut Changed) -> Self {
+        Self {
+            job,
+            changed,
+            has_new_goal: false,
         }
     }
 
-    /// Changes a running service. Instances are replaced only if their tasks would differ.
-    pub(super) fn update_service(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+    /// Applies a definition. Instances are replaced only if their tasks would differ.
+    fn update(&mut self, now: Millis, spec: Arc<Spec>) {
+        let job = &mut *self.job;
         job.update_failed.clear();
-        self.changed.insert(Key::Job(id));
         if job.spec.has_same_tasks(&spec) {
             // A rollback of the update in progress must not undo the scaling.
-            if let Some(fallback) = job
-                .fallback
-                .as_mut()
-                .filter(|_| job.spec.count != spec.count)
-            {
+            let is_scaled = job.spec.count != spec.count;
+            if let Some(fallback) = job.fallback.as_mut().filter(|_| is_scaled) {
                 fallback.spec = Arc::new(fallback.spec.with_count(spec.count));
             }
             if job.fallback.is_none() && job.spec.routes() != spec.routes() {
@@ -71,22 +49,19 @@ impl Jobs {
             job.unpromoted = job.awaits_promotion();
             if let Some(version) = job.history.get_mut(&job.version) {
                 version.spec = Arc::clone(&job.spec);
-                self.changed.insert(Key::Version(id, job.version));
+                self.changed.insert(Key::Version(job.id, job.version));
             }
-            self.resize(id);
         } else if let Some(fallback) = job.fallback.take_if(|old| old.spec.has_same_tasks(&spec)) {
             (job.spec, job.version) = (spec, fallback.version);
-            self.restart_progress(id);
+            self.has_new_goal = true;
         } else {
-            self.start_version(now, id, spec);
+            self.start(now, spec);
         }
     }
 
     /// Starts a rolling update to a new version.
-    pub(super) fn start_version(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+    pub fn start(&mut self, now: Millis, spec: Arc<Spec>) {
+        let job = &mut *self.job;
         let (spec, version) = (std::mem::replace(&mut job.spec, spec), job.version);
         // An update that interrupts an unfinished one falls back to the version that preceded both.
         job.fallback.get_or_insert(Fallback { spec, version });
@@ -98,17 +73,16 @@ impl Jobs {
         (job.version, job.update_failed) = (job.versions, String::new());
         let has_canaries = job.spec.service.as_ref().is_some_and(|it| it.canaries > 0);
         job.unpromoted = has_canaries && job.spec.count > 0 && !faults::is(Fault::SkipCanaries);
-        self.roles.note(job);
-        self.changed.insert(Key::Job(id));
-        self.record_version(now, id);
-        self.restart_progress(id);
+        self.record(now);
+        self.has_new_goal = true;
     }
 
-    /// Adds the current version of a service to its history.
-    pub(super) fn record_version(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_service()) else {
+    /// Adds the current version to the history, if the job is a service.
+    pub fn record(&mut self, now: Millis) {
+        let job = &mut *self.job;
+        if !job.is_service() {
             return;
-        };
+        }
         let version = Version {
             spec: Arc::clone(&job.spec),
             created_at: now,
@@ -116,36 +90,91 @@ impl Jobs {
             failure: String::new(),
         };
         job.history.insert(job.version, version);
-        self.changed.insert(Key::Version(id, job.version));
+        self.changed.insert(Key::Version(job.id, job.version));
         let fallback = job.fallback.as_ref().map(|fallback| fallback.version);
         while job.history.len() > HISTORY_MAX
             && let Some(oldest) = job.history.keys().copied().find(|n| Some(*n) != fallback)
         {
             job.history.remove(&oldest);
-            self.changed.insert(Key::Version(id, oldest));
+            self.changed.insert(Key::Version(job.id, oldest));
         }
     }
 
+    /// Applies the update in progress to all instances.
+    pub fn skip_canaries(&mut self) {
+        (self.job.unpromoted, self.has_new_goal) = (false, true);
+    }
+
     /// Rolls back the update in progress, if there is one.
-    pub(super) fn fail_update(&mut self, id: JobId, cause: &str) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+    pub fn fail(&mut self, cause: &str) {
+        let job = &mut *self.job;
         let Some(fallback) = job.fallback.take() else {
             return;
         };
         if let Some(version) = job.history.get_mut(&job.version) {
             cause.clone_into(&mut version.failure);
-            self.changed.insert(Key::Version(id, job.version));
+            self.changed.insert(Key::Version(job.id, job.version));
         }
         job.update_failed = format!("version {} was rolled back: {cause}", job.version);
         (job.spec, job.version) = (fallback.spec, fallback.version);
+        self.has_new_goal = true;
+    }
+}
+
+impl Jobs {
+    /// Applies a new submission to the service or schedule with the same ID.
+    pub(in crate::jobs) fn resubmit(&mut self, now: Millis, new: Job) {
+        let id = new.id;
+        self.roles.note(&new);
+        self.confirm_service(id);
+        self.unlink_dependencies(id);
+        self.jobs.set_key(id, new.key);
+        let job = &mut self.jobs[&id];
+        (job.principal, job.after) = (new.principal, new.after);
+        (job.pending, job.update_failed) = (None, String::new());
         self.changed.insert(Key::Job(id));
-        self.restart_progress(id);
+        if job.is_scheduled() {
+            (job.spec, job.scheduled_to) = (new.spec, new.scheduled_to);
+            self.schedules.plan(job);
+        } else if job.phase == Phase::Blocked {
+            // No instance has started, so no rolling update is needed.
+            (job.spec, job.phase) = (new.spec, new.phase);
+            Versions::of(job, &mut self.changed).record(now);
+            self.restart_progress(id);
+        } else if new.phase == Phase::Blocked {
+            job.pending = Some(new.spec);
+        } else {
+            self.update_service(now, id, new.spec);
+        }
+        if let Some(job) = self.jobs.get(&id) {
+            self.occupancy.note(job);
+        }
+    }
+
+    /// Changes a running service.
+    pub(in crate::jobs) fn update_service(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
+        self.change_service(id, |versions| versions.update(now, spec));
+    }
+
+    /// Changes the versions of a service, and then queues the runs that it should have.
+    pub(in crate::jobs) fn change_service(
+        &mut self,
+        id: JobId,
+        change: impl FnOnce(&mut Versions<'_>),
+    ) {
+        let mut versions = Versions::of(&mut self.jobs[&id], &mut self.changed);
+        change(&mut versions);
+        let has_new_goal = versions.has_new_goal;
+        self.roles.note(&self.jobs[&id]);
+        self.changed.insert(Key::Job(id));
+        match has_new_goal {
+            true => self.restart_progress(id),
+            false => self.resize(id),
+        }
     }
 
     /// Returns to an earlier version and keeps the current number of instances.
-    pub(super) fn roll_back_to(
+    pub(in crate::jobs) fn roll_back_to(
         &mut self,
         now: Millis,
         id: JobId,
@@ -169,14 +198,9 @@ impl Jobs {
             )));
         };
         let undoes_routes = number.is_none() && job.routes_to_restore().is_some();
-        let ends_update = job
-            .fallback
-            .as_ref()
-            .filter(|old| number.map_or(job.pending.is_none(), |number| number == old.version));
-        // The count of an update is undone with it.
-        let count = ends_update.map_or(job.spec.count, |old| old.spec.count);
-        let (spec, ends_update) = (Arc::new(target.with_count(count)), ends_update.is_some());
-        self.check_claims(&spec)?;
+        let ends_update = job.update_ended_by_rollback(number).is_some();
+        let spec = Arc::new(target.with_count(job.count_after_rollback(number)));
+        (self.services.volumes).check(&self.hosts, &spec, self.role_of(&spec))?;
         self.check_routes(std::slice::from_ref(&spec))?;
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
@@ -196,13 +220,13 @@ impl Jobs {
             job.before_routes = None;
         }
         if changes_version || ends_update {
-            self.skip_canaries(id);
+            self.change_service(id, |versions| versions.skip_canaries());
         }
         Ok(())
     }
 
     /// Clears the backoffs and failure counts of the version that no longer applies.
-    pub(super) fn restart_progress(&mut self, id: JobId) {
+    fn restart_progress(&mut self, id: JobId) {
         for index in self.indexes(id) {
             self.dequeue(id, index);
             if let Some(run) = self.run_mut(id, index) {
@@ -219,7 +243,7 @@ impl Jobs {
     }
 
     /// Queues the runs that a service should have. `surplus` stops the others.
-    pub(super) fn resize(&mut self, id: JobId) {
+    pub(in crate::jobs) fn resize(&mut self, id: JobId) {
         let width = self.jobs.get(&id).map_or(0, Job::width);
         for index in self.indexes(id).skip(width) {
             self.dequeue(id, index);
@@ -252,7 +276,7 @@ impl Jobs {
 impl Job {
     /// Returns the given version. The default is the one before an unfinished update, the current
     /// one with its previous routes, or else the last deployed one with different tasks.
-    pub(super) fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
+    pub(in crate::jobs) fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
         if let Some(routes) = self.routes_to_restore().filter(|_| number.is_none()) {
             let mut spec = Spec::clone(&self.spec);
             routes.clone_into(&mut spec.service.as_mut()?.routes);
@@ -269,6 +293,18 @@ impl Job {
             }
         };
         target.cloned()
+    }
+
+    /// Returns the version before the update in progress, if a rollback would return to it.
+    fn update_ended_by_rollback(&self, number: Option<u32>) -> Option<&Fallback> {
+        let old = self.fallback.as_ref();
+        old.filter(|old| number.map_or(self.pending.is_none(), |number| number == old.version))
+    }
+
+    /// Returns the count after a rollback. The count of an update is undone with it.
+    pub(crate) fn count_after_rollback(&self, number: Option<u32>) -> u32 {
+        let old = self.update_ended_by_rollback(number);
+        old.map_or(self.spec.count, |old| old.spec.count)
     }
 
     /// Returns the previous routes, if their change is the update that a rollback would undo.

@@ -6,21 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use super::Jobs;
-use super::capacity::Room;
-use super::runs_of;
 use crate::check::COUNT_MAX;
 use crate::faults::{self, Fault};
 use crate::job::{Counted, Index, Job, JobId, Killed, Live, Phase, Run};
+use crate::jobs::capacity::Room;
+use crate::jobs::{Jobs, runs_of};
 use crate::record::Key;
 
 impl Jobs {
     /// Makes sure that a service has a run with this index, even if it is beyond its count.
-    pub(super) fn add_surplus_run(&mut self, id: JobId, index: Index) {
+    pub(in crate::jobs) fn add_surplus_run(&mut self, id: JobId, index: Index) {
         let job = self
             .jobs
             .get(&id)
-            .filter(|_| self.services.unfinished.contains(&id));
+            .filter(|_| self.services.ids().contains(&id));
         // Earlier releases give the old instance beside a canary a run beyond the count.
         if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * COUNT_MAX {
             self.extend_runs(id, index.position() + 1);
@@ -28,7 +27,7 @@ impl Jobs {
     }
 
     /// Adds runs to an unfinished job until it has at least this many.
-    pub(super) fn extend_runs(&mut self, id: JobId, length: usize) {
+    pub(in crate::jobs) fn extend_runs(&mut self, id: JobId, length: usize) {
         let Some(job) = self.jobs.get_mut(&id).filter(|job| job.runs.len() < length) else {
             return;
         };
@@ -45,7 +44,7 @@ impl Jobs {
     }
 
     /// Removes the last runs if they are surplus and have no task.
-    pub(super) fn trim_runs(&mut self, id: JobId) {
+    pub(in crate::jobs) fn trim_runs(&mut self, id: JobId) {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
@@ -64,7 +63,7 @@ impl Jobs {
         self.occupancy.note(job);
     }
 
-    pub(super) fn stop_surplus(&mut self, id: JobId) {
+    pub(in crate::jobs) fn stop_surplus(&mut self, id: JobId) {
         let job = self.jobs.get(&id);
         let Some(job) = job.filter(|_| !faults::is(Fault::KeepSurplus)) else {
             return;
@@ -103,17 +102,12 @@ impl Jobs {
 
     /// Returns whether a service with `stop_first` has to wait for surplus instances, or for those
     /// of a cancelled service with the same name.
-    pub(super) fn waits_for_exits(&self, job: &Job) -> bool {
+    pub(in crate::jobs) fn waits_for_exits(&self, job: &Job) -> bool {
         if !job.stops_first() {
             return false;
         }
-        let namesakes = self
-            .names
-            .get(&job.spec.qualified_name())
-            .into_iter()
-            .flatten();
-        let cancelled = namesakes.filter_map(|id| self.jobs.get(id));
-        let cancelled = cancelled.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
+        let namesakes = self.jobs.named(&job.spec.qualified_name());
+        let cancelled = namesakes.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
         let surplus = job.surplus_runs().flat_map(|(_, run)| run.tasks());
         surplus
             .chain(cancelled.flat_map(Job::live))
@@ -123,7 +117,7 @@ impl Jobs {
 
 impl Job {
     /// Returns whether a run of a service with `stop_first` has to wait for an earlier task.
-    pub(super) fn waits_for_exit(&self, index: Index) -> bool {
+    pub(in crate::jobs) fn waits_for_exit(&self, index: Index) -> bool {
         let run = self
             .runs
             .get(index.position())

@@ -4,15 +4,17 @@
 //! service, so it outlives scaling and cancellation. The runner never destroys a volume: a claim
 //! ends when an operator has destroyed its volumes, or when a user detaches the instance.
 
+use std::collections::BTreeMap;
+
 use caprock_model::{Millis, Quantities, Resource, Scalar};
 use caprock_proto::mesos::v1::TaskState;
 
-use super::end::End;
-use super::submit::invalid;
-use super::{Jobs, Refusal};
-use crate::cluster::Host;
+use crate::cluster::{Host, Hosts};
 use crate::faults::{self, Fault};
 use crate::job::{Index, JobId, Killed};
+use crate::jobs::end::End;
+use crate::jobs::submit::invalid;
+use crate::jobs::{Changed, Jobs, Refusal};
 use crate::record::Key;
 use crate::spec::Spec;
 use crate::task::{self, volumes};
@@ -40,85 +42,52 @@ impl Claim {
     }
 }
 
-impl Jobs {
-    pub(super) fn claim(&self, name: &str, index: Index) -> Option<&Claim> {
-        self.services.claims.get(&(name.to_owned(), index))
+/// The claims, by service name and instance index.
+#[derive(Clone, Debug, Default)]
+pub(in crate::jobs) struct VolumeClaims(BTreeMap<(String, Index), Claim>);
+
+impl VolumeClaims {
+    pub fn get(&self, name: &str, index: Index) -> Option<&Claim> {
+        self.0.get(&(name.to_owned(), index))
     }
 
-    pub(super) fn claims_of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> {
+    pub fn of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> {
         let name = name.to_owned();
-        self.services
-            .claims
+        self.0
             .range((name.clone(), Index::MIN)..=(name, Index::MAX))
     }
 
-    /// Returns the volume claim that determines the agent of a run.
-    pub(super) fn binding_claim(&self, spec: &Spec, index: Index) -> Option<&Claim> {
-        if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
-            return None;
-        }
-        let claim = self.claim(&spec.qualified_name(), index)?;
-        let key = (spec.qualified_name(), index);
-        let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
-        // If the agent was removed just after the launch, it may hold volumes that it never
-        // reported.
-        (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
+    pub fn load(&mut self, key: (String, Index), claim: Claim) {
+        self.0.insert(key, claim);
     }
 
-    /// Returns the resources that a run's task needs, including disk space for the volumes that it
-    /// lacks.
-    pub(super) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
-        let mut demand = task::demand(spec);
-        for (_, name, size) in spec.persistent_volumes() {
-            let key = (spec.qualified_name(), index);
-            let exists = self.binding_claim(spec, index).is_some_and(|claim| {
-                let host = self.hosts.get(&claim.agent);
-                host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
-            });
-            if !exists {
-                demand.put("disk".into(), Scalar::from_f64(size.0));
-            }
-        }
-        demand
-    }
-
-    /// Records that an instance is about to be launched with its volumes on an agent.
-    pub(super) fn claim_agent(&mut self, spec: &Spec, index: Index, agent: &str) {
-        let claim = Claim {
-            agent: agent.to_owned(),
-            hostname: self.hosts.get(agent).map_or("", Host::hostname).to_owned(),
-            user: spec.user.clone(),
-            role: self.role_of(spec).to_owned(),
-            created: self.binding_claim(spec, index).is_some(),
-        };
-        self.set_claim((spec.qualified_name(), index), Some(claim));
-    }
-
-    pub(super) fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
-        if self.services.claims.get(&key) != claim.as_ref() {
-            self.changed.insert(Key::Claim(key.0.clone(), key.1));
+    pub fn set(&mut self, key: (String, Index), claim: Option<Claim>, changed: &mut Changed) {
+        if self.0.get(&key) != claim.as_ref() {
+            changed.insert(Key::Claim(key.0.clone(), key.1));
             match claim {
-                Some(claim) => self.services.claims.insert(key, claim),
-                None => self.services.claims.remove(&key),
+                Some(claim) => self.0.insert(key, claim),
+                None => self.0.remove(&key),
             };
         }
     }
 
     /// Compares the claims with the volumes that the agents have. `settled` means that no launch is
-    /// in flight, so volumes that do not exist by now will not be created.
-    pub(super) fn review_claims(&mut self, settled: bool) {
-        if !self.hosts.are_known {
-            return;
+    /// in flight, so volumes that do not exist by now will not be created. Returns whether a claim
+    /// has changed.
+    pub fn review(&mut self, hosts: &Hosts, settled: bool, changed: &mut Changed) -> bool {
+        if !hosts.are_known {
+            return false;
         }
         let mut changes = Vec::new();
-        for (key, claim) in &self.services.claims {
+        for (key, claim) in &self.0 {
             let has_volumes = |host| claim.volumes_on(host, key).next().is_some();
-            let home = self.hosts.get(&claim.agent);
+            let home = hosts.get(&claim.agent);
             let holder = match home {
                 Some(host) => has_volumes(host).then_some(host),
                 // An agent that registers with a new ID may bring its volumes along.
-                None => (self.hosts.iter())
-                    .find(|it| it.hostname() == claim.hostname && has_volumes(*it)),
+                None => {
+                    (hosts.iter()).find(|it| it.hostname() == claim.hostname && has_volumes(*it))
+                }
             };
             let (holder, is_known) = (holder.map(|host| host.id.as_str()), home.is_some());
             match holder {
@@ -132,33 +101,30 @@ impl Jobs {
                 None => {}
             }
         }
+        let has_changed = !changes.is_empty();
         for (key, claim) in changes {
-            self.set_claim(key, claim);
-            self.queue.is_due = true;
+            self.set(key, claim, changed);
         }
+        has_changed
     }
 
     /// Rejects a specification that could not use the volumes that its instances already have.
-    pub(super) fn check_claims(&self, spec: &Spec) -> Result<(), Refusal> {
+    pub fn check(&self, hosts: &Hosts, spec: &Spec, role: &str) -> Result<(), Refusal> {
         if !spec.is_stateful() {
             return Ok(());
         }
-        let role = self.role_of(spec);
         if role == "*" {
             let text = "persistent volumes cannot be reserved for the role '*': set another role";
             return Err(invalid(spec, "role", text.to_owned()));
         }
-        if let Some((_, claim)) = self
-            .claims_of(&spec.qualified_name())
-            .find(|it| it.1.role != role)
-        {
+        if let Some((_, claim)) = self.of(&spec.qualified_name()).find(|it| it.1.role != role) {
             let text = format!(
                 "its volumes are reserved for the role '{}': keep that role, or use another name",
                 claim.role
             );
             return Err(invalid(spec, "role", text));
         }
-        for volume in self.volumes_of(&spec.qualified_name()) {
+        for volume in self.summaries(hosts, &spec.qualified_name()) {
             let mut requested = spec.persistent_volumes();
             let requested = requested.find(|(_, name, _)| *name == volume.name);
             if let (Some((.., size)), Some(actual)) = (requested, volume.size_mb)
@@ -176,15 +142,9 @@ impl Jobs {
         Ok(())
     }
 
-    /// Returns the persistent volumes of a service, including those that no instance uses.
-    pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
-        let service = self.jobs.get(&id).filter(|job| job.is_service());
-        service.map_or_else(Vec::new, |job| self.volumes_of(&job.spec.qualified_name()))
-    }
-
-    fn volumes_of(&self, name: &str) -> Vec<VolumeSummary> {
+    fn summaries(&self, hosts: &Hosts, name: &str) -> Vec<VolumeSummary> {
         let mut summaries = Vec::new();
-        for (key, claim) in self.claims_of(name) {
+        for (key, claim) in self.of(name) {
             let summary = |volume: &str, size_mb| VolumeSummary {
                 index: key.1,
                 name: volume.to_owned(),
@@ -193,7 +153,7 @@ impl Jobs {
                 hostname: claim.hostname.clone(),
                 size_mb,
             };
-            match self.hosts.get(&claim.agent) {
+            match hosts.get(&claim.agent) {
                 Some(host) => {
                     for (volume, entry) in claim.volumes_on(host, key) {
                         summaries.push(summary(volume, entry.scalar().map(Scalar::to_f64)));
@@ -204,12 +164,70 @@ impl Jobs {
         }
         summaries
     }
+}
+
+impl Jobs {
+    /// Returns the volume claim that determines the agent of a run.
+    pub(in crate::jobs) fn binding_claim(&self, spec: &Spec, index: Index) -> Option<&Claim> {
+        if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
+            return None;
+        }
+        let claim = self.services.volumes.get(&spec.qualified_name(), index)?;
+        let key = (spec.qualified_name(), index);
+        let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
+        // If the agent was removed just after the launch, it may hold volumes that it never
+        // reported.
+        (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
+    }
+
+    /// Returns the resources that a run's task needs, including disk space for the volumes that it
+    /// lacks.
+    pub(in crate::jobs) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
+        let mut demand = task::demand(spec);
+        for (_, name, size) in spec.persistent_volumes() {
+            let key = (spec.qualified_name(), index);
+            let exists = self.binding_claim(spec, index).is_some_and(|claim| {
+                let host = self.hosts.get(&claim.agent);
+                host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
+            });
+            if !exists {
+                demand.put("disk".into(), Scalar::from_f64(size.0));
+            }
+        }
+        demand
+    }
+
+    /// Records that an instance is about to be launched with its volumes on an agent.
+    pub(in crate::jobs) fn claim_agent(&mut self, spec: &Spec, index: Index, agent: &str) {
+        let claim = Claim {
+            agent: agent.to_owned(),
+            hostname: self.hosts.get(agent).map_or("", Host::hostname).to_owned(),
+            user: spec.user.clone(),
+            role: self.role_of(spec).to_owned(),
+            created: self.binding_claim(spec, index).is_some(),
+        };
+        let key = (spec.qualified_name(), index);
+        (self.services.volumes).set(key, Some(claim), &mut self.changed);
+    }
+
+    /// Returns the persistent volumes of a service, including those that no instance uses.
+    pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
+        let service = self.jobs.get(&id).filter(|job| job.is_service());
+        service.map_or_else(Vec::new, |job| {
+            (self.services.volumes).summaries(&self.hosts, &job.spec.qualified_name())
+        })
+    }
 
     /// Lets an instance whose agent is unavailable start elsewhere with empty volumes.
-    pub(super) fn detach(&mut self, now: Millis, id: JobId, index: Index) -> Result<(), Refusal> {
+    pub(in crate::jobs) fn detach(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        index: Index,
+    ) -> Result<(), Refusal> {
         let job = self.jobs.get(&id);
         let name = job.map(|job| job.spec.qualified_name()).unwrap_or_default();
-        let Some(claim) = self.claim(&name, index) else {
+        let Some(claim) = self.services.volumes.get(&name, index) else {
             return Err(Refusal::Conflict(format!(
                 "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"
             )));
@@ -226,7 +244,7 @@ impl Jobs {
                 claim.hostname
             )));
         }
-        self.set_claim((name, index), None);
+        (self.services.volumes).set((name, index), None, &mut self.changed);
         self.queue.is_due = true;
         let run = self.run_mut(id, index);
         match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {

@@ -13,84 +13,25 @@ mod overlap;
 mod replace;
 mod sets;
 
-use caprock_model::{DurationMs, Millis};
+use caprock_model::Millis;
 
-use super::end::{End, STEADY, service_backoff};
-use super::{Explainer, Jobs};
 use crate::faults::{self, Fault};
-use crate::job::{Index, JobId, Live, Phase, Run};
+use crate::job::{Index, Job, JobId, Live, Phase, Run};
+use crate::jobs::end::{End, STEADY, service_backoff};
+use crate::jobs::{Explainer, Jobs};
 use crate::record::Key;
 use crate::spec::Service;
 
 /// The number of consecutive failures of one instance after which an update is rolled back.
 pub(crate) const FAILURES_MAX: u32 = 3;
-/// A time earlier than any clock reading, so it is always due.
-const IMMEDIATELY: Millis = Millis(i64::MIN);
 
-impl Jobs {
-    /// Schedules a service for evaluation at the next tick.
-    pub(super) fn wake_service(&mut self, id: JobId) {
-        self.wake_service_at(id, IMMEDIATELY);
-    }
-
-    pub(super) fn wake_service_at(&mut self, id: JobId, at: Millis) {
-        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_service()) else {
-            return;
-        };
-        let planned = job.progress.wake_at;
-        if planned.is_none_or(|planned| at < planned) {
-            if let Some(planned) = planned {
-                self.services.rollouts.remove(&(planned, id));
-            }
-            job.progress.wake_at = Some(at);
-            self.services.rollouts.insert((at, id));
-        }
-    }
-
-    /// Evaluates the services that are due. A service that becomes due again during its evaluation
-    /// is evaluated at the next tick.
-    pub(super) fn advance_rollouts(&mut self, now: Millis) {
-        let due = self.services.rollouts.range(..=(now, JobId::MAX));
-        let due: Vec<JobId> = due.map(|(_, id)| *id).collect();
-        self.services.rollouts = self
-            .services
-            .rollouts
-            .split_off(&(now + DurationMs(1), JobId::MIN));
-        for id in due {
-            let Some(job) = self.jobs.get_mut(&id) else {
-                continue;
-            };
-            job.progress.wake_at = None;
-            if let Some(service) = job.spec.service.clone()
-                && job.phase == Phase::Active
-            {
-                self.pin_to_agents(id);
-                self.update_stability(now, id, &service);
-                self.promote_automatically(id, &service);
-                self.restore_spread(now, id);
-                let was_settled = self.is_settled(id);
-                if self.hosts.are_known {
-                    self.extend_new_set(id, service.parallel as usize);
-                    self.replace_instances(now, id, service.parallel as usize);
-                }
-                self.stop_surplus(id);
-                self.track_progress(now, id, &service);
-                // A change can end without a task exiting, and then nothing else checks the spread.
-                if !was_settled && self.is_settled(id) {
-                    self.wake_service(id);
-                }
-            }
-        }
-    }
-
-    fn update_stability(&mut self, now: Millis, id: JobId, service: &Service) {
+impl Job {
+    /// Marks the instances that have been healthy for long enough. Returns when the next one will.
+    fn update_stability(&mut self, now: Millis, service: &Service) -> Option<Millis> {
         let minimum = service.min_healthy_time;
         let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
         let mut next = None;
-        for task in job.runs.iter_mut().flat_map(Run::tasks_mut) {
+        for task in self.runs.iter_mut().flat_map(Run::tasks_mut) {
             if !task.is_healthy() {
                 (task.healthy_since, task.stable) = (None, false);
                 continue;
@@ -104,8 +45,43 @@ impl Jobs {
                 next = Some(next.map_or(stable_at, |next: Millis| next.min(stable_at)));
             }
         }
-        if let Some(next) = next {
-            self.wake_service_at(id, next);
+        next
+    }
+}
+
+impl Jobs {
+    /// Evaluates the services that are due. A service that becomes due again during its evaluation
+    /// is evaluated at the next tick.
+    pub(in crate::jobs) fn advance_rollouts(&mut self, now: Millis) {
+        for id in self.services.take_due(now) {
+            let Some(job) = self.jobs.get_mut(&id) else {
+                continue;
+            };
+            job.progress.wake_at = None;
+            if let Some(service) = job.spec.service.clone()
+                && job.phase == Phase::Active
+            {
+                self.pin_to_agents(id);
+                let job = &mut self.jobs[&id];
+                if let Some(next) = job.update_stability(now, &service) {
+                    self.services.wake_at(job, next);
+                }
+                if job.promotes_itself(&service) {
+                    self.change_service(id, |versions| versions.skip_canaries());
+                }
+                self.restore_spread(now, id);
+                let was_settled = self.is_settled(id);
+                if self.hosts.are_known {
+                    self.extend_new_set(id, service.parallel as usize);
+                    self.replace_instances(now, id, service.parallel as usize);
+                }
+                self.stop_surplus(id);
+                self.track_progress(now, id, &service);
+                // A change can end without a task exiting, and then nothing else checks the spread.
+                if !was_settled && self.is_settled(id) {
+                    self.wake_service(id);
+                }
+            }
         }
     }
 
@@ -152,7 +128,7 @@ impl Jobs {
         let deadline = progress.since.map_or(now, |since| since + self.paused) + limit;
         progress.stalled = deadline <= now;
         if !progress.stalled && !faults::is(Fault::RollBackEarly) {
-            self.wake_service_at(id, deadline);
+            self.services.wake_at(job, deadline);
         } else if job.fallback.is_some() {
             let job = self.jobs.get(&id);
             let waiting = job.and_then(|job| Explainer::new(self).why_waiting(job));
@@ -161,12 +137,13 @@ impl Jobs {
             let detail = unready.map(|it| format!(" ({it})")).unwrap_or_default();
             let cause =
                 waiting.unwrap_or_else(|| format!("no new instance became healthy{detail}"));
-            self.fail_update(id, &format!("no progress for {limit}: {cause}"));
+            let cause = format!("no progress for {limit}: {cause}");
+            self.change_service(id, |versions| versions.fail(&cause));
         }
     }
 
     /// Handles the termination of a task that is not the live task of its run.
-    pub(super) fn other_task_ended(
+    pub(in crate::jobs) fn other_task_ended(
         &mut self,
         now: Millis,
         (id, index): (JobId, Index),
@@ -188,7 +165,13 @@ impl Jobs {
     }
 
     /// Delays a cover that keeps failing, and rolls an update back if its new instance does.
-    pub(super) fn instance_ended(&mut self, now: Millis, id: JobId, index: Index, task: &Live) {
+    pub(in crate::jobs) fn instance_ended(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        index: Index,
+        task: &Live,
+    ) {
         self.wake_service(id);
         let job = self.jobs.get_mut(&id);
         let Some(job) = job.filter(|job| job.phase == Phase::Active && job.has_joined(index))
@@ -212,7 +195,7 @@ impl Jobs {
             && let Some(last) = &run.last
         {
             let cause = format!("new instances keep failing: {}", last.message);
-            self.fail_update(id, &cause);
+            self.change_service(id, |versions| versions.fail(&cause));
         }
     }
 }

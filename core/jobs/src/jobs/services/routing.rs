@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Jobs, Refusal};
+use super::Services;
 use crate::job::{Job, JobId};
+use crate::jobs::{Changed, JobTable, Jobs, Refusal};
 use crate::record::Key;
 use crate::routes::Published;
 use crate::spec::{Route, Spec};
@@ -12,7 +13,7 @@ impl Jobs {
     /// Rejects a route that another service has, or that overlaps with a route of another owner:
     /// another team, or in the default team another user. A service holds the routes of every
     /// version that it may still run.
-    pub(super) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
+    pub(in crate::jobs) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
         if specs.iter().all(|spec| spec.routes().is_empty()) {
             return Ok(());
         }
@@ -25,11 +26,7 @@ impl Jobs {
                 .filter(|_| job.fallback.is_none());
             new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
         };
-        let services = self
-            .services
-            .unfinished
-            .iter()
-            .filter_map(|id| self.jobs.get(id));
+        let services = self.services.all(&self.jobs);
         let services = services.filter(|job| job.is_updatable() && !is_released(job));
         let existing = services.flat_map(Job::specs).map(|spec| (&**spec, false));
         let mut held: BTreeMap<_, Vec<(&Route, &Spec)>> = BTreeMap::new();
@@ -49,29 +46,37 @@ impl Jobs {
 
     /// Returns notes on the routes of a job that no proxy serves.
     pub(crate) fn route_notes(&self, spec: &Spec) -> Vec<String> {
-        let services = self.services.unfinished.iter();
-        let services = services.filter_map(|id| self.jobs.get(id));
+        let services = self.services.all(&self.jobs);
         let services = services.filter(|job| job.is_updatable());
         crate::routes::missing_entry_points(spec, services.map(|job| &*job.spec))
     }
+}
+
+impl Services {
+    /// Returns the routes of a service as they are stored.
+    pub fn routes_of(&self, id: JobId) -> Option<&Published> {
+        self.routes.get(&id)
+    }
+
+    pub fn load_routes(&mut self, id: JobId, routes: Published) {
+        self.routes.insert(id, routes);
+    }
 
     /// Updates the published routes of the jobs whose records have changed.
-    pub(super) fn publish_routes(&mut self) {
-        let changed = self
-            .changed
-            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
-        let ids = changed.filter_map(|key| match key {
+    pub fn publish_routes(&mut self, jobs: &JobTable, changed: &mut Changed) {
+        let keys = changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
+        let ids = keys.filter_map(|key| match key {
             Key::Job(id) => Some(*id),
             _ => None,
         });
         for id in ids.collect::<Vec<_>>() {
-            let routes = self.jobs.get(&id).and_then(Published::of);
-            if routes.as_ref() != self.services.routes.get(&id) {
+            let routes = jobs.get(&id).and_then(Published::of);
+            if routes.as_ref() != self.routes.get(&id) {
                 match routes {
-                    Some(routes) => self.services.routes.insert(id, routes),
-                    None => self.services.routes.remove(&id),
+                    Some(routes) => self.routes.insert(id, routes),
+                    None => self.routes.remove(&id),
                 };
-                self.changed.insert(Key::Routes(id));
+                changed.insert(Key::Routes(id));
             }
         }
     }

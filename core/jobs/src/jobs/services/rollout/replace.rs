@@ -48,7 +48,7 @@ impl Jobs {
                 run.cover.is_next = starts_cover;
             }
             if let Some(at) = step.cover_at.filter(|at| *at > now) {
-                self.wake_service_at(id, at);
+                self.services.wake_at(&mut self.jobs[&id], at);
             }
             if step.stops_first {
                 self.kill_live(id, index, Killed::Replaced);
@@ -123,7 +123,7 @@ impl Jobs {
             self.arrange(id, index, &kept, true);
             self.wake_service(id);
         }
-        self.wake_service_at(id, now + ROOM_INTERVAL);
+        (self.services).wake_at(&mut self.jobs[&id], now + ROOM_INTERVAL);
         room != Room::Missing
     }
 
