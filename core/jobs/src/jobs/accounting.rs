@@ -110,9 +110,7 @@ impl Jobs {
         used: Consumption,
     ) {
         let period = Period::new(self.wall_time(task.launched_at), self.wall_time(ended_at));
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         let payer = job.payer(task.payer.as_deref());
         let run = job.runs.get_mut(index.position());
         if let Some(run) = run.filter(|run| !run.has_counted(task.number)) {

@@ -103,10 +103,8 @@ impl Jobs {
             }
             Action::Resume => self.schedules.set_paused(&mut self.jobs[&id], false, wall),
         }
-        if let Some(job) = self.jobs.get_mut(&affected) {
-            key.clone_into(&mut job.action_key);
-            self.changed.insert(Key::Job(affected));
-        }
+        key.clone_into(&mut self.jobs[&affected].action_key);
+        self.changed.insert(Key::Job(affected));
         Ok(affected)
     }
 
@@ -171,18 +169,13 @@ impl Jobs {
         if count == 0 {
             self.require_revision(JOBS_SCHEMA_2_REVISION, "scaling to zero")?;
         }
-        let owner = self
-            .jobs
-            .get(&id)
-            .map(|job| job.owner())
-            .unwrap_or_default();
+        let owner = self.jobs[&id].owner();
         self.check_limits(&owner, 0, count.saturating_sub(spec.count) as usize)?;
         self.take_space_to_change(id, &scaled, Change::InPlace)?;
-        if let Some(job) = self.jobs.get_mut(&id) {
-            let fallback = job.fallback.iter_mut().map(|fallback| &mut fallback.spec);
-            for other in fallback.chain(&mut job.pending) {
-                *other = Arc::new(other.with_count(count));
-            }
+        let job = &mut self.jobs[&id];
+        let fallback = job.fallback.iter_mut().map(|fallback| &mut fallback.spec);
+        for other in fallback.chain(&mut job.pending) {
+            *other = Arc::new(other.with_count(count));
         }
         self.update_service(now, id, Arc::new(scaled));
         Ok(())

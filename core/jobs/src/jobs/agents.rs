@@ -51,7 +51,9 @@ impl Jobs {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
         self.queue.is_due = true;
         (self.services.volumes).review(&self.hosts, false, &mut self.changed);
+        // After a restore, a job with a task can fail for its dependency, and be deleted.
         let with_tasks = self.live.iter().map(|(id, _)| *id);
+        let with_tasks = with_tasks.filter(|id| self.jobs.contains_key(id));
         let ids: BTreeSet<JobId> = with_tasks
             .chain(self.services.ids().iter().copied())
             .collect();
@@ -68,9 +70,7 @@ impl Jobs {
     fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
         // Nothing could replace the task, and after a restore its agent may only be late.
         let is_kept = self.awaits_operator(id);
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
         let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
             Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
@@ -78,10 +78,7 @@ impl Jobs {
         };
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
         let waits_for_agent = keeps_lost && job.goal(index).0.is_stateful();
-        let Some(run) = job.runs.get_mut(index.position()) else {
-            return;
-        };
-        for task in run.tasks_mut() {
+        for task in self.jobs[(id, index)].tasks_mut() {
             let host = self.hosts.get(&task.agent.id);
             // A removed agent leaves the supply before its tasks are reported as lost.
             task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
@@ -94,9 +91,7 @@ impl Jobs {
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
         }
         self.forget_lost_kills(now, id, index);
-        let Some(run) = self.run_mut(id, index) else {
-            return;
-        };
+        let run = &mut self.jobs[(id, index)];
         let lost = run
             .live
             .as_ref()
@@ -129,9 +124,7 @@ impl Jobs {
 
     /// Gives a service with `every_agent` one run for each matching agent.
     pub(super) fn pin_to_agents(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         if !job.spec.every_agent || !self.hosts.are_known {
             return;
         }
@@ -189,9 +182,7 @@ impl Jobs {
     }
 
     fn repin(&mut self, id: JobId, pins: &[String]) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         let old = std::mem::replace(&mut job.pins, pins.to_vec());
         self.changed.insert(Key::Job(id));
         for (index, (old, new)) in Index::all().zip(old.iter().zip(pins)) {

@@ -39,9 +39,7 @@ impl Jobs {
         let is_blocked = job.phase == Phase::Blocked;
         self.note_action(id, key);
         for index in runs {
-            if let Some(run) = self.run_mut(id, index) {
-                run.is_cancelled = true;
-            }
+            self.jobs[(id, index)].is_cancelled = true;
             self.changed.insert(Key::Run(id, index));
             self.cancel_run(id, index);
         }
@@ -103,13 +101,12 @@ impl Jobs {
         }
         self.note_action(id, key);
         for index in runs {
-            if let Some(run) = self.run_mut(id, index) {
-                // A run that was cancelled right after a failover may have had a task of which the
-                // runner never learned. Its number must not be used again.
-                let may_have_task = run.outcome == Some(Outcome::Cancelled);
-                run.ended = run.ended.saturating_add(may_have_task.into());
-                (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
-            }
+            let run = &mut self.jobs[(id, index)];
+            // A run that was cancelled right after a failover may have had a task of which the
+            // runner never learned. Its number must not be used again.
+            let may_have_task = run.outcome == Some(Outcome::Cancelled);
+            run.ended = run.ended.saturating_add(may_have_task.into());
+            (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
             self.changed.insert(Key::Run(id, index));
         }
         self.enqueue(id);
@@ -133,13 +130,12 @@ impl Jobs {
     }
 
     fn note_action(&mut self, id: JobId, key: &str) {
-        if let Some(job) = self.jobs.get_mut(&id) {
-            // The run of a schedule keeps the key that has started it, so that it starts once.
-            if job.started_by.is_none() || job.action_key.is_empty() {
-                key.clone_into(&mut job.action_key);
-            }
-            self.changed.insert(Key::Job(id));
+        let job = &mut self.jobs[&id];
+        // The run of a schedule keeps the key that has started it, so that it starts once.
+        if job.started_by.is_none() || job.action_key.is_empty() {
+            key.clone_into(&mut job.action_key);
         }
+        self.changed.insert(Key::Job(id));
     }
 
     /// Checks a finished job like a new one, and returns the phase in which it continues.

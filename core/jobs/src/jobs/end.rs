@@ -152,7 +152,7 @@ impl Jobs {
 
     /// Explains the exit of a task that could not use its `work_dir` or its `output`.
     fn end_by_prologue(&self, id: JobId, index: Index, end: &End) -> Option<End> {
-        let spec = self.jobs.get(&id)?.target(index).0;
+        let spec = self.jobs[&id].target(index).0;
         let meaning = prologue::explain_exit(spec, end.exit.code?)?;
         Some(End {
             message: format!("{}, {meaning}", end.message),
@@ -163,25 +163,20 @@ impl Jobs {
     /// Gives an outcome to a run that has no task.
     pub(super) fn close_run(&mut self, id: JobId, index: Index, outcome: Outcome) {
         self.dequeue(id, index);
-        if let Some(run) = self.run_mut(id, index) {
-            (run.outcome, run.not_before) = (Some(outcome), None);
-        }
+        let run = &mut self.jobs[(id, index)];
+        (run.outcome, run.not_before) = (Some(outcome), None);
         self.changed.insert(Key::Run(id, index));
     }
 
     /// Gives a run its outcome, or queues it again.
     fn continue_run(&mut self, now: Millis, id: JobId, index: Index, task: &Live, end: &End) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
         let is_outdated = is_service && task.version != job.goal(index).1;
         let spec = Arc::clone(&job.spec);
         let awaits_rank_0 = job.deciding_task().is_some();
         let of_peers = failures_of_peers(job, index);
-        let Some(run) = job.runs.get_mut(index.position()) else {
-            return;
-        };
+        let run = &mut self.jobs[(id, index)];
         run.record_end(now, task, end);
         self.changed.insert(Key::Run(id, index));
         // A task that was lost, or killed by a drain, has not failed.

@@ -72,6 +72,10 @@ impl Jobs {
             let text = || format!("the index of {name} has {indexed:?}, not {expected:?}");
             expect(indexed == *expected, &text);
         }
+        let waiting: BTreeSet<JobId> = self.dependents.iter().map(|it| it.1).collect();
+        let blocked = ids(&|job| !job.blockers.is_empty());
+        let text = || format!("the jobs {waiting:?} wait for others, not {blocked:?}");
+        expect(waiting == blocked, &text);
         let mut counted = Occupancy::default();
         self.jobs.values().for_each(|job| counted.note(job));
         let text = || format!("the queue holds {counted:?}, not {:?}", self.occupancy);

@@ -3,15 +3,13 @@
 use caprock_model::Millis;
 
 use super::{Jobs, linked};
-use crate::job::{Index, Job, JobId, Outcome, Phase, Run};
+use crate::job::{Index, JobId, Outcome, Phase, Run};
 use crate::record::Key;
 
 impl Jobs {
     /// Finishes a job if all of its runs have an outcome.
     pub(super) fn settle(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         if job.phase.is_finished() || job.phase == Phase::Blocked || job.is_updatable() {
             return;
         }
@@ -60,9 +58,7 @@ impl Jobs {
     fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
         self.end_hold(id);
         self.unlink_dependencies(id);
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         self.changed.insert(Key::Job(id));
         self.services.note(job);
@@ -74,9 +70,7 @@ impl Jobs {
 
     /// Indexes the unfinished dependencies of a blocked job or of a pending update.
     pub(super) fn link_dependencies(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         if job.phase != Phase::Blocked && job.pending.is_none() {
             return;
         }
@@ -89,38 +83,29 @@ impl Jobs {
                 self.dependents.insert((dependency.job, id));
             }
         }
-        if let Some(job) = self.jobs.get_mut(&id) {
-            job.blockers = blockers;
-        }
+        self.jobs[&id].blockers = blockers;
     }
 
     pub(super) fn unlink_dependencies(&mut self, id: JobId) {
-        if let Some(job) = self.jobs.get_mut(&id) {
-            for blocker in std::mem::take(&mut job.blockers).into_keys() {
-                self.dependents.remove(&(blocker, id));
-            }
+        for blocker in std::mem::take(&mut self.jobs[&id].blockers).into_keys() {
+            self.dependents.remove(&(blocker, id));
         }
     }
 
     /// Tells a job that one of its dependencies has finished. Returns whether the job failed.
     fn dependency_finished(&mut self, now: Millis, id: JobId, done: JobId) -> bool {
-        let mut awaited = self.jobs.get(&id).into_iter().flat_map(|job| &job.after);
-        let has_succeeded = |job: &Job| job.phase == Phase::Succeeded;
-        let is_needless = self.jobs.get(&done).is_some_and(has_succeeded)
+        let (mut awaited, other) = (self.jobs[&id].after.iter(), &self.jobs[&done]);
+        let is_needless = other.phase == Phase::Succeeded
             && awaited.any(|it| it.job == done && it.unless_succeeded);
-        let failure = self.jobs.get(&done).and_then(|done| {
-            let how = match done.phase {
-                _ if is_needless => "succeeded, and had to fail",
-                Phase::Failed => "failed",
-                Phase::Cancelled => "was cancelled",
-                _ => return None,
-            };
-            let (id, name) = (done.id, &done.spec.name);
-            Some(format!("its dependency, job {id} ({name}), {how}"))
-        });
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return false;
+        let how = match other.phase {
+            _ if is_needless => Some("succeeded, and had to fail"),
+            Phase::Failed => Some("failed"),
+            Phase::Cancelled => Some("was cancelled"),
+            _ => None,
         };
+        let name = &other.spec.name;
+        let failure = how.map(|how| format!("its dependency, job {done} ({name}), {how}"));
+        let job = &mut self.jobs[&id];
         let Some(any) = job.blockers.remove(&done) else {
             return false;
         };

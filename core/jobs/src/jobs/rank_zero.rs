@@ -60,9 +60,7 @@ impl Jobs {
     /// new leader starts the wait again.
     pub(super) fn review_uncounted_failure(&mut self, now: Millis, id: JobId) {
         let running = self.running_time(now);
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         let (Some((index, last)), Some(first)) = (job.uncounted_failure(), job.deciding_task())
         else {
             return;
@@ -84,13 +82,9 @@ impl Jobs {
     }
 
     fn count_failure(&mut self, now: Millis, id: JobId, index: Index, agent: &str) {
-        if let Some(run) = self.run_mut(id, index) {
-            run.count_failure(agent);
-        }
+        self.jobs[(id, index)].count_failure(agent);
         self.changed.insert(Key::Run(id, index));
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         let failures: u32 = job.runs.iter().map(|run| run.failures).sum();
         if failures > job.spec.retries {
             self.close_run(id, index, Outcome::Failed);

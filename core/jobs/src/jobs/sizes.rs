@@ -177,9 +177,7 @@ impl Jobs {
 
     /// Checks that the state has the space to accept a finished job as a new one.
     pub(super) fn take_space_to_reopen(&mut self, id: JobId) -> Result<(), Refusal> {
-        let Some(job) = self.jobs.get(&id) else {
-            return Ok(());
-        };
+        let job = &self.jobs[&id];
         let size = (size_of(&job.spec), copies_of(&job.spec));
         self.sizes.take(job, size, Some(Work::New))
     }
@@ -191,9 +189,7 @@ impl Jobs {
         spec: &Spec,
         change: Change,
     ) -> Result<(), Refusal> {
-        let Some(old) = self.jobs.get(&id) else {
-            return Ok(());
-        };
+        let old = &self.jobs[&id];
         let work = self.work_of_change(old, spec, change);
         self.sizes.take(old, (size_of(spec), copies_of(spec)), work)
     }

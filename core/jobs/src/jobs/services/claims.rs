@@ -225,8 +225,7 @@ impl Jobs {
         id: JobId,
         index: Index,
     ) -> Result<(), Refusal> {
-        let job = self.jobs.get(&id);
-        let name = job.map(|job| job.spec.qualified_name()).unwrap_or_default();
+        let name = self.jobs[&id].spec.qualified_name();
         let Some(claim) = self.services.volumes.get(&name, index) else {
             return Err(Refusal::Conflict(format!(
                 "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"

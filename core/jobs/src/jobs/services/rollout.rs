@@ -19,6 +19,7 @@ use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::jobs::end::{End, STEADY, service_backoff};
 use crate::jobs::{Explainer, Jobs};
+use crate::reason::Reader;
 use crate::record::Key;
 use crate::spec::Service;
 
@@ -89,9 +90,7 @@ impl Jobs {
     fn track_progress(&mut self, now: Millis, id: JobId, service: &Service) {
         let limit = service.progress_deadline;
         let limit = limit.unwrap_or(Service::PROGRESS_DEADLINE).0;
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         if job.spec.every_agent && !self.hosts.are_known {
             return;
         }
@@ -130,10 +129,12 @@ impl Jobs {
         if !progress.stalled && !faults::is(Fault::RollBackEarly) {
             self.services.wake_at(job, deadline);
         } else if job.fallback.is_some() {
-            let job = self.jobs.get(&id);
-            let waiting = job.and_then(|job| Explainer::new(self).why_waiting(job));
-            let new = job.map(|job| job.live().filter(|it| it.version == job.version));
-            let unready = new.into_iter().flatten().find_map(|it| it.unready());
+            let job = &self.jobs[&id];
+            let waiting = Explainer::new(self)
+                .for_reader(Reader::Team(job.spec.team()))
+                .why_waiting(job);
+            let is_new = |it: &&Live| it.version == job.version;
+            let unready = job.live().filter(is_new).find_map(Live::unready);
             let detail = unready.map(|it| format!(" ({it})")).unwrap_or_default();
             let cause =
                 waiting.unwrap_or_else(|| format!("no new instance became healthy{detail}"));
@@ -150,9 +151,7 @@ impl Jobs {
         task: &Live,
         end: &End,
     ) {
-        let Some(job) = self.jobs.get(&id) else {
-            return;
-        };
+        let job = &self.jobs[&id];
         if task.killed.is_none() && job.has_joined(index) && !job.is_obsolete(index, task) {
             // The new instance had only made way for the launch of its cover.
             self.task_ended(now, id, index, task, end);

@@ -45,9 +45,7 @@ impl Jobs {
 
     /// Removes the last runs if they are surplus and have no task.
     pub(in crate::jobs) fn trim_runs(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         let extra = job.runs.iter().skip(job.width());
         let highest = extra.map(|run| run.next_number() - 1).max();
         if let Some(highest) = highest.filter(|highest| *highest > job.number_floor) {

@@ -146,9 +146,7 @@ impl Jobs {
         } else {
             self.update_service(now, id, new.spec);
         }
-        if let Some(job) = self.jobs.get(&id) {
-            self.occupancy.note(job);
-        }
+        self.occupancy.note(&self.jobs[&id]);
     }
 
     /// Changes a running service.
@@ -180,8 +178,7 @@ impl Jobs {
         id: JobId,
         number: Option<u32>,
     ) -> Result<(), Refusal> {
-        let job = self.jobs.get(&id);
-        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let job = &self.jobs[&id];
         let name = &job.spec.name;
         if number.is_none() && job.is_rolled_back() {
             return Err(Refusal::Conflict(format!(
@@ -208,16 +205,15 @@ impl Jobs {
             self.take_space_to_change(id, &spec, Change::EarlierVersion)?;
         }
         self.unlink_dependencies(id);
-        if let Some(job) = self.jobs.get_mut(&id) {
-            job.pending = None;
-            if let Some(old) = job.fallback.take_if(|_| ends_update) {
-                (job.spec, job.version) = (old.spec, old.version);
-            }
+        let job = &mut self.jobs[&id];
+        job.pending = None;
+        if let Some(old) = job.fallback.take_if(|_| ends_update) {
+            (job.spec, job.version) = (old.spec, old.version);
         }
         self.update_service(now, id, spec);
         // Otherwise the next rollback would undo this one.
-        if let Some(job) = self.jobs.get_mut(&id).filter(|_| undoes_routes) {
-            job.before_routes = None;
+        if undoes_routes {
+            self.jobs[&id].before_routes = None;
         }
         if changes_version || ends_update {
             self.change_service(id, |versions| versions.skip_canaries());
@@ -229,28 +225,24 @@ impl Jobs {
     fn restart_progress(&mut self, id: JobId) {
         for index in self.indexes(id) {
             self.dequeue(id, index);
-            if let Some(run) = self.run_mut(id, index) {
-                (run.failures, run.not_before) = (0, None);
-                run.failed_on.clear();
-                run.cover = Cover::default();
-                self.changed.insert(Key::Run(id, index));
-            }
+            let run = &mut self.jobs[(id, index)];
+            (run.failures, run.not_before) = (0, None);
+            run.failed_on.clear();
+            run.cover = Cover::default();
+            self.changed.insert(Key::Run(id, index));
         }
-        if let Some(job) = self.jobs.get_mut(&id) {
-            (job.progress.since, job.progress.stalled) = (None, false);
-        }
+        let job = &mut self.jobs[&id];
+        (job.progress.since, job.progress.stalled) = (None, false);
         self.resize(id);
     }
 
     /// Queues the runs that a service should have. `surplus` stops the others.
     pub(in crate::jobs) fn resize(&mut self, id: JobId) {
-        let width = self.jobs.get(&id).map_or(0, Job::width);
+        let width = self.jobs[&id].width();
         for index in self.indexes(id).skip(width) {
             self.dequeue(id, index);
         }
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         job.progress.spread_before_move.clear();
         if width != job.runs.len() {
             (job.progress.since, job.progress.stalled) = (None, false);
@@ -302,7 +294,7 @@ impl Job {
     }
 
     /// Returns the count after a rollback. The count of an update is undone with it.
-    pub(crate) fn count_after_rollback(&self, number: Option<u32>) -> u32 {
+    pub(in crate::jobs) fn count_after_rollback(&self, number: Option<u32>) -> u32 {
         let old = self.update_ended_by_rollback(number);
         old.map_or(self.spec.count, |old| old.spec.count)
     }

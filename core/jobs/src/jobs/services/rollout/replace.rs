@@ -44,9 +44,7 @@ impl Jobs {
         for step in steps {
             let (index, starts_cover) = (step.index, step.starts_cover(now));
             self.arrange(id, index, &step.kept, step.starts_goal || starts_cover);
-            if let Some(run) = self.run_mut(id, index) {
-                run.cover.is_next = starts_cover;
-            }
+            self.jobs[(id, index)].cover.is_next = starts_cover;
             if let Some(at) = step.cover_at.filter(|at| *at > now) {
                 self.services.wake_at(&mut self.jobs[&id], at);
             }
@@ -65,9 +63,7 @@ impl Jobs {
     /// Stops the tasks of a run that are not among `kept`. The first of the others becomes the live
     /// task, unless the run `starts` a new one.
     pub(in crate::jobs) fn arrange(&mut self, id: JobId, index: Index, kept: &[u32], starts: bool) {
-        let Some(run) = self.run_mut(id, index) else {
-            return;
-        };
+        let run = &mut self.jobs[(id, index)];
         let mut others = std::mem::take(&mut run.previous);
         others.extend(run.live.take());
         for number in kept {
@@ -130,11 +126,9 @@ impl Jobs {
     /// Queues a run for one of the tasks that it lacks.
     fn queue_step(&mut self, now: Millis, id: JobId, step: &Step, losses_go_first: bool) {
         let index = step.index;
-        let has_joined = self.jobs.get(&id).is_some_and(|job| job.has_joined(index));
+        let has_joined = self.jobs[&id].has_joined(index);
         let is_cover = step.starts_cover(now) && (losses_go_first || !step.starts_goal);
-        let Some(run) = self.run_mut(id, index) else {
-            return;
-        };
+        let run = &mut self.jobs[(id, index)];
         run.cover.is_next = is_cover;
         let at = run.not_before.filter(|_| !is_cover).unwrap_or(now);
         let is_queued = self.queue.ready.contains(&(id, index));

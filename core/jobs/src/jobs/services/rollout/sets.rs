@@ -18,12 +18,11 @@ impl Jobs {
         );
         for index in joining {
             self.dequeue(id, index);
-            if let Some(run) = self.run_mut(id, index) {
-                (run.joined, run.not_before) = (version, None);
-                run.cover.failures = std::mem::take(&mut run.failures);
-                run.failed_on.clear();
-                self.changed.insert(Key::Run(id, index));
-            }
+            let run = &mut self.jobs[(id, index)];
+            (run.joined, run.not_before) = (version, None);
+            run.cover.failures = std::mem::take(&mut run.failures);
+            run.failed_on.clear();
+            self.changed.insert(Key::Run(id, index));
         }
     }
 }
