@@ -7,8 +7,10 @@ use caprock_proto::mesos::v1::CommandInfo;
 pub fn launch_spec(container: &str) -> LaunchSpec {
     LaunchSpec {
         owner: None,
+        confinement: caprock_model::Confinement::NONE,
         container: container.into(),
         framework_id: "F0".into(),
+        is_job: false,
         executor_id: "e1".into(),
         agent_id: "S0".into(),
         command: CommandInfo {

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
-use caprock_model::task::is_job_runner;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::error::Error;
@@ -102,7 +101,7 @@ impl Containerizer {
         Ok(ContainerConfig {
             id: spec.container.to_string(),
             needs_root,
-            is_measured: is_job_runner(&spec.framework_id),
+            is_measured: spec.is_job,
             is_executor: spec.task_id.is_none(),
             inside: None,
             network_of: None,

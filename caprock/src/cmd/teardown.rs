@@ -33,7 +33,7 @@ pub fn run(flags: &TeardownFlags) -> anyhow::Result<ExitCode> {
             ..Call::default()
         };
         operator.call(call).await?;
-        if caprock_model::task::is_job_runner(framework.id()) {
+        if caprock_model::job_runner::is_reserved_id(framework.id()) {
             eprintln!(
                 "note: the job runner restarts these tasks; 'caprock job cancel' stops a job"
             );

@@ -2,7 +2,6 @@
 //! (Mesos: src/checks, and taskHealthUpdated in src/launcher/executor.cpp).
 
 use caprock_model::secrets::HasSecrets;
-use caprock_model::task::is_job_runner;
 use caprock_model::{ContainerId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{CheckInfo, CheckStatusInfo, TaskInfo, TaskState, TaskStatus};
@@ -77,7 +76,7 @@ impl Agent {
     /// Returns the rules for a task's health check. The output of a check is stored in the log, so
     /// it is left out if it could contain a secret of the task or of its pod.
     pub(crate) fn check_style(&self, framework: &FrameworkId, id: &TaskId) -> Style {
-        if !is_job_runner(framework.as_str()) {
+        if !self.is_job_runner(framework) {
             return Style::Mesos;
         }
         let owner = self.frameworks.get(framework);

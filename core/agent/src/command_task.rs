@@ -4,7 +4,7 @@
 
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::owner::RunOwner;
-use caprock_model::task::{GRACEFUL_LIMIT_LABEL, eviction_priority, is_job_runner, label_of};
+use caprock_model::task::{GRACEFUL_LIMIT_LABEL, label_of};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
@@ -72,6 +72,7 @@ impl Agent {
         let spec = LaunchSpec {
             container: process.container.clone(),
             framework_id: framework.to_string(),
+            is_job: owner.is_job_runner,
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(
@@ -82,6 +83,7 @@ impl Agent {
             ),
             owner: RunOwner::of(&owner.info, found.info.command.as_ref(), Some(&task.info)),
             command,
+            confinement: found.confinement,
             container_info: task.info.container.clone(),
             resources: ContainerResources {
                 is_revocable: found.is_revocable(),
@@ -228,13 +230,13 @@ impl Agent {
             .get(&executor)
             .is_some_and(|it| it.eviction().is_some() || it.sidecar_failure.is_some());
         let reports_killing =
-            owner.capabilities.task_killing_state || (is_news && is_job_runner(framework.as_str()));
+            owner.capabilities.task_killing_state || (is_news && owner.is_job_runner);
+        // Any stop of a preemptible task may be one for which another job waits.
+        let priority = owner.task(id).and_then(|it| owner.eviction_priority(it));
         let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
             return;
         };
-        // Any stop of a preemptible task may be one for which another job waits.
-        let is_preemptible = eviction_priority(framework.as_str(), &task.info).is_some();
-        let grace = if is_preemptible {
+        let grace = if priority.is_some() {
             grace.min(longest)
         } else {
             grace
@@ -395,14 +397,14 @@ impl Agent {
             .and_then(|found| found.termination.clone());
         let failed_check = task
             .failed_check()
-            .filter(|_| is_job_runner(framework.as_str()));
+            .filter(|_| self.is_job_runner(framework));
         let failed_check = failed_check.map(str::to_owned);
         let lost = wait_status.is_none() && cause.is_none();
         let outside_cause = outside_cause.filter(|_| cause.is_none());
         let termination = destroyed
             .or(outside_cause)
             .or_else(|| lost.then(Termination::launcher_killed));
-        let (exit, exited_at) = match is_job_runner(framework.as_str()) {
+        let (exit, exited_at) = match self.is_job_runner(framework) {
             true => self.exit_report(framework, executor, id, wait_status),
             false => Default::default(),
         };

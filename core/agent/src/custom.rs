@@ -61,6 +61,7 @@ impl Agent {
         let spec = LaunchSpec {
             container: found.container.clone(),
             framework_id: framework.to_string(),
+            is_job: owner.is_job_runner,
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(
@@ -71,6 +72,7 @@ impl Agent {
             ),
             owner: RunOwner::of(&owner.info, Some(&command), tasks.first()),
             command,
+            confinement: found.confinement,
             container_info: found.info.container.clone(),
             resources,
             checkpoint: owner.checkpoints(),

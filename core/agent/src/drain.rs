@@ -4,7 +4,6 @@
 //! The instances of `every_agent` services are spared while other tasks run. The job runner then
 //! kills them, so that they leave service discovery first.
 
-use caprock_model::task::drains_last;
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::{checkpoint, session};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -76,10 +75,10 @@ impl Agent {
     pub(crate) fn check_last_tasks(&mut self) {
         let Some(drain) = self.drain else { return };
         let (mut has_last, mut has_others) = (false, false);
-        for (framework, found) in &self.frameworks {
+        for found in self.frameworks.values() {
             let tasks = found.executors.values().flat_map(|it| it.tasks.values());
             for task in tasks.filter(|task| !task.is_terminal()) {
-                let is_last = drains_last(framework.as_str(), &task.info);
+                let is_last = found.drains_last(task);
                 (has_last, has_others) = (has_last || is_last, has_others || !is_last);
             }
         }
@@ -106,7 +105,7 @@ impl Agent {
                     .tasks
                     .iter()
                     .filter(|(_, task)| !task.is_terminal())
-                    .filter(|(_, task)| drains_last(framework.as_str(), &task.info) == last)
+                    .filter(|(_, task)| found.drains_last(task) == last)
                 {
                     let policy = max.map(|max| self.bounded_policy(executor.kind, task, max));
                     kills.push((framework.clone(), id.clone(), policy));

@@ -4,7 +4,7 @@
 use caprock_model::owner::RunOwner;
 use caprock_model::secrets::HasSecrets;
 use caprock_model::task::is_terminal;
-use caprock_model::{ContainerId, DurationMs, Millis};
+use caprock_model::{Confinement, ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::session::from_agent;
 use caprock_proto::mesos::v1::{
     CheckInfo, CommandInfo, ContainerInfo, HealthCheck, Secret, executor,
@@ -142,6 +142,8 @@ pub enum Signal {
 pub struct LaunchSpec {
     pub container: ContainerId,
     pub framework_id: String,
+    /// Whether the framework is the job runner.
+    pub is_job: bool,
     pub executor_id: String,
     pub agent_id: String,
     /// Command of the executor, or of the task itself for a command task.
@@ -152,6 +154,7 @@ pub struct LaunchSpec {
     pub user: Option<String>,
     /// The owner of the executor, which is stored with its sandbox.
     pub owner: Option<RunOwner>,
+    pub confinement: Confinement,
     /// Whether the framework checkpoints, so that the container survives an agent restart.
     pub checkpoint: bool,
     pub allocation_role: Option<String>,

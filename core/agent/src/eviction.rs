@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::lending::lendable;
-use caprock_model::task::{eviction_priority, state_for};
+use caprock_model::task::state_for;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, Quantities};
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -176,12 +176,9 @@ impl Agent {
         let mut candidates: Vec<_> = self.running_executors().filter(is_candidate).collect();
         candidates.sort_by_cached_key(|it| {
             let cpus = it.amounts(|_| true).get("cpus").0.max(1);
-            let mut tasks = it.tasks.values();
-            let priority =
-                tasks.find_map(|task| eviction_priority(it.framework_id.as_str(), &task.info));
             (
                 !it.is_stopping(),
-                priority.unwrap_or(0),
+                self.eviction_priority(it).unwrap_or(0),
                 self.now.since(it.launched_at).0.saturating_mul(cpus),
             )
         });

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId};
+use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
+use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId, job_runner};
 use caprock_proto::mesos::v1::FrameworkInfo;
 
 use crate::executor::Executor;
@@ -15,6 +16,9 @@ pub(crate) struct Framework {
     pub id: FrameworkId,
     pub info: Arc<FrameworkInfo>,
     pub capabilities: Capabilities,
+    /// Whether it is the job runner. No ACL limits the labels of other frameworks' tasks, so they
+    /// have no effect.
+    pub is_job_runner: bool,
     /// Whether the framework was removed. Its executors are then shut down and its updates dropped.
     pub terminating: bool,
     pub executors: BTreeMap<ExecutorId, Executor>,
@@ -28,12 +32,31 @@ impl Framework {
         Self {
             id,
             capabilities: Capabilities::from(&info),
+            is_job_runner: job_runner::describes(&info),
             info: Arc::new(info),
             terminating: false,
             executors: BTreeMap::new(),
             placed: BTreeMap::new(),
             completed: VecDeque::new(),
         }
+    }
+
+    /// Replaces the info and what is derived from it.
+    pub fn describe(&mut self, info: &FrameworkInfo) {
+        self.capabilities = info.into();
+        self.is_job_runner = job_runner::describes(info);
+        self.info = Arc::new(info.clone());
+    }
+
+    /// Returns the priority by which evictions are ordered, if the task of a job is preemptible.
+    pub fn eviction_priority(&self, task: &Task) -> Option<i32> {
+        let label = label_of(&task.info, PRIORITY_LABEL).filter(|_| self.is_job_runner);
+        label?.parse().ok()
+    }
+
+    /// Returns whether a drain stops this task after the agent's other tasks.
+    pub fn drains_last(&self, task: &Task) -> bool {
+        self.is_job_runner && label_of(&task.info, DRAIN_LAST_LABEL).is_some()
     }
 
     /// Returns whether its executors survive a restart of the agent.

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId};
+use caprock_model::team;
+use caprock_model::{Capabilities, Confinement, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session::{self, from_agent};
 use caprock_proto::mesos::v1::{ExecutorInfo, FrameworkInfo, TaskInfo, TaskState};
 use caprock_proto::mesos::v1::{executor_info, task_status::Reason};
@@ -30,6 +31,18 @@ pub(crate) struct LaunchRequest {
     pub launch_index: u64,
     pub new_executor: bool,
     pub group: bool,
+    /// The leader's decision, unless it is too old to make one.
+    pub confinement: Option<Confinement>,
+}
+
+impl LaunchRequest {
+    /// Returns the confinement of a new executor with these tasks.
+    fn confinement_for(&self, tasks: &[TaskInfo]) -> Confinement {
+        self.confinement.unwrap_or_else(|| {
+            let labels = tasks.first().and_then(|task| task.labels.as_ref());
+            Confinement::of_team(team::of_task(&self.framework, labels), None)
+        })
+    }
 }
 
 /// The status sent for the tasks of a rejected launch.
@@ -75,6 +88,7 @@ impl Agent {
             launch_index: order.launch_index,
             new_executor: order.new_executor,
             group: false,
+            confinement: order.confinement.map(Confinement::from_bits),
         });
     }
 
@@ -239,10 +253,7 @@ impl Agent {
     pub(crate) fn know_framework(&mut self, id: &FrameworkId, info: &FrameworkInfo) {
         match self.frameworks.get_mut(id) {
             Some(found) if *found.info == *info => return,
-            Some(found) => {
-                found.info = Arc::new(info.clone());
-                found.capabilities = info.into();
-            }
+            Some(found) => found.describe(info),
             None => {
                 let mut framework = Framework::new(id.clone(), info.clone());
                 framework.completed = self.take_history(id);
@@ -362,6 +373,7 @@ impl Agent {
         added.container = self.ids.uuid_text().into();
         added.agent_id = self.identity.agent_id.clone();
         added.launched_at = self.now;
+        added.confinement = request.confinement_for(tasks);
         if request.kind == ExecutorKind::Pods {
             // This executor has no process that needs to subscribe.
             added.state = ExecutorState::Running;

@@ -7,7 +7,7 @@
 //! Whatever stops the pod, its tasks stop in the reverse order, each when the later ones have
 //! exited.
 
-use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, eviction_priority, label_of};
+use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, label_of};
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
@@ -162,8 +162,7 @@ impl Agent {
         let mut grace = grace.unwrap_or_default();
         // The longest grace periods of a drain and of a preemptible job are for all tasks together.
         let of_drain = self.drain.and_then(|drain| drain.config.max_grace_period);
-        let mut tasks = found.tasks.values();
-        let of_job = tasks.find_map(|it| eviction_priority(framework.as_str(), &it.info));
+        let of_job = self.eviction_priority(found);
         let of_job = of_job.map(|_| self.config.max_eviction_grace_period);
         let longest = of_drain.iter().map(DurationMs::from).chain(of_job).min();
         let now = self.now;

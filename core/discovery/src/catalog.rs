@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_registry::{Agent, Framework, Map, Registry};
 
@@ -72,7 +71,7 @@ impl Catalog {
                 tasks.extend(new.tasks.iter().cloned());
             }
         }
-        let sidecars = tasks.iter().filter(|(it, _)| is_job_runner(it.as_str()));
+        let sidecars = tasks.iter().filter(|(it, _)| registry.is_job_runner(it));
         let main_tasks = sidecars.filter_map(|(framework, task)| {
             let main = (framework.clone(), task.as_str().rsplit_once('.')?.0.into());
             self.tasks.contains_key(&main).then_some(main)

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::task::{is_job_runner, poses_as_job_runner};
 use caprock_model::{FrameworkId, team};
 use caprock_registry::{Framework, Registry};
 
@@ -35,7 +34,7 @@ pub(crate) fn of(registry: &Registry) -> BTreeMap<FrameworkId, Holder> {
     let mut claims = Claims::default();
     let holders = frameworks.into_iter().filter_map(|framework| {
         let info = &*framework.info;
-        let is_job_runner = is_job_runner(&framework.id) && !poses_as_job_runner(info);
+        let is_job_runner = framework.is_job_runner;
         let team = team::of_framework(info);
         let own = name::framework_key(&info.name);
         let key = match team {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use caprock_allocator::{AgentSupply, Explanation, Reason, Request, Verdict};
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, limits, line};
@@ -36,7 +35,7 @@ pub(crate) fn explain(cluster: &ClusterView, id: &FrameworkId) -> Option<Framewo
     Some(FrameworkAnswer {
         framework_id: id.to_string(),
         name: framework.name.clone(),
-        summary: match is_job_runner(id) {
+        summary: match framework.is_job_runner {
             true => JOB_RUNNER.to_owned(),
             false => summary(cluster, framework, &roles, offers.len()),
         },

@@ -59,6 +59,7 @@ fn cluster() -> ClusterView {
         let framework = FrameworkView {
             name: id.as_str()[2..].to_owned(),
             connected: true,
+            is_job_runner: false,
             roles: BTreeMap::from([(role.clone(), suppressed)]),
             demands,
             constraints: None,

@@ -45,6 +45,7 @@ pub struct FrameworkView {
     pub name: String,
     /// Whether it is subscribed and has an open stream.
     pub connected: bool,
+    pub is_job_runner: bool,
     /// Its roles, and whether it has suppressed offers in them.
     pub roles: BTreeMap<Role, bool>,
     /// The framework's allocation and capabilities in each of its roles.

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{HeldAction, JobRecord};
@@ -271,7 +270,7 @@ pub(crate) fn missed_run(at: Millis) -> String {
 
 fn running_tasks(registry: &Registry) -> BTreeMap<JobId, usize> {
     let runners = registry.frameworks();
-    let runners = runners.filter(|framework| is_job_runner(framework.id.as_str()));
+    let runners = runners.filter(|framework| framework.is_job_runner);
     let tasks = runners.flat_map(|framework| framework.tasks.values());
     let mut counts = BTreeMap::new();
     for task in tasks.filter(|task| !task.has_ended()) {

@@ -11,10 +11,12 @@
 //! | `schedules::Schedules` | the next starts, and the unfinished runs of each schedule |
 //! | `history::History` | which finished jobs keep their details or their outcomes |
 
+pub mod access;
 mod accounting;
 mod actions;
 mod agents;
 mod arrays;
+mod assignments;
 mod capacity;
 mod classes;
 mod downtime;
@@ -52,8 +54,10 @@ mod wall_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use caprock_leader::JobCall;
+use caprock_model::team::Teams;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
@@ -143,6 +147,7 @@ pub struct Jobs {
     roles: roles::Roles,
     sizes: sizes::Sizes,
     limits: QueueLimits,
+    teams: Arc<Teams>,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
@@ -195,7 +200,7 @@ impl Jobs {
 
     /// Returns the framework ID of the runner.
     pub fn framework_id(&self) -> String {
-        format!("caprock-jobs-{}", self.common.removed_frameworks + 1)
+        caprock_model::job_runner::id(self.common.removed_frameworks + 1)
     }
 
     /// Records a new subscription. The caller has to call [`Jobs::reconcile`] next.
@@ -232,6 +237,7 @@ impl Jobs {
     pub fn tick(&mut self, now: Millis) {
         self.tick_without_launches(now);
         if self.disabled.is_none() {
+            self.move_volumes();
             self.place_queue(now);
             self.replace_strays();
         }

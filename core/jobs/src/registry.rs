@@ -32,7 +32,7 @@ pub(crate) fn framework_info(id: &str, user: &str, roles: Vec<String>) -> Framew
     };
     FrameworkInfo {
         user: user.to_owned(),
-        name: "jobs".to_owned(),
+        name: caprock_model::job_runner::NAME.to_owned(),
         id: Some(id.into()),
         roles,
         failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),

@@ -1,7 +1,7 @@
 //! The leader's part in a migration from Apache Mesos: it commits imports, and waits for imported
 //! agents for as long as they are still connected to their Mesos masters.
 
-use caprock_model::task::is_job_runner;
+use caprock_model::job_runner::is_reserved_id;
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::migration_record::Phase;
 use caprock_proto::caprock::registry::{AttachAgent, FinishMigration, Import, entry::Command};
@@ -35,7 +35,7 @@ fn reserved_id(import: &Import) -> Option<&str> {
         .map(|it| &it.framework_id);
     ids.chain(of_tasks)
         .map(String::as_str)
-        .find(|id| is_job_runner(id))
+        .find(|id| is_reserved_id(id))
 }
 
 impl LeaderState {

@@ -22,12 +22,14 @@
 pub mod account;
 pub mod attribute;
 pub mod capabilities;
+pub mod confinement;
 pub mod constraints;
 pub mod exit;
 pub mod faults;
 pub mod framework;
 pub mod ids;
 pub mod inventory;
+pub mod job_runner;
 pub mod lending;
 pub mod operation;
 pub mod owner;
@@ -43,6 +45,7 @@ pub mod time;
 pub mod validate;
 
 pub use capabilities::{AgentCapabilities, Capabilities};
+pub use confinement::{Confinement, Protection};
 pub use constraints::{AgentTraits, OfferConstraints};
 pub use framework::roles_of;
 pub use ids::{AgentId, ContainerId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId};

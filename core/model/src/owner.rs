@@ -62,6 +62,7 @@ mod tests {
         let owner = |id: &str, task: Option<&TaskInfo>| {
             let framework = FrameworkInfo {
                 id: Some(id.to_owned().into()),
+                name: "jobs".to_owned(),
                 user: "nobody".to_owned(),
                 ..FrameworkInfo::default()
             };

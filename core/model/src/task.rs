@@ -1,9 +1,7 @@
 //! Task states, and the executor that a `TaskInfo` implies.
 
 use caprock_proto::mesos::v1::container_info::{self, MesosInfo};
-use caprock_proto::mesos::v1::{
-    ContainerInfo, ExecutorInfo, FrameworkInfo, Image, TaskInfo, TaskState, image,
-};
+use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, Image, TaskInfo, TaskState, image};
 
 use crate::capabilities::Capabilities;
 use crate::ids::ExecutorId;
@@ -131,37 +129,12 @@ pub fn label_of<'a>(info: &'a TaskInfo, key: &str) -> Option<&'a str> {
     Some(labels.find(|label| label.key == key)?.value())
 }
 
-/// Returns whether a framework ID is one of those that the job runner uses. The leader lets no
-/// other scheduler subscribe with one.
-pub fn is_job_runner(framework: &str) -> bool {
-    framework.starts_with("caprock-jobs-")
-}
-
-/// Returns whether another scheduler has taken an ID of the job runner, under Mesos or an earlier
-/// release. The runner never has a principal, and its name is `jobs`.
-pub fn poses_as_job_runner(info: &FrameworkInfo) -> bool {
-    info.id.as_ref().is_some_and(|id| is_job_runner(&id.value))
-        && (info.principal.is_some() || info.name != "jobs")
-}
-
 /// Returns whether a persistence ID is one of those that the job runner uses:
 /// `jobs.SERVICE.INDEX.VOLUME`. The leader lets no other scheduler create one.
 pub fn is_job_volume(id: &str) -> bool {
     let mut parts = id.splitn(4, '.');
     let is_index = |part: &str| part.parse::<u32>().is_ok();
     parts.next() == Some("jobs") && parts.nth(1).is_some_and(is_index) && parts.next().is_some()
-}
-
-/// Returns the priority by which agents order evictions. The tasks of frameworks have none,
-/// because no ACL limits their labels.
-pub fn eviction_priority(framework: &str, info: &TaskInfo) -> Option<i32> {
-    let label = label_of(info, PRIORITY_LABEL).filter(|_| is_job_runner(framework));
-    label?.parse().ok()
-}
-
-/// Returns whether a drain stops this task after the agent's other tasks.
-pub fn drains_last(framework: &str, info: &TaskInfo) -> bool {
-    is_job_runner(framework) && label_of(info, DRAIN_LAST_LABEL).is_some()
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@
 //! default team, which owns everything that names no other. A job or a secret of another team is
 //! known by its *qualified name*, `NAME@TEAM`. No plain name can contain `@`.
 
+mod policy;
 mod table;
 
 use caprock_proto::mesos::v1::{FrameworkInfo, Label, Labels};
 
 use crate::Invalid;
-use crate::task::is_job_runner;
 
+pub use policy::Policy;
 pub use table::{Permissions, Team, Teams};
 
 /// The name of the default team.
@@ -82,7 +83,7 @@ pub fn of_framework(info: &FrameworkInfo) -> Option<&str> {
 
 /// Returns whether each task and executor of this framework has a team of its own.
 pub fn is_shared(info: &FrameworkInfo) -> bool {
-    info.id.as_ref().is_some_and(|id| is_job_runner(&id.value))
+    crate::job_runner::describes(info)
 }
 
 /// Returns the team of a task or an executor with these labels. The labels of a framework's tasks
@@ -133,6 +134,7 @@ mod tests {
                 id: Some(id.to_owned().into()),
                 ..FrameworkInfo::default()
             };
+            "jobs".clone_into(&mut info.name);
             set_label(&mut info.labels, team);
             info
         };

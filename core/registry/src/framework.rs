@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_model::{
-    AgentId, Capabilities, ExecutorId, FrameworkId, Millis, Quantities, Role, TaskId, roles_of,
+    AgentId, Capabilities, ExecutorId, FrameworkId, Millis, Quantities, Role, TaskId, job_runner,
+    roles_of,
 };
 use caprock_proto::caprock::registry::FrameworkRecord;
 use caprock_proto::mesos::v1::FrameworkInfo;
@@ -28,6 +29,8 @@ pub struct Framework {
     pub info: Arc<FrameworkInfo>,
     pub roles: BTreeSet<Role>,
     pub capabilities: Capabilities,
+    /// Whether it is the job runner, whose tasks belong to the owners of their jobs.
+    pub is_job_runner: bool,
     /// The idempotency key of the call that created the framework, by which retries find it. It is
     /// empty if the call had none.
     pub first_key: Arc<str>,
@@ -90,6 +93,13 @@ impl Subscription<'_> {
     }
 }
 
+impl crate::Registry {
+    /// Returns whether a framework exists and is the job runner.
+    pub fn is_job_runner(&self, id: &FrameworkId) -> bool {
+        self.framework(id).is_some_and(|it| it.is_job_runner)
+    }
+}
+
 impl Framework {
     /// Creates a framework from its info alone.
     pub(crate) fn new(id: FrameworkId, info: FrameworkInfo, now: Millis) -> Self {
@@ -97,6 +107,7 @@ impl Framework {
             id,
             roles: roles_of(&info),
             capabilities: Capabilities::from(&info),
+            is_job_runner: job_runner::describes(&info),
             info: Arc::new(info),
             first_key: Arc::from(""),
             scheduler_ids: Arc::default(),
@@ -124,6 +135,7 @@ impl Framework {
     pub(crate) fn describe(&mut self, info: FrameworkInfo) {
         self.roles = roles_of(&info);
         self.capabilities = Capabilities::from(&info);
+        self.is_job_runner = job_runner::describes(&info);
         self.info = Arc::new(info);
     }
 

@@ -11,7 +11,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Resource, TaskId};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{FoundVolume, HeldAction, HoldRecord, LogGap};
@@ -117,7 +116,7 @@ impl Registry {
         self.hold().is_some_and(|hold| hold.is_enabled)
             && !framework.subscribed
             && framework.deadline.is_none()
-            && !is_job_runner(framework.id.as_str())
+            && !framework.is_job_runner
             && (has_tasks || self.awaited_agents().next().is_some())
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_model::account::{self, CLUSTER, Share};
-use caprock_model::task::is_job_runner;
+use caprock_model::job_runner::is_reserved_id;
 use caprock_model::{FrameworkId, TaskId};
 use serde::Deserialize;
 
@@ -74,7 +74,7 @@ impl Holder {
             let mut numbers = parts.skip_while(|part| part.parse::<u64>().is_err());
             numbers.nth(2)?.parse().ok()
         };
-        match is_job_runner(framework.as_str()).then(job).flatten() {
+        match is_reserved_id(framework).then(job).flatten() {
             Some(job) => Self::Job(job),
             None => Self::Framework(framework.clone()),
         }

@@ -9,7 +9,6 @@ use caprock_auth::acl::Owner;
 use caprock_http::{Reply, reply};
 use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::{Displaced, Fate, Jobs};
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Millis, Resource, team};
 use caprock_registry::{Agent, Framework};
 use serde_json::json;
@@ -73,7 +72,7 @@ fn count(number: usize, noun: &str) -> String {
 fn of_teardown(framework: &Framework) -> Vec<String> {
     let live = framework.tasks.values().filter(|task| !task.has_ended());
     let tasks = count(live.count(), "task");
-    if is_job_runner(framework.id.as_str()) {
+    if framework.is_job_runner {
         return vec![
             format!("All tasks of all jobs and services are killed at the same time ({tasks})."),
             "The jobs stay. Their framework subscribes again and restarts the tasks, so services \
@@ -148,7 +147,7 @@ fn of_eviction(
 fn tasks_of_frameworks(snapshot: &Snapshot, agent: &Agent) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for row in tasks::live_on(snapshot, agent).filter(|row| !row.task.has_ended()) {
-        if !is_job_runner(row.framework.id.as_str()) {
+        if !row.framework.is_job_runner {
             let info = &row.framework.info;
             let name = team::qualify(&info.name, team::of_framework(info));
             *counts.entry(name).or_default() += 1;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_model::secrets::{HasSecrets, IDENTITY_PREFIX};
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
@@ -121,7 +120,8 @@ impl Secrets for SecretService {
             // A framework can refer to any name.
             let record = registry.secret(name);
             let record = record.filter(|_| name != identity::SIGNING_KEYS);
-            if is_environment(name) && (record.is_none() || !is_job_runner(&request.framework_id)) {
+            let is_job = || registry.is_job_runner(&request.framework_id.as_str().into());
+            if is_environment(name) && (record.is_none() || !is_job()) {
                 let text = "the environment of the script is not available: submit it again";
                 return Err(Status::not_found(text));
             }

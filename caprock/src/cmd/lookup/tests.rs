@@ -71,6 +71,7 @@ fn prefix_selects_the_main_task_instead_of_its_sidecars() {
 fn name_means_the_task_of_the_selected_team() {
     let mut runner = FrameworkState::default();
     runner.framework_info.id = Some("caprock-jobs-1".into());
+    runner.framework_info.name = "jobs".to_owned();
     let task = |id: &str, name: &str, team| {
         let mut task = Task {
             task_id: id.into(),

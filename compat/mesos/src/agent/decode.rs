@@ -1,7 +1,7 @@
 //! Decodes the messages of a Mesos agent within a memory limit.
 
 use bytes::Bytes;
-use caprock_model::task::is_job_runner;
+use caprock_model::job_runner::is_reserved_id;
 use caprock_proto::caprock::session::{
     ExecutorExited, ExecutorMessage, OperationUpdate, ReportedTask, StatusUpdate,
 };
@@ -177,7 +177,7 @@ impl Decoder<'_> {
         // The job runner reads measurements from the labels, and here a task could have set them.
         status
             .labels
-            .take_if(|_| is_job_runner(&update.framework_id.value));
+            .take_if(|_| is_reserved_id(&update.framework_id.value));
         Ok(StatusUpdate {
             framework_id: update.framework_id.value,
             executor_id: status.executor_id.clone().unwrap_or_default().value,

@@ -96,6 +96,7 @@ fn every_agent_instance_outlives_the_other_tasks_but_not_the_drain() {
     };
     let mut runner = framework();
     runner.id = Some("caprock-jobs-1".into());
+    (runner.name, runner.principal) = ("jobs".to_owned(), None);
     let proxy = launches(&rig.launch_of(runner, labelled("proxy"), true))
         .remove(0)
         .container;

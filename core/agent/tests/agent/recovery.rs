@@ -62,6 +62,7 @@ fn job_that_ended_during_downtime_is_reported_with_the_time_of_its_exit() {
     let mut rig = AgentRig::attached();
     let mut runner = framework();
     runner.id = Some("caprock-jobs-1".into());
+    (runner.name, runner.principal) = ("jobs".to_owned(), None);
     let effects = rig.launch_of(runner, task("t"), true);
     rig.acknowledge_all(&effects);
     let effects = rig.started(&launches(&effects)[0].container);
@@ -192,6 +193,7 @@ fn executors_of_frameworks_without_checkpoint_are_destroyed() {
         task: Some(task("t")),
         launch_index: 1,
         new_executor: true,
+        confinement: None,
     };
     let effects = rig.order(caprock_proto::caprock::session::order::Order::Launch(order));
     assert!(launches(&effects).is_empty());
@@ -318,6 +320,7 @@ fn launch_with_a_corrupt_record_does_not_run_twice() {
                 task: Some(task("t")),
                 launch_index,
                 new_executor: true,
+                confinement: None,
             })
         };
         let effects = rig.order(order(1));

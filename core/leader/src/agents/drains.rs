@@ -7,8 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::task::is_job_runner;
-use caprock_model::task::{drains_last, label_of};
+use caprock_model::task::{DRAIN_LAST_LABEL, label_of};
 use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
 use caprock_registry::{Agent, Registry};
@@ -75,9 +74,9 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
         let Some(task) = registry.task(framework, task).filter(|it| !it.has_ended()) else {
             continue;
         };
-        let is_job = is_job_runner(framework.as_str());
+        let is_job = registry.is_job_runner(framework);
         match is_job.then(|| task.info.without_resources()) {
-            Some(info) if drains_last(framework.as_str(), &info) => has_last = true,
+            Some(info) if label_of(&info, DRAIN_LAST_LABEL).is_some() => has_last = true,
             Some(info) if label_of(&info, SERVICE_LABEL).is_some() => return true,
             Some(_) | None => has_others = true,
         }

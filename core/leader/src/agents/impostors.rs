@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use caprock_model::FrameworkId;
-use caprock_model::task::poses_as_job_runner;
+use caprock_model::job_runner::is_impostor;
 use caprock_proto::caprock::registry::AttachAgent;
 use caprock_proto::caprock::session::Attach;
 use caprock_proto::mesos::v1::FrameworkInfo;
@@ -15,12 +15,10 @@ use caprock_registry::Registry;
 /// them: it keeps its tasks until it is removed.
 pub(super) fn reported(registry: &Registry, attach: &Attach) -> BTreeSet<FrameworkId> {
     let infos = attach.frameworks.iter().flat_map(|it| &it.info);
-    let ids = infos
-        .filter(|it| poses_as_job_runner(it))
-        .flat_map(|it| &it.id);
+    let ids = infos.filter(|it| is_impostor(it)).flat_map(|it| &it.id);
     let is_logged = |id: &FrameworkId| {
         let known = registry.framework(id);
-        known.is_some_and(|known| poses_as_job_runner(&known.info))
+        known.is_some_and(|known| !known.is_job_runner)
     };
     ids.map(FrameworkId::from)
         .filter(|id| !is_logged(id))

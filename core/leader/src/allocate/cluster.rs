@@ -10,7 +10,6 @@ use caprock_allocator::{
 };
 use caprock_model::capabilities::region_of;
 use caprock_model::lending::Lending;
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resource, Resources, Role};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Agent, Framework, Quota, Registry};
@@ -126,7 +125,7 @@ impl<'a> Cluster<'a> {
         let offers: Vec<Offered> = offers.collect();
         let used_by = |by_jobs: bool| {
             let users = agent.used_by.iter();
-            users.filter(move |(framework, _)| is_job_runner(framework) == by_jobs)
+            users.filter(move |(framework, _)| self.registry.is_job_runner(framework) == by_jobs)
         };
         let used_by_jobs: Resources = used_by(true).map(|(_, used)| used).sum();
         let mut vacancy = Vacancy {

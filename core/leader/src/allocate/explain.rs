@@ -187,6 +187,7 @@ fn framework_view(cluster: &Cluster<'_>, framework: &Framework, connected: bool)
     FrameworkView {
         name: framework.info.name.clone(),
         connected,
+        is_job_runner: framework.is_job_runner,
         roles: framework.roles.iter().map(suppressed).collect(),
         demands: framework.roles.iter().map(demand).collect(),
         constraints: framework.constraints.as_deref().map(parse),

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_allocator::{Allocator, Options, RoleUsage};
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 use caprock_registry::{Framework, JournalMark, Map, Quota};
 
@@ -244,7 +243,7 @@ impl Mirror {
             used: known.used.clone(),
             charged: known.charged.clone(),
             wanted: cluster.wanted(known).cloned().collect(),
-            is_job_runner: is_job_runner(id),
+            is_job_runner: known.is_job_runner,
         });
         let before = match &part {
             Some(part) => self.frameworks.insert(id.clone(), part.clone()),

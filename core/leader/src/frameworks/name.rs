@@ -5,7 +5,6 @@
 //! of a master whose clock is behind. Only then does the leader store a later time in a label.
 
 use caprock_model::Millis;
-use caprock_model::task::is_job_runner;
 use caprock_proto::mesos::v1::{FrameworkInfo, Label};
 use caprock_registry::{Framework, NAMED_AT_LABEL};
 
@@ -23,7 +22,7 @@ pub(super) fn record_order(
     let latest_rival = || {
         let rivals = cx.registry.frameworks();
         let rivals = rivals.filter(|it| it.info.principal != info.principal);
-        let rivals = rivals.filter(|it| !is_job_runner(&it.id));
+        let rivals = rivals.filter(|it| !it.is_job_runner);
         rivals.map(|it| it.named_at()).max()
     };
     let after = |rival: Millis| Millis(rival.0.saturating_add(1));

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use caprock_model::job_runner::is_reserved_id;
 use caprock_model::scheduler_view::{MOVED, SUMMARY_DIFFERS};
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Invalid, Role, validate};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{SubscribeFramework, entry::Command};
@@ -129,7 +129,7 @@ impl LeaderState {
         }
         let first_key = session.key.clone().filter(|_| !names_framework(subscribe));
         let info = &mut subscribe.framework_info;
-        if info.id.as_ref().is_some_and(|id| is_job_runner(&id.value)) && !caller.is_job_runner {
+        if info.id.as_ref().is_some_and(|id| is_reserved_id(&id.value)) && !caller.is_job_runner {
             return Err(Denial::error(SubscribeError::Invalid, RESERVED_ID));
         }
         if info.principal.is_none() {

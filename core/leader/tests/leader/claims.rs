@@ -20,6 +20,8 @@ fn subscription() -> call::Subscribe {
         suppressed_roles: roles.clone(),
         framework_info: FrameworkInfo {
             id: Some("caprock-jobs-1".into()),
+            name: "jobs".to_owned(),
+            principal: None,
             roles,
             ..framework_info(&[Type::MultiRole])
         },

@@ -15,7 +15,7 @@ use crate::framework::roles_of;
 use crate::operation::strip_volume;
 use crate::resources::{Resource, Resources, Scalar};
 use crate::role;
-use crate::task::{is_job_runner, is_job_volume};
+use crate::task::is_job_volume;
 
 /// The requester of an operation, and the target agent.
 #[derive(Debug, Clone, Copy)]
@@ -268,7 +268,8 @@ fn create(volumes: &[v1::Resource], asker: &Asker<'_>) -> Validity {
                 ),
             )?;
             ensure(
-                is_job_runner(id) || !entry.persistence_id().is_some_and(is_job_volume),
+                crate::job_runner::describes(framework)
+                    || !entry.persistence_id().is_some_and(is_job_volume),
                 "Persistence IDs of the form 'jobs.SERVICE.INDEX.VOLUME' are reserved for the \
                  volumes of services: choose another ID",
             )?;

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{
@@ -61,7 +60,7 @@ impl Registry {
     /// its task IDs are unique, and nothing revokes its decision to stop a task.
     fn hold_frameworks(&mut self, hold: &mut Hold) {
         let ids = self.frameworks.keys();
-        let ids = ids.filter(|id| !is_job_runner(id.as_str()));
+        let ids = ids.filter(|id| !self.is_job_runner(id));
         for id in ids.cloned().collect::<Vec<FrameworkId>>() {
             let Some(framework) = self.framework_mut(&id) else {
                 continue;

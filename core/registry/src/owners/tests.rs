@@ -53,7 +53,9 @@ fn tasks_are_charged_to_the_owner_of_their_framework() {
 #[test]
 fn tasks_of_a_job_follow_the_owner_in_its_record() {
     let mut cluster = Cluster::with_agent_and_framework();
-    cluster.done(subscribe(framework(RUNNER, &[])));
+    let mut runner = framework(RUNNER, &[]);
+    (runner.name, runner.principal) = ("jobs".to_owned(), None);
+    cluster.done(subscribe(runner));
     write(&mut cluster, "job/7", r#"{"spec":{"user":"www"}}"#);
     let ids = ["web.7.0.1", "web.7.0.1.proxy", "v1.2.8.0.1"];
     cluster.launch(RUNNER, "a1", ids.map(large).into());

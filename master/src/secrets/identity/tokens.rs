@@ -11,7 +11,6 @@ use caprock_auth::jwt::{self, Expected, KeySet, Rejected};
 use caprock_http::{Reply, reply};
 use caprock_jobs::identity::{Grant, OWN_AUDIENCE};
 use caprock_model::secrets::{IDENTITY_VARIABLE, TOKEN_FILE};
-use caprock_model::task::{is_job_runner, poses_as_job_runner};
 use caprock_model::{AgentId, team};
 use caprock_proto::caprock::secrets::{IdentityFiles, IdentityRequest};
 use caprock_registry::Registry;
@@ -68,10 +67,10 @@ enum Logged {
 fn logged(registry: &Registry, agent: &str, task: &str) -> Option<Logged> {
     let mut tasks = registry.agent(&AgentId::from(agent))?.tasks.iter();
     let (framework, task) =
-        tasks.find(|it| it.1.as_str() == task && is_job_runner(it.0.as_str()))?;
+        tasks.find(|it| it.1.as_str() == task && registry.is_job_runner(&it.0))?;
     let framework = registry.framework(framework)?;
     let task = framework.tasks.get(task)?;
-    if task.has_ended() || poses_as_job_runner(&framework.info) {
+    if task.has_ended() {
         return None;
     }
     let info = task.info.without_resources();
