@@ -11,7 +11,7 @@ use caprock_leader::LeaderView;
 use caprock_model::Millis;
 use caprock_process::clock;
 use caprock_registry::{Limits, PkiState, Registry};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast, watch};
 
 use crate::change::Change;
 use crate::timer::Timer;
@@ -74,6 +74,8 @@ pub struct Published {
     pub(crate) shown: Shown,
     registry: ArcSwap<Registry>,
     view: ArcSwap<LeaderView>,
+    /// Wakes the job runner when the view has a supply that its waiting jobs have not seen.
+    pub(crate) new_supply: Notify,
     pki: watch::Sender<Arc<PkiState>>,
     changes: broadcast::Sender<Arc<Change>>,
     /// Held from the first change of a batch until the registry has them all.
@@ -110,6 +112,7 @@ impl Published {
             shown,
             registry: ArcSwap::from_pointee(Registry::new(Limits::default())),
             view: ArcSwap::default(),
+            new_supply: Notify::new(),
             pki: watch::Sender::default(),
             changes: broadcast::Sender::new(CHANGE_BUFFER),
             applying: Mutex::default(),

@@ -237,6 +237,7 @@ impl Harness {
                 Effect::Close(session) if self.session == Some(session) => self.session = None,
                 Effect::Close(_)
                 | Effect::Wake { .. }
+                | Effect::WakeJobRunner
                 | Effect::ToAgent { .. }
                 | Effect::Order { .. }
                 | Effect::CloseAgent(_)

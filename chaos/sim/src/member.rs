@@ -323,7 +323,7 @@ impl World {
                     self.close_pipe(session.0, End::Server);
                 }
                 Effect::Wake { at, key } => self.add_timer(member, at, key),
-                Effect::Log(_) => {}
+                Effect::WakeJobRunner | Effect::Log(_) => {}
             }
         }
     }

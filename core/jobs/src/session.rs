@@ -160,6 +160,7 @@ impl Session {
         requests: impl IntoIterator<Item = impl FnOnce(&mut Jobs, Millis) -> T>,
         events: impl IntoIterator<Item = Arc<Event>>,
     ) -> Vec<T> {
+        self.jobs.set_teams(cluster.registry().teams());
         self.adopt_after_restore(now, cluster);
         if now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy()) {
             self.refresh(now, cluster);
@@ -241,7 +242,7 @@ impl Session {
                 self.jobs.update(now, &update.status);
             }
             (event::Type::Error, _) => self.disconnected(),
-            // An OFFERS event only causes this step. Status updates cover the remaining events.
+            // Status updates cover the remaining events.
             _ => {}
         }
     }

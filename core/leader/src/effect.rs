@@ -32,6 +32,8 @@ pub enum Effect {
     },
     /// Close a scheduler's stream after sending its queued events.
     Close(SessionId),
+    /// Let the job runner take a step, because its waiting jobs have not seen the current supply.
+    WakeJobRunner,
     /// Send a message to an agent; the shell adds the term.
     ToAgent {
         session: AgentSessionId,

@@ -302,7 +302,7 @@ impl ClusterRig {
     /// Passes the leader's messages on until none is left.
     fn deliver(&mut self) {
         while !self.leader.effects.is_empty() {
-            let (mut events, term) = (Vec::new(), self.term);
+            let (mut events, mut is_woken, term) = (Vec::new(), false, self.term);
             for effect in self.leader.take() {
                 match effect {
                     Effect::ToAgent { session, message }
@@ -315,10 +315,11 @@ impl ClusterRig {
                         events.push(event);
                     }
                     Effect::Event { event, .. } => self.events.push(event),
+                    Effect::WakeJobRunner => is_woken = true,
                     _ => {}
                 }
             }
-            if !events.is_empty() {
+            if is_woken || !events.is_empty() {
                 self.step_runner(events);
             }
         }

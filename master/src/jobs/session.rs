@@ -94,7 +94,8 @@ impl session::Cluster for Cluster<'_> {
 enum Wakeup {
     Work(Work),
     Event(Option<Arc<Event>>),
-    Time,
+    /// The time for the next step has come, or the supply has changed.
+    Due,
     Leadership,
     Stop,
 }
@@ -159,7 +160,7 @@ impl<'a> Session<'a> {
             match self.wait(leadership, requests).await {
                 Wakeup::Stop => return Ok(()),
                 Wakeup::Leadership => continue,
-                Wakeup::Time => {}
+                Wakeup::Due => {}
                 Wakeup::Work(first) => work = Some(first),
                 Wakeup::Event(Some(first)) => event = Some(first),
                 Wakeup::Event(None) => self.core.disconnected(),
@@ -235,7 +236,8 @@ impl<'a> Session<'a> {
             },
             work = requests.recv() => work.map_or(Wakeup::Stop, Wakeup::Work),
             event = event => Wakeup::Event(event),
-            () = tokio::time::sleep(sleep) => Wakeup::Time,
+            () = self.master.published.new_supply.notified() => Wakeup::Due,
+            () = tokio::time::sleep(sleep) => Wakeup::Due,
         }
     }
 

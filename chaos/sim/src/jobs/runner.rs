@@ -29,6 +29,8 @@ pub struct Runner {
     /// The session that is open, or is being opened.
     session: Option<SessionId>,
     events: VecDeque<Arc<scheduler::Event>>,
+    /// Whether the leader has asked for a step since the last one.
+    is_woken: bool,
     request: Option<Planned<Request>>,
     write: Option<Write>,
     /// The calls that the leader has not answered yet, with the tasks that they claim.
@@ -93,6 +95,7 @@ impl World {
             core: Session::new(now, jobs, intervals),
             session: None,
             events: VecDeque::new(),
+            is_woken: false,
             request: None,
             write: None,
             calls: BTreeMap::new(),
@@ -143,6 +146,7 @@ impl World {
                 Effect::Event { session, event } if runner.session == Some(*session) => {
                     runner.events.push_back(Arc::clone(event));
                 }
+                Effect::WakeJobRunner if runner.session.is_some() => runner.is_woken = true,
                 Effect::Close(session) if runner.session == Some(*session) => {
                     runner.session = None;
                     runner.core.disconnected();
@@ -223,7 +227,7 @@ impl World {
         });
         let events = std::mem::take(&mut runner.events);
         let answer = runner.core.step(now, &cluster, request, events).pop();
-        runner.has_stepped = true;
+        (runner.has_stepped, runner.is_woken) = (true, false);
         let ended = runner.session.take_if(|_| !runner.core.is_subscribed());
         if let (Some(specs), Some((_, answer))) = (new_jobs, &answer) {
             self.judge_job_admission(&specs, &space, answer);
@@ -308,7 +312,8 @@ impl World {
         let next = runner
             .core
             .next_step(now, &Cluster(&state.registry, &state.leader));
-        let next = match runner.request.is_some() || !runner.events.is_empty() {
+        let has_input = runner.request.is_some() || !runner.events.is_empty() || runner.is_woken;
+        let next = match has_input {
             true => self.now,
             false => state.process.clock.when(next).max(self.now + 1),
         };

@@ -15,7 +15,7 @@ pub(crate) mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::{AgentId, FrameworkId, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Resource, Resources, Role};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::Operation;
 
@@ -23,8 +23,7 @@ pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply};
 
 use crate::call::Admitted;
 use crate::context::StepContext;
-use crate::effect::Reply;
-use crate::event;
+use crate::effect::{Effect, Reply};
 use crate::input::{Caller, RequestId};
 use crate::metrics;
 use crate::state::LeaderState;
@@ -36,6 +35,17 @@ pub enum JobCall {
     Demand(Demand),
     /// Pings these agents. The view shows which of them have not answered.
     Ping(Vec<AgentId>),
+    MoveVolume(VolumeMove),
+}
+
+/// The volume of a service that has moved to another team.
+#[derive(Clone, Debug, PartialEq)]
+pub struct VolumeMove {
+    pub agent: AgentId,
+    /// The volume as the agent has it, in unallocated form.
+    pub from: Resource,
+    /// The same disk space with the role and the ID that it has in the new team.
+    pub to: Resource,
 }
 
 /// Launches that succeed or fail together.
@@ -70,7 +80,7 @@ impl JobCall {
     pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         let shares = match self {
             Self::Claim(claim) => Some(claim.shares.values()),
-            Self::Demand(_) | Self::Ping(_) => None,
+            Self::Demand(_) | Self::Ping(_) | Self::MoveVolume(_) => None,
         };
         let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
         operations.flat_map(crate::offers::accept::tasks_of)
@@ -101,6 +111,7 @@ impl LeaderState {
                 self.allocation.set_job_demand(cx, stream, demand);
                 cx.accepted(request);
             }
+            JobCall::MoveVolume(moved) => self.move_volume(cx, request, &moved),
             JobCall::Ping(agents) => {
                 self.probe_agents(cx, agents);
                 cx.accepted(request);
@@ -150,15 +161,15 @@ impl LeaderState {
     }
 
     /// Adds answered claims and drains to the supply, and wakes the runner if its waiting jobs have
-    /// not seen the supply. The signal is an OFFERS event without offers.
+    /// not seen the supply.
     pub(crate) fn publish_supply(&mut self, cx: &mut StepContext<'_>) {
         if std::mem::take(&mut self.allocation.jobs.is_supply_outdated) {
             self.refresh_allocator(cx.registry);
         }
         let serial = self.allocation.supply().serial;
         let stream = self.allocation.jobs.stream_to_notify(serial);
-        if let Some(stream) = stream.filter(|it| self.sessions.framework_of(*it).is_some()) {
-            cx.event(stream, event::offers(Vec::new()));
+        if stream.is_some_and(|it| self.sessions.framework_of(it).is_some()) {
+            cx.out.push(Effect::WakeJobRunner);
         }
     }
 }

@@ -195,8 +195,8 @@ fn waiting_jobs_and_a_framework_take_turns_until_the_jobs_have_seen_the_supply()
     cluster.harness.pass(3_000);
     let offered = cluster.harness.offers(framework.session).len();
     assert_eq!(offered, 2);
-    let signals = cluster.harness.kinds(cluster.runner.session).into_iter();
-    assert_eq!(signals.filter(|it| *it == event::Type::Offers).count(), 1);
+    let wakes = |it: &&caprock_leader::Effect| matches!(it, caprock_leader::Effect::WakeJobRunner);
+    assert_eq!(cluster.harness.effects.iter().filter(wakes).count(), 1);
     cluster.wait(&[]);
     cluster.harness.pass(2);
     assert_eq!(cluster.harness.offers(framework.session).len(), 4);

@@ -38,6 +38,7 @@ impl Driver {
             Effect::Close(session) => {
                 self.sessions.close(session);
             }
+            Effect::WakeJobRunner => self.published.new_supply.notify_one(),
             Effect::ToAgent { session, message } => {
                 use session::from_master::Message;
                 let members_follow = matches!(*message, Message::Standing(_) | Message::Ping(_));
