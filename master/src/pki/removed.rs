@@ -18,15 +18,21 @@ use crate::machine::Leading;
 /// which they cannot do once its certificate is revoked.
 const TIME_TO_STOP: Duration = Duration::from_secs(10);
 
-/// When this process last saw each member in the quorum.
+/// When this process learned of each removal. It may never have seen the member in the quorum: a
+/// new master that replaces the leader can be elected before it first looks.
 #[derive(Debug, Default)]
 pub(super) struct Removals(BTreeMap<MemberId, Instant>);
 
 impl Removals {
+    /// Notes a former member, and returns whether it has had the time to stop.
+    fn has_had_time(&mut self, member: MemberId, now: Instant) -> bool {
+        now.duration_since(*self.0.entry(member).or_insert(now)) > TIME_TO_STOP
+    }
+
     pub(crate) async fn reconcile(&mut self, pki: &Pki) -> anyhow::Result<()> {
-        let members = pki.store.status().members;
-        let now = Instant::now();
-        self.0.extend(members.iter().map(|member| (member.id, now)));
+        let (members, now) = (pki.store.status().members, Instant::now());
+        let former = pki.store.former_members().into_iter();
+        let former: Vec<_> = former.map(|id| (id, self.has_had_time(id, now))).collect();
         if !pki.store.leads() {
             return Ok(());
         }
@@ -36,9 +42,11 @@ impl Removals {
             all.filter(|it| it.revoked_ms.is_none()).cloned().collect()
         };
         let mut due = Vec::new();
-        for member in pki.store.former_members() {
-            let (id, seen) = (member.to_string(), self.0.get(&member));
-            if !valid(&id).is_empty() && seen.is_none_or(|at| at.elapsed() > TIME_TO_STOP) {
+        for (member, has_had_time) in former {
+            let (id, certificates) = (member.to_string(), valid(&member.to_string()));
+            // A member that a recovery has dropped learns of it without a certificate.
+            let was_dropped = certificates.iter().all(|it| predates_epoch(pki, it));
+            if !certificates.is_empty() && (has_had_time || was_dropped) {
                 due.push((id, Bytes::new(), "the member was removed"));
             }
         }
@@ -64,4 +72,17 @@ pub(super) fn predates_epoch(pki: &Pki, certificate: &CertificateRecord) -> bool
     // If the clock was set back since, new certificates would look old too.
     let began_ms = pki.store.epoch_began_ms();
     began_ms.is_some_and(|ms| certificate.issued_ms < ms && ms <= clock::wall().0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_that_was_never_seen_in_the_quorum_gets_the_time_to_stop() {
+        let (mut removals, start) = (Removals::default(), Instant::now());
+        let times = [start, start + TIME_TO_STOP, start + 2 * TIME_TO_STOP];
+        let due = times.map(|now| removals.has_had_time(1, now));
+        assert_eq!(due, [false, false, true]);
+    }
 }
