@@ -313,6 +313,7 @@ impl Loop {
             Effect::Launch(spec) => self.containerizer.launch(*spec),
             Effect::Signal { container, signal } => {
                 let signal = match signal {
+                    Signal::Warn => return self.containerizer.warn(&container),
                     Signal::Terminate => rustix::process::Signal::TERM,
                     Signal::Kill => rustix::process::Signal::KILL,
                 };
@@ -342,6 +343,7 @@ impl Loop {
             Effect::TendVolume(work) => self.containerizer.tend_volume(work),
             Effect::ProbeLaunch(subject) => self.containerizer.probe_launch(subject),
             Effect::FreeDiskSpace => self.containerizer.free_disk_space(),
+            Effect::DeleteYoungSandboxes => self.containerizer.delete_young_sandboxes(),
             Effect::Checkpoint(_) | Effect::Exit { .. } => {}
         }
     }

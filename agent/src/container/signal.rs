@@ -15,11 +15,22 @@ const END_POLL: Duration = Duration::from_millis(5);
 
 /// A task's variable that names the signal that replaces SIGTERM.
 const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
+/// A task's variable that names the signal that announces its time limit.
+const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
 
 /// Returns the signal that a container's environment chooses for a graceful stop, if any.
 pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
+    chosen(run, STOP_SIGNAL)
+}
+
+/// Returns the signal that a container's environment chooses for a warning, if any.
+pub fn chosen_to_warn(run: &RunDir) -> Option<Signal> {
+    chosen(run, WARN_SIGNAL)
+}
+
+fn chosen(run: &RunDir, variable: &str) -> Option<Signal> {
     let environment = run.read_spec().ok()?.environment;
-    let (_, name) = environment.iter().rfind(|(name, _)| name == STOP_SIGNAL)?;
+    let (_, name) = environment.iter().rfind(|(name, _)| name == variable)?;
     match name.strip_prefix("SIG").unwrap_or(name) {
         "HUP" => Some(Signal::HUP),
         "INT" => Some(Signal::INT),
@@ -86,6 +97,21 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
     }
     let is_wrapper = |pid| processes::is_shell_without_trap(pid, number);
     for pid in recipients(&below, container.command, is_wrapper) {
+        with_pid(pid, |pid| kill_process(pid, signal));
+    }
+}
+
+/// Signals the main program of a container, which is meant to keep running. A shell without a trap
+/// would exit, so the programs that it has started get the signal instead.
+pub fn send_warning(container: Processes, signal: Signal) {
+    let below = processes::descendants(&processes::all(), container.launcher);
+    // The PID may have been reused if the process is no longer below the launcher.
+    if !below.iter().any(|process| process.pid == container.command) {
+        return;
+    }
+    let is_wrapper = |pid| processes::is_shell_without_trap(pid, signal.as_raw());
+    let all = recipients(&below, container.command, is_wrapper);
+    for pid in all.into_iter().filter(|pid| !is_wrapper(*pid)) {
         with_pid(pid, |pid| kill_process(pid, signal));
     }
 }

@@ -129,6 +129,22 @@ impl Containerizer {
         }
     }
 
+    /// Announces the time limit to a running container. This starts no grace period.
+    pub fn warn(&self, container: &ContainerId) {
+        let processes = self.live().get(container).and_then(|entry| entry.processes);
+        let Some(processes) = processes else { return };
+        let Ok(launcher) = Identity::of(processes.launcher) else {
+            return;
+        };
+        let run = self.run_dir(container);
+        // This scans /proc, which blocks.
+        tokio::task::spawn_blocking(move || {
+            if let Some(signal) = signal::chosen_to_warn(&run).filter(|_| launcher.exists()) {
+                signal::send_warning(processes, signal);
+            }
+        });
+    }
+
     /// Signals a container's processes. SIGTERM starts the grace period of the container, and
     /// SIGKILL ends it.
     pub(super) fn send_signal(&self, run: &RunDir, processes: Processes, signal: Signal) {
@@ -198,7 +214,9 @@ impl Containerizer {
         command
             .args(&self.shared.settings.launcher_arguments)
             .args([OPEN_FILES, &open_files::inherited().to_string()])
-            .args(arguments);
+            .args(arguments)
+            // With this variable, an OCI runtime waits until the container reports to systemd.
+            .env_remove("NOTIFY_SOCKET");
         command
     }
 

@@ -4,7 +4,6 @@
 
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::owner::RunOwner;
-use caprock_model::task::{GRACEFUL_LIMIT_LABEL, label_of};
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
@@ -183,9 +182,7 @@ impl Agent {
         let Some(process) = &task.process else { return };
         let container = process.container.clone();
         let (check, health) = (task.info.check.clone(), task.info.health_check.clone());
-        if let Some(at) = self.completion_deadline(&container) {
-            self.wake(at, TimerKey::MaxCompletion(container.clone()));
-        }
+        self.watch_time_limit(&container);
         if check.is_some() || health.is_some() {
             self.emit(Effect::StartChecks {
                 container,
@@ -291,30 +288,6 @@ impl Agent {
         if self.is_due(deadline, TimerKey::EscalateKill(container.clone())) {
             self.kill_container(container);
         }
-    }
-
-    pub(crate) fn completion_timeout(&mut self, container: &ContainerId) {
-        let Some(owner) = self.owners.get(container).cloned() else {
-            return;
-        };
-        let deadline = self.completion_deadline(container);
-        let Some(id) = owner.task else { return };
-        if self.is_due(deadline, TimerKey::MaxCompletion(container.clone())) {
-            let task = self.task_in(container);
-            let graceful = task.filter(|it| label_of(&it.info, GRACEFUL_LIMIT_LABEL).is_some());
-            let grace = graceful.map_or(DurationMs::ZERO, |task| self.kill_grace(task, None));
-            self.kill_process(&owner.framework, &id, grace, KillCause::CompletionTime);
-        }
-    }
-
-    /// Returns the completion deadline of a running process, or `None` if it has none or is being
-    /// killed.
-    fn completion_deadline(&self, container: &ContainerId) -> Option<Millis> {
-        let (owner, task) = (self.owners.get(container)?, self.task_in(container)?);
-        let process = task.process.as_ref().filter(|it| it.kill.is_none())?;
-        let executor = self.executor(&owner.framework, &owner.executor)?;
-        let (limited, since) = executor.time_limit_of(task, process.started_at?)?;
-        Some(since + DurationMs::from(limited.info.max_completion_time.as_ref()?))
     }
 
     pub(crate) fn task_in(&self, container: &ContainerId) -> Option<&Task> {

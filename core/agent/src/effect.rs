@@ -65,8 +65,11 @@ pub enum Effect {
     /// Launch a container of the agent's own that needs this part of the machine, and answer with a
     /// reading of [`crate::conditions::Kind::LaunchesFailing`].
     ProbeLaunch(String),
-    /// A disk is so full that the agent is not offered. Delete whatever would change that.
+    /// A disk is so full that the agent is not offered. Delete what can be downloaded again and
+    /// the sandboxes that are no longer young, and answer with [`crate::Input::DiskSurveyed`].
     FreeDiskSpace,
+    /// Delete as many of the remaining sandboxes of terminated containers as the disk needs.
+    DeleteYoungSandboxes,
     /// Add these volumes to a running container.
     LinkVolumes {
         container: ContainerId,
@@ -133,6 +136,8 @@ pub fn refuse_unrecorded(effects: &mut Effects, cause: &str) -> Vec<Input> {
 /// A signal for a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
+    /// The signal with which a job wants its time limit announced. Only its main program gets it.
+    Warn,
     Terminate,
     Kill,
 }

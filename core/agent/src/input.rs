@@ -36,6 +36,8 @@ pub enum TimerKey {
     EscalateKill(ContainerId),
     /// The `max_completion_time` of a command task has expired.
     MaxCompletion(ContainerId),
+    /// Announce to the task of a job that its time limit is near.
+    Warning(ContainerId),
     /// Check on the tasks that a drain stops last.
     DrainLast,
     /// Check on evicted containers, and on those that wait for them.
@@ -126,6 +128,10 @@ pub enum Input {
     Measured(Vec<crate::conditions::Reading>),
     /// The shell has measured the containers of the running executors.
     UsageMeasured(Vec<crate::ContainerUsage>),
+    /// The shell has freed disk space, and the disk of the work directory still lacks this.
+    DiskSurveyed(Vec<crate::shortage::Shortage>),
+    /// Process IDs are short, and the shell has counted those of each container.
+    ProcessesCounted(crate::shortage::Shortage),
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
     /// The shell has performed a step for a persistent volume.

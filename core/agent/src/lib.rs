@@ -21,7 +21,8 @@
 //! `subscribe` and `executor_call` handle custom executors. `updates` creates statuses and
 //! `status_updates` delivers them. [`checkpoint`] and [`recovery`] preserve the state across
 //! restarts, and [`view`] exposes it to readers. [`conditions`], `health` and `launch_probes` take
-//! an unhealthy agent out of service, and [`collection`] chooses the sandboxes to delete.
+//! an unhealthy agent out of service, [`collection`] chooses the sandboxes to delete, and
+//! [`shortage`] the task to stop.
 
 pub mod checkpoint;
 pub mod collection;
@@ -32,6 +33,7 @@ mod faults;
 pub mod input;
 pub mod job_check;
 pub mod recovery;
+pub mod shortage;
 pub mod view;
 mod volumes;
 
@@ -77,6 +79,7 @@ mod slack;
 mod status_updates;
 mod subscribe;
 mod task;
+mod time_limit;
 mod unsynced;
 mod updates;
 

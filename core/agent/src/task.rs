@@ -40,6 +40,8 @@ pub(crate) struct Process {
     pub networks: Vec<NetworkInfo>,
     pub started_at: Option<Millis>,
     pub kill: Option<Kill>,
+    /// Whether it has been sent the signal that announces its time limit.
+    pub is_warned: bool,
     /// The number of consecutive failed health checks.
     pub unhealthy: u32,
     /// What the process has used, once it has exited. Its terminal status stores this.
@@ -149,6 +151,7 @@ impl Process {
             networks: Vec::new(),
             started_at: None,
             kill: None,
+            is_warned: false,
             unhealthy: 0,
             used: Consumption::default(),
         }
@@ -164,6 +167,7 @@ impl Process {
                 .unwrap_or_default(),
             pid: self.pid.unwrap_or_default(),
             started_at_ms: self.started_at.map_or(0, |at| (at + paused).0),
+            is_warned: self.is_warned,
             kill: self.kill.map(|kill| checkpoint::Kill {
                 at_ms: (kill.at + paused).0,
                 grace_ms: kill.grace.0,
@@ -186,6 +190,7 @@ impl Process {
             networks: Vec::new(),
             started_at: Some(Millis(record.started_at_ms)).filter(|at| at.0 != 0),
             kill,
+            is_warned: record.is_warned,
             unhealthy: 0,
             used: Consumption::default(),
         }

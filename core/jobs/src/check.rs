@@ -16,7 +16,7 @@ use caprock_model::DurationMs;
 use crate::constraint::Constraint;
 use crate::cron::{InvalidTimetable, Timetable};
 use crate::spec::{Health, Service, Span, Spec};
-use crate::task::{port_position, port_variable};
+use crate::task::{port_position, port_variable, signal_name};
 
 /// Maximum number of tasks of one job.
 pub const COUNT_MAX: u32 = 10_000;
@@ -74,11 +74,8 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     routes::check(spec)?;
     crate::identity::check(spec)?;
     crate::slurm::check(spec)?;
-    let lengths = [
-        ("time_limit", spec.time_limit),
-        ("duration", spec.duration),
-        ("lost_after", spec.lost_after),
-    ];
+    check_time_limit(spec)?;
+    let lengths = [("duration", spec.duration), ("lost_after", spec.lost_after)];
     for (field, length) in lengths {
         if length.is_some_and(|length| length.0 <= DurationMs::ZERO) {
             return problem(field, "it must be positive: omit it to use the default");
@@ -87,6 +84,33 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_schedule(spec)?;
     check_service(spec)?;
     sizes::check(spec)
+}
+
+/// Checks the time limit and its warning. The limit may still be missing, because it can come from
+/// the job's team.
+pub(crate) fn check_time_limit(spec: &Spec) -> Result<(), Problem> {
+    let (limit, before) = (spec.time_limit, spec.warn_before);
+    for (field, length) in [("time_limit", limit), ("warn_before", before)] {
+        if length.is_some_and(|length| length.0 <= DurationMs::ZERO) {
+            return problem(field, "it must be positive: omit it to use the default");
+        }
+    }
+    if before.is_some() && spec.service.is_some() {
+        return problem("warn_before", "it does not apply to services: remove it");
+    }
+    if let Some((limit, before)) = limit.zip(before).filter(|(limit, before)| before >= limit) {
+        let (limit, before) = (limit.0, before.0);
+        let text = format!("{before} is not less than the time limit of {limit}: shorten it");
+        return problem("warn_before", text);
+    }
+    match spec.warn_signal.as_deref().map(signal_name) {
+        Some(Err(error)) => problem("warn_signal", error.0),
+        Some(Ok(_)) if before.is_none() => problem(
+            "warn_signal",
+            "there is no 'warn_before': add it, or remove this",
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// Checks the only field that scaling changes. A stored job may fail checks that were added later.

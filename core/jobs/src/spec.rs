@@ -99,7 +99,7 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub backoff: Option<Span>,
-    /// A task that runs longer fails.
+    /// A task that runs longer is stopped, and fails. The default is that of the team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub time_limit: Option<Span>,
@@ -251,6 +251,14 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(transform = Since(8))]
     pub slurm: Option<Slurm>,
+    /// A task gets `warn_signal` this long before its time limit, so that it can save its state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(8))]
+    pub warn_before: Option<Span>,
+    /// The signal for `warn_before`. The default is SIGUSR1.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(8))]
+    pub warn_signal: Option<String>,
 }
 
 /// How a job in `after` has to finish.
@@ -507,6 +515,8 @@ impl Spec {
             ends_with_rank_0: false,
             identity: None,
             slurm: None,
+            warn_before: None,
+            warn_signal: None,
         }
     }
 

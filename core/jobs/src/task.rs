@@ -11,9 +11,7 @@ mod templates;
 pub(crate) mod volumes;
 
 use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::{
-    DRAIN_LAST_LABEL, GRACEFUL_LIMIT_LABEL, PAYER_LABEL, PRIORITY_LABEL, label_of,
-};
+use caprock_model::task::{DRAIN_LAST_LABEL, PAYER_LABEL, PRIORITY_LABEL, WARNING_LABEL, label_of};
 use caprock_model::{AgentId, Millis, Ranges, Resource, Resources, team};
 use caprock_proto::mesos::v1::{
     DiscoveryInfo, KillPolicy, Label, Labels, Port, Ports, TaskInfo, TaskState, discovery_info,
@@ -25,7 +23,7 @@ use crate::spec::Spec;
 use checks::health_check;
 use command::command;
 pub(crate) use container::signal_name;
-pub(crate) use resources::{demand, divisible, fixed_ports, take};
+pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
 pub(crate) use slurm::node_name;
 pub(crate) use templates::placeholder_port;
 
@@ -35,12 +33,13 @@ pub(crate) const VERSION: &str = "caprock_job_version";
 /// The label of a task that an earlier release started in the run of another index.
 const INDEX: &str = "caprock_job_index";
 /// The labels that a job cannot set, because the runner relies on them.
-const RESERVED_LABELS: [&str; 6] = [
+const RESERVED_LABELS: [&str; 7] = [
     VERSION,
     INDEX,
     group::RESOURCES,
     DRAIN_LAST_LABEL,
     PAYER_LABEL,
+    WARNING_LABEL,
     team::LABEL,
 ];
 
@@ -196,11 +195,14 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
     }
-    if spec.slurm.is_some() {
-        labels.push(label((
-            &GRACEFUL_LIMIT_LABEL.to_owned(),
-            &"true".to_owned(),
-        )));
+    if let Some((limit, before)) = spec.time_limit.zip(spec.warn_before) {
+        // The team's maximum may have shortened the limit of a scheduled run.
+        let before = if before < limit {
+            before.0.0
+        } else {
+            limit.0.0 / 2
+        };
+        labels.push(label((&WARNING_LABEL.to_owned(), &before.to_string())));
     }
     if spec.preemptible {
         labels.retain(|label| label.key != PRIORITY_LABEL);

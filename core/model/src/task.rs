@@ -107,8 +107,8 @@ pub fn container_of(image: &str) -> ContainerInfo {
 /// Holds the priority of a preemptible task of the job runner.
 pub const PRIORITY_LABEL: &str = "caprock_priority";
 
-/// Marks a task that gets the grace period of its kill policy at its `max_completion_time` too.
-pub const GRACEFUL_LIMIT_LABEL: &str = "caprock_graceful_time_limit";
+/// Holds how many milliseconds before its time limit a task of the job runner gets a warning.
+pub const WARNING_LABEL: &str = "caprock_warn_before_ms";
 
 /// Marks a task of the job runner that a drain stops after the agent's other tasks.
 pub const DRAIN_LAST_LABEL: &str = "caprock_drain_last";

@@ -79,9 +79,12 @@ pub struct FieldFlags {
     /// Delay before the first retry; doubles with each failure
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub backoff: Option<Span>,
-    /// Maximum run time of a task
+    /// Maximum run time of a task, after which it gets SIGTERM and fails [default: the team's]
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub time_limit: Option<Span>,
+    /// Send a task SIGUSR1 this long before its time limit, so that it can save its state
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub warn_before: Option<Span>,
     /// Expected run time of a task, used to order the queue
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub duration: Option<Span>,

@@ -95,6 +95,7 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.max_running, flags.max_running);
     put(&mut spec.backoff, flags.backoff.map(Some));
     put(&mut spec.time_limit, flags.time_limit.map(Some));
+    put(&mut spec.warn_before, flags.warn_before.map(Some));
     put(&mut spec.duration, flags.duration.map(Some));
     put(&mut spec.schedule, flags.schedule.clone().map(Some));
     put(&mut spec.time_zone, flags.time_zone.clone().map(Some));

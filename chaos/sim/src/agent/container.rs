@@ -166,6 +166,7 @@ impl World {
             self.oracles.jobs.note_signal(task);
         }
         let (delay, status) = match signal {
+            Signal::Warn => return,
             Signal::Kill => (self.rngs.agents.between(0, 10), 9),
             // Some processes ignore SIGTERM.
             Signal::Terminate if self.rngs.agents.chance(15) => return,

@@ -1,7 +1,7 @@
 //! Tests that command tasks report the same states and messages as Mesos' command executor.
 
 use caprock_model::DurationMs;
-use caprock_model::task::GRACEFUL_LIMIT_LABEL;
+use caprock_model::task::WARNING_LABEL;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
@@ -223,24 +223,53 @@ fn exceeding_max_completion_time_fails_the_task() {
     assert_eq!(seen[0].reason(), Reason::MaxCompletionTimeReached);
 }
 
-#[test]
-fn task_with_a_graceful_time_limit_can_save_its_work_but_still_fails() {
-    let mut rig = AgentRig::attached();
+/// Returns a task with a time limit of ten seconds, which asks for a warning four seconds earlier.
+fn with_warning() -> TaskInfo {
     let label = Label {
-        key: GRACEFUL_LIMIT_LABEL.to_owned(),
-        value: Some("true".to_owned()),
+        key: WARNING_LABEL.to_owned(),
+        value: Some("4000".to_owned()),
     };
-    let container = rig.run(TaskInfo {
+    TaskInfo {
         max_completion_time: Some(DurationMs(10_000).to_proto()),
         labels: Some(Labels {
             labels: vec![label],
         }),
         ..task("t")
-    });
+    }
+}
+
+#[test]
+fn task_of_a_job_is_warned_once_and_can_save_its_work_but_still_fails() {
+    let (mut rig, mut runner) = (AgentRig::attached(), framework());
+    runner.id = Some("caprock-jobs-1".into());
+    (runner.name, runner.principal) = ("jobs".to_owned(), None);
+    let effects = rig.launch_of(runner, with_warning(), true);
+    rig.acknowledge_all(&effects);
+    let container = launches(&effects).remove(0).container;
+    let effects = rig.started(&container);
+    rig.acknowledge_all(&effects);
+    assert_eq!(signals(&rig.advance(5_999)), []);
+    assert_eq!(
+        signals(&rig.advance(1)),
+        [(container.clone(), Signal::Warn)]
+    );
+    // A restart takes 100 ms.
+    let mut effects = rig.restart(alive);
+    effects.extend(rig.advance(3_899));
+    assert_eq!(signals(&effects), []);
     let terminate = (container.clone(), Signal::Terminate);
-    assert_eq!(signals(&rig.advance(10_000)), [terminate]);
+    assert_eq!(signals(&rig.advance(1)), [terminate]);
+    rig.attach();
     let seen = statuses(&rig.exited(&container, 0));
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
+    assert_eq!(seen[0].reason(), Reason::MaxCompletionTimeReached);
+}
+
+#[test]
+fn task_of_a_framework_gets_neither_a_warning_nor_a_grace_period() {
+    let mut rig = AgentRig::attached();
+    let container = rig.run(with_warning());
+    assert_eq!(signals(&rig.advance(10_000)), [(container, Signal::Kill)]);
 }
 
 #[test]

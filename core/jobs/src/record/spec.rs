@@ -176,6 +176,10 @@ pub(crate) struct SpecRecord {
     array: Option<IndexSet>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     slurm: Option<SlurmRecord>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    warn_before: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    warn_signal: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq)]
@@ -363,6 +367,8 @@ impl Stored for Arc<Spec> {
             ends_with_rank_0: spec.ends_with_rank_0,
             identity: spec.identity.map(Into::into),
             slurm: spec.slurm.map(Into::into),
+            warn_before: spec.warn_before.map(store),
+            warn_signal: spec.warn_signal,
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -444,6 +450,8 @@ impl Stored for Arc<Spec> {
             ends_with_rank_0: record.ends_with_rank_0,
             identity: record.identity.map(Into::into),
             slurm: record.slurm.map(Into::into),
+            warn_before: record.warn_before.map(load),
+            warn_signal: record.warn_signal,
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

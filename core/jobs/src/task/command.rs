@@ -61,7 +61,7 @@ pub(super) fn command(
     }
 }
 
-/// Returns the variables that describe the job, its user, its ports and its stop signal.
+/// Returns the variables that describe the job, its user, its ports and its signals.
 fn default_variables(
     spec: &Spec,
     (job, index): (JobId, Index),
@@ -102,6 +102,10 @@ fn default_variables(
     }
     if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
         variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
+    }
+    let warning = spec.warn_signal.as_deref().unwrap_or("SIGUSR1");
+    if let Some(Ok(signal)) = spec.warn_before.map(|_| signal_name(warning)) {
+        variables.insert(container::WARN_SIGNAL.to_owned(), signal.to_owned());
     }
     variables
 }

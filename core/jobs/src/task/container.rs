@@ -15,6 +15,8 @@ use crate::spec::{File, Spec, Volume};
 
 /// The variable from which an agent takes the signal that replaces SIGTERM.
 pub(super) const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
+/// The variable from which the agent learns the signal that announces the time limit.
+pub(super) const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
 const SIGNALS: [&str; 8] = [
     "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGPWR",
 ];

@@ -18,7 +18,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("priority", "3", ""), ("gang", "", ""), ("preemptible", "", ""), ("max-running", "1", ""),
     ("constraint", "zone==a", ""), ("label", "a=2", ""), ("service", "", ""),
     ("health-http", "/up", "--service --ports 1"), ("health-tcp", "", "--service --ports 1"),
-    ("health-command", "up", "--service"),
+    ("health-command", "up", "--service"), ("warn-before", "10s", ""),
     ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
     ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
 ];

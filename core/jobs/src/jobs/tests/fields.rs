@@ -82,6 +82,8 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("ends_with_rank_0", "true", "true", &[Replaces]),
     ("identity", "true", r#"{"ttl":"1s"}"#, &[Replaces, Sidecar]),
     ("slurm", r#"{"ntasks":2}"#, r#"{"umask":"8"}"#, &[Replaces]),
+    ("warn_before", r#""1s""#, r#""1s""#, &[Replaces]),
+    ("warn_signal", r#""usr2""#, r#""usr2""#, &[Replaces]),
     ("service.health", "null", "{}", &[Replaces]),
     ("service.parallel", "2", "0", &[]),
     ("service.stop_first", "true", ANY, &[]),

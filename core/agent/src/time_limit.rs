@@ -1,0 +1,81 @@
+//! Ends a command task at its `max_completion_time`.
+//!
+//! Mesos kills such a task without a signal that it could handle, and frameworks rely on that. The
+//! task of a job gets its grace period, and a warning beforehand if it has asked for one.
+
+use caprock_model::task::{WARNING_LABEL, label_of};
+use caprock_model::{ContainerId, DurationMs, Millis};
+
+use crate::agent::{Agent, ContainerOwner};
+use crate::checkpoint::Key;
+use crate::effect::{Effect, Signal};
+use crate::input::TimerKey;
+use crate::task::KillCause;
+
+impl Agent {
+    /// Sets the timers of a process that has started, or that was found after a restart.
+    pub(crate) fn watch_time_limit(&mut self, container: &ContainerId) {
+        if let Some(at) = self.completion_deadline(container) {
+            self.wake(at, TimerKey::MaxCompletion(container.clone()));
+        }
+        if let Some(at) = self.warning_time(container) {
+            self.wake(at, TimerKey::Warning(container.clone()));
+        }
+    }
+
+    pub(crate) fn completion_timeout(&mut self, container: &ContainerId) {
+        let deadline = self.completion_deadline(container);
+        if self.is_due(deadline, TimerKey::MaxCompletion(container.clone()))
+            && let Some(owner) = self.owners.get(container).cloned()
+            && let Some(id) = &owner.task
+        {
+            let task = self.task_in(container);
+            let of_job = task.filter(|_| self.is_job_runner(&owner.framework));
+            let grace = of_job.map_or(DurationMs::ZERO, |task| self.kill_grace(task, None));
+            self.kill_process(&owner.framework, id, grace, KillCause::CompletionTime);
+        }
+    }
+
+    pub(crate) fn warn_if_due(&mut self, container: &ContainerId) {
+        let at = self.warning_time(container);
+        if !self.is_due(at, TimerKey::Warning(container.clone())) {
+            return;
+        }
+        let Some(ContainerOwner {
+            framework,
+            task: Some(id),
+            ..
+        }) = self.owners.get(container).cloned()
+        else {
+            return;
+        };
+        let owner = self.frameworks.get_mut(&framework);
+        if let Some(process) = owner.and_then(|it| it.task_mut(&id)?.process.as_mut()) {
+            process.is_warned = true;
+        }
+        self.mark(Key::Task(framework, id));
+        self.emit(Effect::Signal {
+            container: container.clone(),
+            signal: Signal::Warn,
+        });
+    }
+
+    /// Returns the completion deadline of a running process, or `None` if it has none or is being
+    /// killed.
+    fn completion_deadline(&self, container: &ContainerId) -> Option<Millis> {
+        let (owner, task) = (self.owners.get(container)?, self.task_in(container)?);
+        let process = task.process.as_ref().filter(|it| it.kill.is_none())?;
+        let executor = self.executor(&owner.framework, &owner.executor)?;
+        let (limited, since) = executor.time_limit_of(task, process.started_at?)?;
+        Some(since + DurationMs::from(limited.info.max_completion_time.as_ref()?))
+    }
+
+    /// Returns when a process has to be warned, unless that has been done.
+    fn warning_time(&self, container: &ContainerId) -> Option<Millis> {
+        let (owner, task) = (self.owners.get(container)?, self.task_in(container)?);
+        let is_open = !task.is_terminal() && !task.process.as_ref()?.is_warned;
+        let before = label_of(&task.info, WARNING_LABEL)?.parse().ok()?;
+        let deadline = self.completion_deadline(container)?;
+        (is_open && self.is_job_runner(&owner.framework)).then(|| deadline - DurationMs(before))
+    }
+}
