@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -24,14 +25,34 @@ T = TypeVar("T")
 C = TypeVar("C", bound="Cluster")
 
 
+@dataclass(frozen=True)
+class Login:
+    """The CA that a client trusts, and the value of its Authorization header."""
+
+    context: ssl.SSLContext
+    authorization: str
+
+
+def url(address: str, login: Login | None) -> str:
+    return f"{'https' if login else 'http'}://{address}"
+
+
 def request(
-    address: str, path: str, body: str | None = None, method: str | None = None, timeout: float = 5
+    address: str,
+    path: str,
+    body: str | None = None,
+    method: str | None = None,
+    timeout: float = 5,
+    login: Login | None = None,
 ) -> Any:
     """Sends an HTTP request and returns its JSON response, or None if that is empty."""
     data = None if body is None else body.encode()
     headers = {"Content-Type": "application/json", "Accept": "application/json"}
-    message = urllib.request.Request(f"http://{address}{path}", data, headers, method=method)
-    with urllib.request.urlopen(message, timeout=timeout) as response:
+    if login:
+        headers["Authorization"] = login.authorization
+    message = urllib.request.Request(url(address, login) + path, data, headers, method=method)
+    context = login.context if login else None
+    with urllib.request.urlopen(message, timeout=timeout, context=context) as response:
         return json.loads(response.read() or "null")
 
 
@@ -90,6 +111,7 @@ class Cluster(ABC):
         self.directory = Path(tempfile.mkdtemp(prefix="compare-"))
         self.processes: list[subprocess.Popen[bytes]] = []
         self.masters: list[str] = []
+        self.login: Login | None = None
 
     @abstractmethod
     def start(self, agents: int) -> None:

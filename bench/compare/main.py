@@ -13,6 +13,7 @@ import overload
 import preemption
 import quorum
 from report import BASELINE, Results, Row, chart, table
+from secured import SecuredCaprock
 from systems import Caprock, Etcd, Mesos, Nomad
 
 Systems = dict[str, Callable[[], dict[Row, float]]]
@@ -49,7 +50,7 @@ def main() -> None:
     )
     parser.add_argument(
         "--only",
-        choices=["mesos", "overload", "preemption", "quorum"],
+        choices=["mesos", "overload", "preemption", "quorum", "secured"],
         help="Print only one table; the one for overload is printed only on request",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
@@ -61,7 +62,7 @@ def main() -> None:
         parser.error("--rounds and --scale must be positive")
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
-    if flags.svg and flags.only in ("overload", "preemption"):
+    if flags.svg and flags.only in ("overload", "preemption", "secured"):
         parser.error(f"the chart does not include {flags.only}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
@@ -82,6 +83,15 @@ def main() -> None:
             flags.rounds,
         )
         print(f"\nBare `sh -c true`: {quorum.bare_process_rate():,.0f} /s")
+    if flags.only in (None, "secured"):
+        print("\nWith --tls require, ACLs and a team:")
+        alternate(
+            {
+                **of_each(lambda binary: quorum.measure(SecuredCaprock(binary), flags.scale)),
+                "Unsecured": lambda: quorum.measure(Caprock(flags.caprock), flags.scale),
+            },
+            flags.rounds,
+        )
     if flags.only in (None, "preemption"):
         results |= alternate(
             {

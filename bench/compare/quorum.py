@@ -11,7 +11,7 @@ from http.client import HTTPException
 from pathlib import Path
 from statistics import median
 
-from clusters import WAIT_TIMEOUT, Call, Quorum, request, running, wait_until
+from clusters import WAIT_TIMEOUT, Call, Login, Quorum, request, running, url, wait_until
 from launches import master_megabytes
 from report import Row
 
@@ -32,10 +32,11 @@ SETTLE_SECONDS = 2
 VALUES = itertools.count(20_000_000)
 
 
-def rate(call: Call, address: str, seconds: int) -> float:
+def rate(call: Call, address: str, seconds: int, login: Login | None) -> float:
     script = Path(__file__).with_name("writes.lua")
     command = ["wrk", "--threads=1", "--connections=64", f"--duration={seconds}s"]
-    command += [f"--script={script}", f"http://{address}", "--", call.method, call.path, call.body]
+    command += [f"--script={script}", url(address, login), "--", call.method, call.path, call.body]
+    command += [login.authorization] if login else []
     output = subprocess.check_output(command, text=True, timeout=seconds + WAIT_TIMEOUT)
     count, failed, microseconds = map(int, output.splitlines()[-1].split())
     if failed or not count:
@@ -47,8 +48,9 @@ def try_write(cluster: Quorum, address: str) -> float | None:
     """Returns the time at which a write was acknowledged, or None if it failed."""
     write, value = cluster.write, str(next(VALUES))
     body = write.body.replace("KEY", "000").replace("VALUE", value)
+    path = write.path.replace("KEY", "000")
     try:
-        request(address, write.path.replace("KEY", "000"), body, write.method, ATTEMPT_TIMEOUT)
+        request(address, path, body, write.method, ATTEMPT_TIMEOUT, cluster.login)
     except (OSError, HTTPException):
         return None
     return time.perf_counter()
@@ -98,10 +100,13 @@ def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
             found[JOB] = tasks / (time.perf_counter() - started)
             time.sleep(SETTLE_SECONDS)
         wait_until("a write", partial(try_write, cluster, cluster.leader()))
-        found[LEADER_READS] = rate(cluster.read, cluster.leader(), max(1, seconds // 2))
-        found[FOLLOWER_READS] = rate(cluster.read, cluster.follower(), max(1, seconds // 2))
-        found[LEADER_WRITES] = rate(cluster.write, cluster.leader(), seconds)
-        found[FOLLOWER_WRITES] = rate(cluster.write, cluster.follower(), seconds)
+        for row, call, find, duration in [
+            (LEADER_READS, cluster.read, cluster.leader, max(1, seconds // 2)),
+            (FOLLOWER_READS, cluster.read, cluster.follower, max(1, seconds // 2)),
+            (LEADER_WRITES, cluster.write, cluster.leader, seconds),
+            (FOLLOWER_WRITES, cluster.write, cluster.follower, seconds),
+        ]:
+            found[row] = rate(call, find(), duration, cluster.login)
         pauses = range(max(1, round(PAUSES * scale)))
         found[SILENT] = median(failover_ms(cluster, signal.SIGSTOP) for _ in pauses)
         found[KILLED] = failover_ms(cluster, signal.SIGKILL)

@@ -37,7 +37,8 @@ def ratio(row: Row, values: dict[str, list[float]]) -> str:
         return ""
     pairs = zip(values["Caprock"], peer, strict=True)
     ratios = [ours / theirs if row.higher_is_better else theirs / ours for ours, theirs in pairs]
-    return f"{median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"
+    digits = 2 if max(ratios) < 1.5 else 1
+    return f"{median(ratios):.{digits}f} ({min(ratios):.{digits}f} to {max(ratios):.{digits}f})"
 
 
 def table(results: Results) -> Iterator[str]:

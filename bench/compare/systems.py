@@ -28,13 +28,16 @@ class MesosApi(Cluster):
 
     def wait_for_agents(self, count: int) -> None:
         def are_active() -> bool:
-            agents = request(self.masters[0], "/slaves")["slaves"]
+            agents = request(self.masters[0], "/slaves", login=self.login)["slaves"]
             return len([agent for agent in agents if agent["active"]]) == count
 
         wait_until(f"{count} agents", are_active)
 
     def leader(self) -> str:
-        with socket.create_connection(("127.0.0.1", port_of(self.masters[0])), 5) as connection:
+        connection = socket.create_connection(("127.0.0.1", port_of(self.masters[0])), 5)
+        if self.login:
+            connection = self.login.context.wrap_socket(connection, server_hostname="127.0.0.1")
+        with connection:
             connection.sendall(b"GET /redirect HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             for line in connection.makefile("rb"):
                 if line.lower().startswith(b"location:"):
@@ -91,6 +94,11 @@ class Caprock(MesosApi, Quorum):
     def __init__(self, binary: str, *agent_flags: str) -> None:
         super().__init__(binary)
         self.agent_flags = agent_flags
+        self.master_flags: list[str] = []
+        self.job_flags: list[str] = []
+
+    def prepare_for_agents(self) -> None:
+        """Runs after the masters have been started, and before the agents are."""
 
     def start(self, agents: int) -> None:
         addresses = free_addresses(3 + agents)
@@ -99,8 +107,9 @@ class Caprock(MesosApi, Quorum):
         for number, address in enumerate(self.masters, 1):
             name = f"master-{number}"
             flags = [f"--id={number}", f"--listen={address}", f"--quorum={quorum}"]
-            flags += [f"--data-dir={self.directory / name}"]
+            flags += [f"--data-dir={self.directory / name}", *self.master_flags]
             self.spawn(name, [self.installation, "master", *flags])
+        self.prepare_for_agents()
         for number, address in enumerate(addresses[3:], 1):
             name = f"agent-{number}"
             flags = [f"--masters={','.join(self.masters)}", f"--listen={address}"]
@@ -113,12 +122,20 @@ class Caprock(MesosApi, Quorum):
 
     def run_job(self, name: str, count: int) -> bool:
         flags = [f"--masters={','.join(self.masters)}", f"--name={name}", f"--count={count}"]
-        flags += ["--command=true", "--cpus=0.01", "--mem=32", "--wait"]
+        flags += ["--command=true", "--cpus=0.01", "--mem=32", "--wait", *self.job_flags]
         command = [self.installation, "job", "submit", *flags]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT)
-        if result.returncode:
-            raise RuntimeError(f"the job failed: {result.stdout}{result.stderr}")
+        self.run(command)
         return True
+
+    def run(self, command: list[str]) -> str:
+        """Runs a command with a configuration directory of its own, which holds its login."""
+        variables = os.environ | {"XDG_CONFIG_HOME": str(self.directory)}
+        result = subprocess.run(
+            command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, env=variables
+        )
+        if result.returncode:
+            raise OSError(f"{' '.join(command[1:3])} failed: {result.stdout}{result.stderr}")
+        return result.stdout
 
     def submit(self, address: str, script: Path, count: int, memory: int, is_urgent: bool) -> None:
         """Submits an urgent or a preemptible batch job, which is named after its script."""

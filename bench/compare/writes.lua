@@ -1,16 +1,16 @@
--- A wrk script that writes changing values to 100 keys. Its arguments are the method, the path and
--- the body, in which KEY and VALUE are replaced.
-local method, path, body
+-- A wrk script that writes changing values to 100 keys. Its arguments are the method, the path, the
+-- body, in which KEY and VALUE are replaced, and optionally the Authorization header.
+local method, path, body, authorization
 local value = 10000000
 
 function init(arguments)
-  method, path, body = arguments[1], arguments[2], arguments[3]
+  method, path, body, authorization = arguments[1], arguments[2], arguments[3], arguments[4]
 end
 
 function request()
   value = value + 1
   local key = string.format("%03d", value % 100)
-  local headers = { ["Content-Type"] = "application/json" }
+  local headers = { ["Content-Type"] = "application/json", ["Authorization"] = authorization }
   return wrk.format(method, (path:gsub("KEY", key)), headers, (body:gsub("KEY", key):gsub("VALUE", value)))
 end
 

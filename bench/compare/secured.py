@@ -1,0 +1,53 @@
+"""Caprock as it runs in production: with `--tls require`, ACLs and a team."""
+
+import base64
+import json
+import os
+import secrets
+import ssl
+
+from clusters import Login, request, wait_until
+from systems import Caprock
+
+ADMINISTRATOR, MEMBER, TEAM = "ops", "ann", "shop"
+
+
+class SecuredCaprock(Caprock):
+    """A member of the team submits the jobs, and an administrator sends the other requests."""
+
+    def file(self, name: str, text: str) -> str:
+        path = self.directory / name
+        with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
+            file.write(text)
+        return str(path)
+
+    def start(self, agents: int) -> None:
+        # The team's tasks run as a user without privileges, who must reach its sandboxes.
+        self.directory.chmod(0o755)
+        self.password = secrets.token_hex()
+        acls = {"role_bindings": [{"role": "admin", "principals": [ADMINISTRATOR]}]}
+        common = ["--tls=require", f"--acls={self.file('acls.json', json.dumps(acls))}"]
+        token = self.run([self.installation, "token", "create", "--new-cluster"])
+        self.master_flags = [
+            *common,
+            f"--join-token-file={self.file('new-cluster', token)}",
+            f"--credentials={self.file('credentials', f'{ADMINISTRATOR} {self.password}')}",
+        ]
+        self.agent_flags += (*common, f"--join-token-file={self.directory / 'agent-token'}")
+        self.job_flags = [f"--team={TEAM}"]
+        super().start(agents)
+
+    def prepare_for_agents(self) -> None:
+        data = self.directory / "master-1"
+        masters = f"--masters={','.join(self.masters)}"
+        login = [self.installation, "login", masters, f"--data-dir={data}"]
+        wait_until("a login", lambda: [self.run([*login, f"--name={ADMINISTRATOR}"])])
+        token = self.run([self.installation, "token", "create", "--role=agent", masters])
+        self.file("agent-token", token)
+        self.run([*login, f"--name={MEMBER}"])
+        basic = base64.b64encode(f"{ADMINISTRATOR}:{self.password}".encode()).decode()
+        context = ssl.create_default_context(cafile=data / "tls" / "authorities.pem")
+        self.login = Login(context, f"Basic {basic}")
+        address, team = self.masters[0], json.dumps({"name": TEAM, "users": ["nobody"]})
+        request(address, "/teams", team, login=self.login)
+        request(address, f"/teams/{TEAM}/members/{MEMBER}", "{}", "PUT", login=self.login)
