@@ -28,9 +28,18 @@ pub fn owner<'a>(team: Option<&str>, principal: Option<&'a str>, user: &'a str) 
     }
 }
 
-/// Returns the team that an owner stands for, if it is one.
+/// Works like [`owner`], but tells the members of a team apart, as in `team:lab:ann`.
+pub fn member<'a>(team: Option<&str>, principal: Option<&'a str>, user: &'a str) -> Cow<'a, str> {
+    let person = owner(None, principal, user);
+    match team.and_then(team::stored) {
+        Some(team) => format!("{TEAM_PREFIX}{team}:{person}").into(),
+        None => person,
+    }
+}
+
+/// Returns the team of an [`owner`] or a [`member`], unless that is the default team.
 pub fn team_of(owner: &str) -> Option<&str> {
-    owner.strip_prefix(TEAM_PREFIX)
+    owner.strip_prefix(TEAM_PREFIX)?.split(':').next()
 }
 
 /// Returns the owner of a framework. That of the job runner is the cluster, and its tasks are

@@ -1,5 +1,5 @@
-//! The recent usage of each user, by which the fair policy orders the queue. A user here is the
-//! owner of a job, so a team counts as one.
+//! The recent usage of each user, by which the fair policy orders the queue. Each role has its own
+//! order, so the members of a team take turns among each other, and teams by their roles' shares.
 //!
 //! A user's usage is what the user's batch tasks hold now, plus a moving average of what they have
 //! held. A task's part of that average is stored in the same write as its end, and the part of a
@@ -8,11 +8,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis, Quantities, account};
 
 use super::Jobs;
 use crate::faults::{self, Fault};
-use crate::job::{JobId, Live};
+use crate::job::{Job, JobId, Live};
 use crate::queue::Order;
 use crate::record::Key;
 
@@ -82,7 +82,7 @@ impl<'a> Shares<'a> {
         }
         for (job, _, live) in jobs.batch_tasks() {
             let (owner, weight) = (
-                shares.owner(job.owner()),
+                shares.owner(job.member()),
                 2.0 - decay(live.launched_at, now),
             );
             add(
@@ -116,6 +116,13 @@ impl<'a> Shares<'a> {
     }
 }
 
+impl Job {
+    /// Returns the user whose usage the job counts towards.
+    pub(crate) fn member(&self) -> Cow<'_, str> {
+        account::member(self.spec.team(), self.principal.as_deref(), &self.spec.user)
+    }
+}
+
 impl Jobs {
     /// Adds a batch task that has held its resources until a time to its owner's average.
     pub(super) fn charge(&mut self, now: Millis, id: JobId, task: &Live, until: Millis) {
@@ -128,7 +135,7 @@ impl Jobs {
             return;
         };
         let averages = &mut self.fairness.averages;
-        let average = averages.entry(job.owner().into_owned()).or_default();
+        let average = averages.entry(job.member().into_owned()).or_default();
         let before = std::mem::take(average);
         average.at = now;
         add(&mut average.amounts, before.amounts, decay(before.at, now));
@@ -139,7 +146,7 @@ impl Jobs {
             weight,
         );
         if !faults::is(Fault::ForgetUsage) {
-            self.changed.insert(Key::Usage(job.owner().into_owned()));
+            self.changed.insert(Key::Usage(job.member().into_owned()));
         }
         if averages.len() > USERS_MAX {
             let oldest = averages.iter().min_by_key(|(_, average)| average.at);
@@ -150,10 +157,17 @@ impl Jobs {
         }
     }
 
-    /// Returns each user's recent usage as a share of the cluster. It is empty unless the policy is
-    /// fair.
+    /// Returns the recent usage of each user and each team, as a share of the cluster. It is empty
+    /// unless the policy is fair.
     pub(crate) fn usage(&self) -> BTreeMap<String, f64> {
-        let shares = Shares::of(self, self.fairness.now).unwrap_or_default();
+        let mut shares = Shares::of(self, self.fairness.now).unwrap_or_default();
+        for (name, member) in shares.owners.clone() {
+            let team = account::team_of(&name).map(|it| account::owner(Some(it), None, ""));
+            if let Some(team) = team.filter(|team| *team != name) {
+                let (used, team) = (shares.used[member], shares.owner(team));
+                add(&mut shares.used[team], used, 1.0);
+            }
+        }
         let owners = shares.owners.iter();
         owners
             .map(|(name, owner)| (name.to_string(), shares.share(*owner)))

@@ -3,9 +3,9 @@
 use caprock_model::DurationMs;
 use proptest::prelude::*;
 
-use super::world::World;
+use super::world::{World, spec};
 use crate::view::State;
-use crate::{JobId, Order, Refusal, Rules};
+use crate::{JobId, Order, Refusal, Rules, Submission};
 
 const FAIR: Rules = Rules {
     order: Order::Fair,
@@ -39,6 +39,30 @@ fn first_job_of_a_user_passes_the_long_queue_of_another() {
     assert!(!world.reason(first).contains("usage"));
     world.run(4);
     assert_eq!(world.state(first), State::Running);
+}
+
+#[test]
+fn members_of_a_team_take_turns() {
+    let mut world = fair(&[4]);
+    for (principal, count) in [("ann", 200), ("ben", 1)] {
+        let mut job = spec(principal, "ok 5");
+        (job.team, job.count) = (Some("lab".to_owned()), count);
+        let submission = Submission {
+            specs: vec![job],
+            principal: Some(principal.to_owned()),
+            ..Submission::default()
+        };
+        world.jobs.submit(world.now, submission).unwrap();
+        world.run(4);
+        world.elect();
+    }
+    assert_eq!(world.starts("ben"), 1);
+    let usage = world.jobs.queue().usage;
+    let (ann, ben) = (usage["team:lab:ann"], usage["team:lab:ben"]);
+    assert!(
+        ann > ben && (usage["team:lab"] - ann - ben).abs() < 1e-9,
+        "{usage:?}"
+    );
 }
 
 /// Kueue admitted everything of the user who was slightly behind (kubernetes-sigs/kueue#5339).
