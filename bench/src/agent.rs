@@ -251,6 +251,7 @@ impl Simulated {
             Effect::Launch(spec) => self.start(*spec),
             Effect::Signal { container, signal } => {
                 let word = match signal {
+                    Signal::Warn => return,
                     Signal::Terminate => TERMINATED,
                     Signal::Kill => KILLED,
                 };

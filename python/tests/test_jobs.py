@@ -74,6 +74,22 @@ def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> N
         assert [it["id"] for it in jobs.summaries(labels={"run": "a b"}, state="failed")] == [step]
 
 
+def test_hold_and_update_survive_a_failover(quorum: Cluster) -> None:
+    masters = quorum.leader_first()
+    with Jobs(masters) as jobs:
+        (gate,) = jobs.submit({"name": "gate", "command": "sleep 600"})
+        (job,) = jobs.submit({"name": "next", "command": "true", "after": ["gate:any"]})
+        jobs.hold(job)
+        quorum.kill(masters[0])
+        jobs.update(job, priority=-2, time_limit="1m")
+        jobs.cancel(gate)
+        wait_until(lambda: jobs.status(job)["state"] == "queued", "the gate has finished")
+        status = jobs.status(job)
+        assert status["on_hold"] and status["priority"] == -2
+        jobs.release(job)
+        assert jobs.wait(job, 60)["spec"]["time_limit"] == "1mins"
+
+
 def test_tasks_are_cancelled_and_retried_across_a_failover(quorum: Cluster, tmp_path: Path) -> None:
     repaired = tmp_path / "repaired"
     faults = "case $CAPROCK_JOB_INDEX in 5) exit 1 ;; 9) sleep 600 ;; esac"

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
 use crate::plan::CountChange;
-use crate::spec::IndexSet;
+use crate::spec::{IndexSet, Span};
 use crate::view::State;
 
 /// The response to a submission.
@@ -37,7 +37,7 @@ pub struct Cancelled {
     pub already_finished: Option<State>,
 }
 
-/// The response to an action on a service or a schedule.
+/// The response to an action on a job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Affected {
     /// The ID of the job, or that of the run which the action has started.
@@ -48,9 +48,12 @@ pub struct Affected {
     /// The earlier version whose definition that version has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u32>,
-    /// The new revision of the service or the schedule.
+    /// The new revision of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// Which running tasks a new time limit does not reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The body of the action `scale`.
@@ -61,12 +64,30 @@ pub struct Scale {
     pub count: u32,
 }
 
+/// The body of the action `update`. A field that is absent keeps its value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Amendment {
+    /// Jobs with higher priorities start first.
+    pub priority: Option<i32>,
+    /// The time limit of each task. Running tasks get a shorter limit, but not a longer one.
+    pub time_limit: Option<Span>,
+}
+
 /// The body of the action `rollback`.
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
     /// The version to return to. By default the last update is undone.
     pub version: Option<u32>,
+}
+
+/// The body of the action `move`.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Move {
+    /// The name of the new team.
+    pub team: String,
 }
 
 /// The body of the action `detach`.

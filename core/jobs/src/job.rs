@@ -118,6 +118,8 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub submitted_at: Millis,
     pub phase: Phase,
+    /// Whether a user keeps this batch job from starting tasks.
+    pub is_on_hold: bool,
     /// The authenticated submitter, if any.
     pub principal: Option<String>,
     /// The idempotency key of the last submission.
@@ -174,6 +176,7 @@ impl Job {
             id: JobId::MIN,
             submitted_at: now,
             phase: Phase::Active,
+            is_on_hold: false,
             principal: None,
             key: String::new(),
             action_key: String::new(),

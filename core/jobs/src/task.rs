@@ -152,6 +152,7 @@ pub(crate) fn live(
         state: TaskState::TaskStaging,
         launched_at: now,
         running_since: None,
+        time_limit: info.max_completion_time.as_ref().map(Into::into),
         checked: info.health_check.is_some(),
         healthy: None,
         check_cause: String::new(),

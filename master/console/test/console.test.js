@@ -225,6 +225,16 @@ test("an operator's day", async (context) => {
     await page.locator(".title").getByText("cancelled").waitFor();
   });
 
+  await step("a queued job is held and released", async () => {
+    await submitNew({ name: "huge", command: "true", cpus: 999 });
+    await act(page, "Hold");
+    await see(page, "on hold until");
+    await act(page, "Release");
+    await see(page, "huge was released");
+    await act(page, "Cancel job");
+    await page.locator(".title").getByText("cancelled").waitFor();
+  });
+
   await step("a schedule is paused, resumed and run", async () => {
     await submitNew({ name: "yearly", command: "true", schedule: "@yearly" });
     await act(page, "Pause");

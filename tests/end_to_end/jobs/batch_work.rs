@@ -38,6 +38,24 @@ fn read(directory: impl AsRef<Path>, name: &str) -> Result<String> {
 }
 
 #[tokio::test]
+async fn program_is_warned_and_then_saves_its_work_at_the_time_limit() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    // Neither the shell around the program nor its child would survive the warning.
+    let program = "trap 'echo warned >> log' USR1; trap 'echo stopped >> log; exit 0' TERM
+        (trap '' TERM; sleep 600; echo child died >> log) & while :; do wait; done";
+    fs::write(project.path().join("program"), program)?;
+    let spec = json!({"command": "sh program; echo wrapper continued >> log",
+        "work_dir": project.path(), "time_limit": "6s", "warn_before": "2s", "stop_grace": "2s"});
+    let (status, log) = run(&cluster, spec)?;
+    assert_eq!(
+        status["reason"], "it exceeded its time limit",
+        "{status} {log}"
+    );
+    assert_eq!(read(&project, "log")?, "warned\nstopped\n");
+    Ok(())
+}
+
+#[tokio::test]
 async fn retry_appends_to_the_output_in_the_working_directory() -> Result<()> {
     let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
     let command = "echo out $#; echo err >&2; test -e again || { touch again; exit 1; }";

@@ -1,4 +1,4 @@
-//! `caprock job scale`, `restart`, `rollback`, `promote`, `detach`, `run`, `pause` and `resume`.
+//! The commands that make one change to one job, such as `caprock job scale` and `hold`.
 
 use std::process::ExitCode;
 
@@ -35,6 +35,9 @@ pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> 
         action.body.to_string(),
         action.key.cloned(),
     ))??;
+    if let Some(warning) = &affected.warning {
+        eprintln!("warning: {}", output::visible(warning));
+    }
     match flags.output {
         Format::Json => output::print_one(&affected)?,
         Format::Table => {

@@ -43,6 +43,8 @@ pub struct Live {
     pub state: TaskState,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,
+    /// The limit that its agent enforces. See also [`super::Job::time_limit_of`].
+    pub time_limit: Option<DurationMs>,
     /// Whether the task has a health check.
     pub checked: bool,
     /// The last result of that check.

@@ -1,6 +1,7 @@
-//! Requests that change an existing job: cancellation, and the actions on services and schedules.
+//! Requests that change an existing job: cancellation, and the actions.
 
 mod preconditions;
+mod queued;
 
 use std::sync::Arc;
 
@@ -10,12 +11,13 @@ use caprock_registry::JOBS_SCHEMA_2_REVISION;
 use super::sizes::Change;
 use super::submit::invalid;
 use super::{Jobs, Refusal};
+use crate::api::Amendment;
 use crate::check::check_count;
 use crate::job::{Index, JobId, Phase};
 use crate::record::Key;
 use crate::spec::Spec;
 
-/// A change to a service or a schedule.
+/// A change to a service, a schedule or a batch job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Sets the number of instances of a service.
@@ -34,6 +36,12 @@ pub enum Action {
     Pause,
     /// Resumes a paused schedule. Missed runs are not started.
     Resume,
+    /// Keeps a batch job from starting tasks.
+    Hold,
+    /// Lets a batch job that is on hold start tasks.
+    Release,
+    /// Gives a batch job another priority or time limit.
+    Update(Amendment),
 }
 
 impl Jobs {
@@ -52,19 +60,19 @@ impl Jobs {
         self.require_enabled()?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
-        let (applies, kind) = match action {
+        let required = match action {
             Action::Scale(_)
             | Action::Restart
             | Action::Rollback(_)
             | Action::Promote
-            | Action::Detach(_) => (job.is_service(), "service"),
-            Action::Run | Action::Pause | Action::Resume => (job.is_scheduled(), "schedule"),
+            | Action::Detach(_) => Some((job.is_service(), "service")),
+            Action::Run | Action::Pause | Action::Resume => Some((job.is_scheduled(), "schedule")),
+            // A retry of these succeeds even if the job has finished since.
+            Action::Hold | Action::Release | Action::Update(_) => None,
         };
-        if !applies || job.phase != Phase::Active {
-            let name = &job.spec.name;
-            return Err(Refusal::Conflict(format!(
-                "job {id} ({name}) is not an active {kind}: see 'caprock job status {id}'"
-            )));
+        if let Some((_, kind)) = required.filter(|it| !it.0 || job.phase != Phase::Active) {
+            let text = format!("is not an active {kind}: see 'caprock job status {id}'");
+            return Err(job.conflict(&text));
         }
         let mut newest = self.jobs.values().rev();
         if !key.is_empty()
@@ -102,29 +110,12 @@ impl Jobs {
                 self.schedules.set_paused(&mut self.jobs[&id], true, wall);
             }
             Action::Resume => self.schedules.set_paused(&mut self.jobs[&id], false, wall),
+            Action::Hold => self.set_on_hold(id, true)?,
+            Action::Release => self.set_on_hold(id, false)?,
+            Action::Update(amendment) => self.amend(id, amendment)?,
         }
-        key.clone_into(&mut self.jobs[&affected].action_key);
-        self.changed.insert(Key::Job(affected));
+        self.note_action(affected, key);
         Ok(affected)
-    }
-
-    /// Returns the users that a job runs as before and after a change, for access checks. A job
-    /// whose record is corrupt counts as belonging to root.
-    pub fn users_of(&self, id: JobId, action: Option<Action>) -> Vec<String> {
-        let Some(job) = self.jobs.get(&id) else {
-            return vec!["root".to_owned()];
-        };
-        let target = match action {
-            Some(Action::Rollback(version)) => job.rollback_target(version),
-            _ => None,
-        };
-        let specs = [&*job.spec].into_iter().chain(target.as_deref());
-        specs.map(|spec| spec.user.clone()).collect()
-    }
-
-    /// Returns the version that a rollback would deploy, for access checks.
-    pub fn rollback_spec(&self, id: JobId, version: Option<u32>) -> Option<Arc<Spec>> {
-        self.jobs.get(&id)?.rollback_target(version)
     }
 
     /// Returns the unfinished jobs that may still start a task with this qualified secret.

@@ -114,7 +114,7 @@ impl Jobs {
     }
 
     /// Returns a batch job that still has its tasks.
-    fn batch_job(&self, id: JobId) -> Result<&Job, Refusal> {
+    pub(super) fn batch_job(&self, id: JobId) -> Result<&Job, Refusal> {
         self.require_enabled()?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
@@ -129,7 +129,7 @@ impl Jobs {
         Err(job.conflict(obstacle))
     }
 
-    fn note_action(&mut self, id: JobId, key: &str) {
+    pub(super) fn note_action(&mut self, id: JobId, key: &str) {
         let job = &mut self.jobs[&id];
         // The run of a schedule keeps the key that has started it, so that it starts once.
         if job.started_by.is_none() || job.action_key.is_empty() {
@@ -142,6 +142,7 @@ impl Jobs {
     fn check_reopening(&self, job: &Job) -> Result<Phase, Refusal> {
         self.check_roles(std::slice::from_ref(&*job.spec), job.principal.as_deref())?;
         self.check_limits(&job.owner(), 1, job.runs.len())?;
+        self.check_team_maximum(&job.spec)?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
         let exclusive = schedule.filter(|it| !it.spec.overlap);
         if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
@@ -197,7 +198,7 @@ impl Jobs {
 }
 
 impl Job {
-    fn conflict(&self, text: &str) -> Refusal {
+    pub(super) fn conflict(&self, text: &str) -> Refusal {
         Refusal::Conflict(format!("job {} ({}) {text}", self.id, self.spec.name))
     }
 

@@ -130,7 +130,7 @@ impl Jobs {
             .iter()
             .any(|run| run.outcome == Some(Outcome::Failed));
         // After a restore, the missing tasks may have succeeded, or be on an agent that is late.
-        if self.is_held(id) && !has_failed && !eviction.is_preemption() {
+        if self.is_held_after_restore(id) && !has_failed && !eviction.is_preemption() {
             return;
         }
         // If the remaining tasks finish before their signal, the attempt has succeeded after all.

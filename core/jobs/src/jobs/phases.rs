@@ -60,6 +60,7 @@ impl Jobs {
         self.unlink_dependencies(id);
         let job = &mut self.jobs[&id];
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
+        job.is_on_hold = false;
         self.changed.insert(Key::Job(id));
         self.services.note(job);
         self.evictions.forget(job);

@@ -138,8 +138,10 @@ impl Jobs {
         let Some(spec) = parent.filter(|it| it.is_scheduled()).map(Job::spec_of_runs) else {
             return;
         };
+        let spec = self.within_team_limits(spec);
         let is_waiting = |run: &&Job| {
             run.phase == Phase::Active
+                && !run.is_on_hold
                 && *run.spec != spec
                 && run.live().next().is_none()
                 && run
@@ -175,10 +177,11 @@ impl Jobs {
         {
             return Err(NotStarted::Overlap(running));
         }
+        let spec = self.within_team_limits(parent.spec_of_runs());
         let child = Job {
             principal: parent.principal.clone(),
             started_by: Some(id),
-            ..Job::new(Arc::new(parent.spec_of_runs()), now)
+            ..Job::new(Arc::new(spec), now)
         };
         if self.check_limits(&child.owner(), 1, child.width()).is_err() {
             return Err(NotStarted::QueueFull);

@@ -76,7 +76,10 @@ impl Jobs {
             key,
         } = submission;
         let specs = specs.into_iter().map(|spec| self.as_update(spec));
-        let specs: Vec<Spec> = specs.collect();
+        let mut specs: Vec<Spec> = specs.collect();
+        for spec in &mut specs {
+            self.admit_time_limit(spec)?;
+        }
         let mut positions = Positions::new();
         for (at, spec) in specs.iter().enumerate() {
             positions.entry(spec.qualified_name()).or_default().push(at);
@@ -390,7 +393,7 @@ impl Jobs {
         if self.common.rules != rules {
             self.common.rules = rules;
             self.changed.insert(Key::Common);
-            self.queue.is_due = true;
+            self.queue.wake();
         }
         Ok(())
     }

@@ -231,7 +231,10 @@ impl Directives {
                 self.ignore(name);
             }
             "no-requeue" => self.ignore("no-requeue (a task whose agent is lost starts again)"),
-            "begin" | "hold" => bail!("a job cannot be held back: remove it, and submit it later"),
+            "begin" | "hold" => {
+                let advice = "remove it; 'caprock job hold' holds a job that is queued";
+                bail!("a submission cannot be held back: {advice}")
+            }
             "wait" => bail!("remove it, and pass --wait before the script"),
             "test-only" => bail!("remove it, and use 'caprock job plan'"),
             "uid" | "gid" => bail!("remove it, and pass --user"),

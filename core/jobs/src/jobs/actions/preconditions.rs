@@ -84,12 +84,14 @@ impl Jobs {
 fn revision(job: &Job) -> String {
     let is_cancelled = matches!(job.phase, Phase::Cancelling | Phase::Cancelled);
     let flags = [job.schedule.paused, job.awaits_promotion(), is_cancelled];
+    // The revision of any other job must stay the one that older leaders compute.
+    let flags = flags.into_iter().chain(job.is_on_hold.then_some(true));
     let digest = request_digest(&[
         &job.spec.encode(),
         &job.pending.as_ref().map(Stored::encode).unwrap_or_default(),
         &job.version.to_be_bytes(),
         &job.versions.to_be_bytes(),
-        &flags.map(u8::from),
+        &Vec::from_iter(flags.map(u8::from)),
     ]);
     format!("{}-{:x}", job.id, digest.slice(..8))
 }

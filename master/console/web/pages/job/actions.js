@@ -35,6 +35,33 @@ function scale(job) {
   });
 }
 
+/** @param {JobDetail} job */
+function update(job) {
+  const { priority = 0, time_limit } = job.spec;
+  confirm({
+    title: `Update ${qualified(job)}`,
+    text: "Running tasks get a shorter time limit, but not a longer one.",
+    fields: [
+      field(
+        "Priority",
+        h("input", { name: "priority", type: "number", required: true, value: priority }),
+      ),
+      field(
+        "Time limit",
+        h("input", { name: "limit", required: Boolean(time_limit), value: time_limit ?? "" }),
+        "For example 30m or 8h",
+      ),
+    ],
+    verb: "Update",
+    done: `${qualified(job)} was updated.`,
+    run: (values) =>
+      act(job, "update", {
+        priority: Number(values.priority),
+        time_limit: values.limit && values.limit !== time_limit ? values.limit : undefined,
+      }),
+  });
+}
+
 /** @param {JobDetail} job @param {number} [version] by default, the previous one */
 export function rollBack(job, version) {
   confirm({
@@ -75,6 +102,8 @@ const SIMPLE = {
   run: ["Run now", "One run starts now, in addition to the schedule.", "was started"],
   pause: ["Pause", "No runs start until the schedule is resumed.", "was paused"],
   resume: ["Resume", "Runs start on schedule again.", "was resumed"],
+  hold: ["Hold", "No tasks start until the job is released. Running tasks continue.", "is on hold"],
+  release: ["Release", "The job returns to its place in the queue.", "was released"],
 };
 
 /** @param {JobDetail} job @param {keyof typeof SIMPLE} action */
@@ -109,6 +138,10 @@ export function actionsOf(job) {
       !job.spec.every_agent && button("Scale", () => scale(job)),
       simple(job, "restart"),
       (job.history?.length ?? 0) > 1 && button("Roll back", () => rollBack(job)),
+    ],
+    job.kind === "batch" && [
+      simple(job, job.on_hold ? "release" : "hold"),
+      button("Update", () => update(job)),
     ],
     job.kind === "scheduled" && [
       simple(job, "run"),

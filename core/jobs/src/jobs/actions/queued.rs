@@ -1,0 +1,91 @@
+//! Changes of a batch job that keep its ID, its dependents and its age in the queue: holding it,
+//! releasing it, and giving it another priority or time limit.
+
+use std::sync::Arc;
+
+use crate::api::Amendment;
+use crate::check::check_time_limit;
+use crate::job::{Job, JobId, Phase};
+use crate::jobs::submit::invalid;
+use crate::jobs::{Jobs, Refusal};
+use crate::spec::Spec;
+
+/// The first log revision whose leaders know holds, and enforce a limit that was shortened.
+const REVISION: u32 = 8;
+
+impl Amendment {
+    /// Returns the definition after the change.
+    pub fn apply(&self, spec: &Spec) -> Spec {
+        Spec {
+            priority: self.priority.unwrap_or(spec.priority),
+            time_limit: self.time_limit.or(spec.time_limit),
+            ..spec.clone()
+        }
+    }
+}
+
+impl Jobs {
+    /// Keeps a job from starting tasks, or lets it start them again. Running tasks continue.
+    pub(super) fn set_on_hold(&mut self, id: JobId, is_on_hold: bool) -> Result<(), Refusal> {
+        self.require_revision(REVISION, "holding jobs")?;
+        let job = self.batch_job_to_change(id, "pause it or resume it")?;
+        if !matches!(job.phase, Phase::Active | Phase::Blocked) {
+            let text = format!("has no tasks left to start: see 'caprock job status {id}'");
+            return Err(job.conflict(&text));
+        }
+        self.requeue(id, |job| job.is_on_hold = is_on_hold);
+        Ok(())
+    }
+
+    /// Changes a job that can still start tasks, which a failed one can if it is retried.
+    pub(super) fn amend(&mut self, id: JobId, amendment: Amendment) -> Result<(), Refusal> {
+        self.require_revision(REVISION, "updating batch jobs")?;
+        let job = self.batch_job_to_change(id, "submit it again with the change")?;
+        if job.phase == Phase::Succeeded {
+            return Err(job.conflict("has succeeded: submit it again"));
+        }
+        let spec = amendment.apply(&job.spec);
+        if amendment.time_limit.is_some() {
+            check_time_limit(&spec).map_err(|it| invalid(&spec, it.field, it.text))?;
+            self.check_team_maximum(&spec)?;
+            // The next review of the tasks applies a shorter limit to them.
+            self.hosts.have_changed = true;
+        } else if amendment.priority.is_none() {
+            let text = "the update names neither it nor 'time_limit': set one of them";
+            return Err(invalid(&spec, "priority", text.to_owned()));
+        }
+        self.requeue(id, |job| job.spec = Arc::new(spec));
+        Ok(())
+    }
+
+    /// Returns what a user should know after a change of the job's time limit.
+    pub fn time_limit_warning(&self, id: JobId) -> Option<String> {
+        self.jobs.get(&id)?.note_on_earlier_limits()
+    }
+
+    fn batch_job_to_change(&self, id: JobId, advice: &str) -> Result<&Job, Refusal> {
+        let job = &self.jobs[&id];
+        if job.is_scheduled() {
+            let text = format!("is a schedule: {advice}, or name one of its runs by its ID");
+            return Err(job.conflict(&text));
+        }
+        if job.is_service() {
+            return Err(job.conflict("is a service: scale it, or submit it again with the change"));
+        }
+        self.batch_job(id)
+    }
+
+    /// Changes a job outside the indexes, which are sorted by its definition.
+    fn requeue(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
+        for index in self.indexes(id) {
+            self.dequeue(id, index);
+        }
+        let job = &mut self.jobs[&id];
+        self.evictions.forget_priority(job);
+        change(job);
+        if !job.phase.is_finished() {
+            self.evictions.note(job);
+        }
+        self.enqueue(id);
+    }
+}
