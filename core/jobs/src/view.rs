@@ -2,21 +2,24 @@
 
 mod filter;
 mod log;
+mod obstacle;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::readiness::Reason;
+use caprock_registry::readiness;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
 use crate::jobs::{Explainer, FAILURES_MAX, Jobs, Refusal};
 use crate::queue::Rules;
+use crate::reason::{Reader, Reason};
 use crate::spec::Spec;
 pub use filter::Filter;
 pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
+pub use obstacle::{Obstacle, ObstacleKind};
 pub use task::Task;
 use task::task;
 
@@ -75,6 +78,20 @@ pub struct Summary {
     /// Why it is waiting or has failed, or what else needs attention.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Whether a user keeps it from starting tasks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub on_hold: bool,
+    /// The place of its next task in the queue of its role, where 1 is the first. It is absent
+    /// unless a task waits for resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<usize>,
+    /// When that task is expected to start, by the time limits of the work before it. It is absent
+    /// if that cannot be predicted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_start: Option<Millis>,
+    /// The job or the limit that keeps that task from starting now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
     /// When a scheduled job starts next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_start: Option<Millis>,
@@ -248,9 +265,19 @@ pub struct Queue {
 impl Jobs {
     /// Lists the jobs by ID. If `all` is set, the finished jobs that have details are included.
     pub fn list(&self, all: bool) -> Vec<Summary> {
+        self.list_for(Reader::Cluster, all, |_| true)
+    }
+
+    pub(crate) fn list_for(
+        &self,
+        reader: Reader<'_>,
+        all: bool,
+        is_visible: impl Fn(&Spec) -> bool,
+    ) -> Vec<Summary> {
         let is_listed = |job: &&Job| !job.phase.is_finished() || (all && job.expired.is_none());
-        let explainer = Explainer::new(self);
+        let explainer = Explainer::new(self).for_reader(reader);
         let jobs = self.jobs.values().filter(is_listed);
+        let jobs = jobs.filter(|job| is_visible(&job.spec));
         jobs.map(|job| summary(job, &explainer)).collect()
     }
 
@@ -270,11 +297,15 @@ impl Jobs {
     /// # Errors
     /// There is no such job.
     pub fn detail(&self, text: &str) -> Result<Detail, Refusal> {
+        self.detail_for(Reader::Cluster, text)
+    }
+
+    pub(crate) fn detail_for(&self, reader: Reader<'_>, text: &str) -> Result<Detail, Refusal> {
         let id = self.find(text)?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
         Ok(Detail {
-            summary: summary(job, &Explainer::new(self)),
+            summary: summary(job, &Explainer::new(self).for_reader(reader)),
             framework_id: self.framework_id(),
             after: job.after.iter().map(|dependency| dependency.job).collect(),
             principal: job.principal.clone(),
@@ -293,9 +324,26 @@ impl Jobs {
             volumes: self.volumes_of_service(id),
             notes: match job.expired {
                 Some(_) => vec![EXPIRED.to_owned()],
-                None => self.route_notes(&job.spec),
+                None => {
+                    let notes = self.route_notes(&job.spec).into_iter();
+                    notes.chain(job.note_on_earlier_limits()).collect()
+                }
             },
         })
+    }
+
+    /// Adds the position, the expected start and the obstacle to the summaries of waiting jobs. It
+    /// is a step of its own, because its cost grows with the queue even for one job.
+    pub(crate) fn add_outlooks(&self, reader: Reader<'_>, summaries: &mut [Summary]) {
+        let explainer = Explainer::new(self).for_reader(reader);
+        for summary in summaries {
+            let job = self.jobs.get(&summary.id);
+            if let Some(outlook) = job.and_then(|job| explainer.outlook(job)) {
+                summary.position = Some(outlook.position);
+                summary.expected_start = outlook.expected_start;
+                summary.obstacle = outlook.obstacle.map(|it| Obstacle::of(it, &explainer));
+            }
+        }
     }
 
     /// Returns a summary of the queue.
@@ -350,6 +398,10 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         reason: reason(job, explainer),
         tasks,
         unhealthy: unhealthy(job),
+        on_hold: job.is_on_hold,
+        position: None,
+        expected_start: None,
+        obstacle: None,
         next_start: job.next_start,
         started_by: job.started_by,
         labels: job.spec.labels.clone(),
@@ -362,6 +414,9 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     }
     if let Some(trouble) = explainer.trouble().or_else(|| explainer.why_held(job)) {
         return trouble;
+    }
+    if job.is_on_hold && job.phase != Phase::Cancelling {
+        return format!("on hold until 'caprock job release {}'", job.id);
     }
     let blockers = || {
         let ids: Vec<String> = job.blockers.keys().map(JobId::to_string).collect();
@@ -419,13 +474,13 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
             job.spec.name
         ));
     }
-    parts.extend(eviction_reason(job));
+    parts.extend(eviction_reason(job, explainer));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     parts.join("; ")
 }
 
 /// Says why tasks were evicted that have not started again.
-fn eviction_reason(job: &Job) -> Option<String> {
+fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
     // A gang that is being stopped has its own explanation.
     if !job.spec.preemptible || (job.spec.gang && job.live().next().is_some()) {
         return None;
@@ -436,12 +491,12 @@ fn eviction_reason(job: &Job) -> Option<String> {
             .as_ref()
             .filter(|it| run.next_number() - 1 == it.number)
     });
-    evictions.find_map(|eviction| match eviction.for_job {
-        Some(id) => Some(format!("tasks were evicted for job {id}")),
-        None => eviction
-            .is_preemption()
-            .then(|| format!("tasks were {}", eviction.reason)),
-    })
+    let cause = evictions.find_map(|eviction| match (eviction.for_job, &eviction.for_role) {
+        (Some(id), _) => Some(explainer.say(Reason::EvictedFor(id))),
+        (None, Some(role)) => Some(explainer.say(Reason::EvictedForRole(role))),
+        (None, None) => eviction.by_agent.then(|| eviction.reason.clone()),
+    });
+    cause.map(|cause| format!("tasks were {cause}"))
 }
 
 fn retry_reason(job: &Job) -> Option<String> {
@@ -551,7 +606,10 @@ fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
 fn unhealthy(job: &Job) -> Option<usize> {
     let fails = |task: &Live| {
         let reason = task.unready().map(|it| it.reason);
-        matches!(reason, Some(Reason::CheckFailing | Reason::SidecarFailing))
+        matches!(
+            reason,
+            Some(readiness::Reason::CheckFailing | readiness::Reason::SidecarFailing)
+        )
     };
     let runs = job.used_runs().take_while(|_| job.is_service());
     let runs = runs.filter(|(_, run)| run.tasks().any(fails) && !run.tasks().any(Live::is_healthy));

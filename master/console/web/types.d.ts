@@ -275,6 +275,10 @@ interface Job extends Owned {
   ended_at?: number;
   tasks: Counts;
   reason?: string;
+  on_hold?: boolean;
+  position?: number;
+  expected_start?: number;
+  obstacle?: { kind: string; job?: number; role?: string; agent?: string };
   next_start?: number;
   started_by?: number;
   run_states?: Counts;
@@ -307,6 +311,7 @@ interface JobDetail extends Job {
     role?: string;
     gpus?: number;
     priority?: number;
+    time_limit?: string;
     preemptible?: boolean;
     gang?: boolean;
     command: string;

@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 
 use caprock_jobs::view::{Counts, State, Summary};
+use caprock_model::Millis;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use super::Client;
@@ -37,22 +39,51 @@ impl Row for JobRow {
                 job.submitted_at.0.saturating_mul(1_000_000),
                 output::now_ms(),
             ),
-            match (job.next_start, first_paragraph(&job.reason)) {
-                (Some(next), "") => format!("next at {}", output::utc(next.0)),
-                (Some(next), reason) => format!("next at {}; {reason}", output::utc(next.0)),
-                (None, reason) => reason.to_owned(),
-            },
+            reason(job),
         ]
     }
 }
 
-pub fn run(all: bool, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&flags.target);
-    let path = match all {
-        true => "/jobs?all",
-        false => "/jobs",
+/// Says when a job starts and why it waits. What is in its way replaces the longer explanation.
+fn reason(job: &Summary) -> String {
+    let next = job
+        .next_start
+        .map(|at| format!("next at {}", output::utc(at.0)));
+    let position = job.position.map(|position| match job.expected_start {
+        Some(at) => format!("position {position}, starts {}", time_until(at)),
+        None => format!("position {position}"),
+    });
+    let cause = match &job.obstacle {
+        Some(obstacle) if job.kind == "batch" => format!("waits for {obstacle}"),
+        _ => first_paragraph(&job.reason).to_owned(),
     };
-    let jobs: Vec<Summary> = block_on(client.get(path))??;
+    let parts = next.into_iter().chain(position).chain([cause]);
+    Vec::from_iter(parts.filter(|part| !part.is_empty())).join("; ")
+}
+
+/// Formats a time in the future, such as `in 1h 05m`.
+pub fn time_until(at: Millis) -> String {
+    let seconds = at.0.saturating_sub(output::now_ms()) / 1000;
+    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    match seconds {
+        ..60 => "within a minute".to_owned(),
+        60..3600 => format!("in {minutes}m"),
+        3600..86400 => format!("in {hours}h {:02}m", minutes % 60),
+        _ => format!("in {}d {}h", hours / 24, hours % 24),
+    }
+}
+
+pub fn run(all: bool, submitter: Option<&str>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let client = Client::new(&flags.target);
+    let submitter = submitter.map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
+    let submitter = submitter.map(|it| format!("submitter={it}"));
+    let query: Vec<String> = all
+        .then(|| "all".to_owned())
+        .into_iter()
+        .chain(submitter)
+        .collect();
+    let path = format!("/jobs?{}", query.join("&"));
+    let jobs: Vec<Summary> = block_on(client.get(path.trim_end_matches('?')))??;
     let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
     let what = match all {
         true => "jobs",

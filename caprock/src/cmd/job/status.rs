@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::{Detail, Task, VolumeSummary};
+use caprock_jobs::view::{Detail, Summary, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
@@ -215,6 +215,23 @@ fn progress_facts(detail: &Detail) -> Vec<Fact> {
     facts
 }
 
+/// Says where a waiting job is in the queue.
+fn queue_facts(job: &Summary) -> Vec<Fact> {
+    let Some(position) = job.position else {
+        return Vec::new();
+    };
+    let start = match job.expected_start {
+        Some(at) => format!("{} ({})", output::utc(at.0), list::time_until(at)),
+        None => "unknown".to_owned(),
+    };
+    let mut facts = vec![
+        Fact::new("position", &position),
+        Fact::new("expected start", &start),
+    ];
+    facts.extend(job.obstacle.iter().map(|it| Fact::new("waits for", it)));
+    facts
+}
+
 fn facts(detail: &Detail) -> Vec<Fact> {
     let (job, spec) = (&detail.summary, &detail.spec);
     let mut facts = vec![
@@ -224,6 +241,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if !job.reason.is_empty() {
         facts.push(Fact::new("reason", first_paragraph(&job.reason)));
     }
+    facts.extend(queue_facts(job));
     facts.push(Fact::new("kind", &job.kind));
     if spec.priority != 0 || spec.preemptible {
         let consent = if spec.preemptible {
@@ -236,6 +254,8 @@ fn facts(detail: &Detail) -> Vec<Fact> {
             &format!("{}{consent}", spec.priority),
         ));
     }
+    let time_limit = spec.time_limit.map(|limit| limit.0);
+    facts.extend(time_limit.map(|limit| Fact::new("time limit", &limit)));
     if spec.gang {
         facts.push(Fact::new("gang", "the tasks start and stop together"));
     }
@@ -262,6 +282,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
         Fact::new("each task", &format!("{cpus} CPUs, {mem} MB")),
         Fact::new("submitted", &output::utc(job.submitted_at.0)),
     ]);
+    facts.extend(job.principal.iter().map(|it| Fact::new("submitted by", it)));
     if let Some(ended) = job.ended_at {
         facts.push(Fact::new("ended", &output::utc(ended.0)));
     }

@@ -27,6 +27,7 @@ import { amount, bytes, dateTime, number, plural, relative, resources } from "..
 import { liveJson } from "../lib/live.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
 import { actionsOf, rollBack } from "./job/actions.js";
+import { expectedStart, obstacleOf } from "./job/queue.js";
 import { definitionOf } from "./job/review.js";
 import { routesCard } from "./job/routes.js";
 import { runList } from "./jobs.js";
@@ -213,6 +214,11 @@ function details(job, source) {
         ["ID", `#${job.id}`],
         teamFact(job),
         ["Kind", job.kind],
+        ["Position", job.position],
+        ["Expected start", expectedStart(job)],
+        ["Waits for", obstacleOf(job)],
+        ["Priority", spec.priority ? String(spec.priority) : undefined],
+        ["Time limit", spec.time_limit],
         ["Preemptible", spec.preemptible && `by priorities above ${spec.priority ?? 0}`],
         ["Gang", spec.gang && "the tasks start and stop together"],
         ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],

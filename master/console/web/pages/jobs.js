@@ -9,6 +9,7 @@ import { number, plural, relative, sum } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { href, hrefWith } from "../lib/router.js";
 import { maySubmit, selectedTeam } from "../lib/teams.js";
+import { placeOf } from "./job/queue.js";
 
 /** @param {Job} job */
 function progress({ id, kind, tasks, ended_at, run_states, last_run }) {
@@ -35,6 +36,9 @@ function progress({ id, kind, tasks, ended_at, run_states, last_run }) {
 /** @param {Job} job */
 const nextRun = ({ next_start }) => (next_start ? `next run ${relative(next_start)}` : "");
 
+/** @param {Job} job */
+const reasonOf = (job) => [placeOf(job), job.reason ?? nextRun(job)].filter(Boolean).join("; ");
+
 /** @type {import("../components/table.js").Column<Job>[]} */
 export const JOB_COLUMNS = [
   {
@@ -49,7 +53,7 @@ export const JOB_COLUMNS = [
   { title: "Tasks", cell: progress },
   { title: "User", sort: "user", kind: "label", cell: (job) => job.user },
   { title: "Submitted", sort: "-submitted", cell: (job) => ago(job.submitted_at) },
-  { title: "Reason", kind: "fill", cell: (job) => muted(clipped(job.reason ?? nextRun(job))) },
+  { title: "Reason", kind: "fill", cell: (job) => muted(clipped(reasonOf(job))) },
 ];
 
 /** @param {number} schedule */
