@@ -79,9 +79,7 @@ impl Jobs {
         let batch = self.batch_tasks().map(|(job, index, _)| (job.id, index));
         let mut by_job: BTreeMap<_, Vec<(Millis, Held)>> = BTreeMap::new();
         for (id, index) in instances.chain(batch) {
-            let Some(run) = self.run(id, index) else {
-                continue;
-            };
+            let run = &self.jobs[(id, index)];
             for task in run.tasks().filter(|task| !run.has_counted(task.number)) {
                 let tasks = by_job.entry((id, task.payer.as_deref())).or_default();
                 tasks.push((self.wall_time(task.launched_at), Held::of(&task.resources)));
@@ -89,9 +87,8 @@ impl Jobs {
         }
         let mut running: BTreeMap<Payer, Vec<_>> = BTreeMap::new();
         for ((id, user), tasks) in by_job {
-            if let Some(job) = self.jobs.get(&id) {
-                running.entry(job.payer(user)).or_default().extend(tasks);
-            }
+            let payer = self.jobs[&id].payer(user);
+            running.entry(payer).or_default().extend(tasks);
         }
         self.ledger.with_running(days, self.wall_time(now), running)
     }

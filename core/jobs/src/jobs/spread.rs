@@ -22,9 +22,7 @@ impl Jobs {
             return;
         };
         let found = self.find_move(job);
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         let Some((index, counts)) = found else {
             return job.progress.spread_before_move.clear();
         };
@@ -45,9 +43,7 @@ impl Jobs {
 
     /// Lets an instance stay if its replacement has failed or does not start.
     fn abandon_move(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         // A drain changes where instances can go, so a move that failed earlier may succeed.
         if job.live().any(|task| task.draining) {
             job.progress.spread_before_move.clear();
