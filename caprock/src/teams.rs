@@ -3,6 +3,7 @@
 
 use anyhow::{Context, bail, ensure};
 use caprock_client::{AccessProblem, ClientError, Operator};
+use caprock_master::teams::ShownPolicy;
 use caprock_model::role;
 use caprock_model::team::{self, DEFAULT};
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ pub struct Team {
     pub members: Vec<Member>,
     /// The caller's permissions, if it is a member.
     pub permissions: Option<String>,
+    #[serde(flatten)]
+    pub policy: ShownPolicy,
 }
 
 #[derive(Debug, Clone, Deserialize, Serialize)]

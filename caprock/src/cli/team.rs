@@ -1,5 +1,6 @@
 //! `caprock team`: teams and their members.
 
+use caprock_jobs::spec::Span;
 use caprock_model::Invalid;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
@@ -36,10 +37,24 @@ pub enum TeamCommand {
     ///
     /// Its role and its operating system user have the name of the team, unless you name others.
     /// The user must exist on the agents.
-    Create(TeamSettings),
-    /// Replace the roles or the users of a team
+    Create {
+        #[command(flatten)]
+        settings: TeamSettings,
+        /// Let it read the jobs, output and usage that a deleted team of this name has left
+        #[arg(long)]
+        inherit: bool,
+    },
+    /// Change the settings of a team
+    ///
+    /// A list replaces the team's whole list. The settings that you do not name stay as they are.
     #[command(group = one_setting())]
-    Update(TeamSettings),
+    Update {
+        #[command(flatten)]
+        settings: TeamSettings,
+        /// Settings to remove
+        #[arg(long, value_enum, value_delimiter = ',', value_name = "SETTING,...")]
+        clear: Vec<Setting>,
+    },
     /// Delete a team that owns nothing, and end its memberships
     Delete {
         /// Name of the team
@@ -52,7 +67,7 @@ pub enum TeamCommand {
     },
     /// List the teams that you may see, and mark the one in which your commands act
     List(QueryFlags),
-    /// Show the roles, users and members of a team
+    /// Show the settings and members of a team
     Show {
         /// Name of the team
         #[arg(value_parser = team_name)]
@@ -88,6 +103,27 @@ pub struct TeamSettings {
     /// Operating system users that its tasks may run as; jobs default to the first
     #[arg(long, value_delimiter = ',', value_name = "USER,...")]
     pub users: Vec<String>,
+    /// Host names that only its routes may use; *.example.com covers all subdomains
+    #[arg(long, value_delimiter = ',', value_name = "HOST,...")]
+    pub hosts: Vec<String>,
+    /// Ports that only its jobs may use, on agents and as TCP routes, such as 443,8000-8009
+    #[arg(long, value_delimiter = ',', value_name = "PORT,...")]
+    pub ports: Vec<String>,
+    /// Time limit of its batch jobs that name none, such as 2h
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub default_time_limit: Option<Span>,
+    /// Longest time limit of its batch jobs, such as 7d
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub max_time_limit: Option<Span>,
+    /// Parts of the confinement that do not apply to its new tasks, or all, or none
+    ///
+    /// The parts are privileges, processes, tmp, files, limits and network. The default is none,
+    /// and all for the team 'default'.
+    #[arg(long, value_delimiter = ',', value_name = "PART,...")]
+    pub relax: Vec<String>,
+    /// Let its jobs submit and change jobs of the team with their task tokens
+    #[arg(long)]
+    pub jobs_submit_jobs: bool,
     #[command(flatten)]
     pub query: QueryFlags,
 }
@@ -118,8 +154,32 @@ pub enum Permissions {
     Admin,
 }
 
+/// A setting that a team can do without. It is serialized as its field in the API.
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Setting {
+    Users,
+    Hosts,
+    Ports,
+    DefaultTimeLimit,
+    MaxTimeLimit,
+    #[serde(rename = "relaxed")]
+    Relax,
+    JobsSubmitJobs,
+}
+
 fn one_setting() -> ArgGroup {
-    let settings = ArgGroup::new("settings").args(["roles", "users"]);
+    let settings = ArgGroup::new("settings").args([
+        "roles",
+        "users",
+        "hosts",
+        "ports",
+        "default_time_limit",
+        "max_time_limit",
+        "relax",
+        "jobs_submit_jobs",
+        "clear",
+    ]);
     settings.required(true).multiple(true)
 }
 

@@ -2,8 +2,10 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use caprock_client::ClientError;
+use caprock_jobs::spec::Span;
+use caprock_model::format_duration;
 use caprock_model::team::DEFAULT;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -13,7 +15,7 @@ use serde_json::{Value, json};
 use super::interaction::confirm_on_terminal;
 use super::job::Client;
 use super::lookup;
-use crate::cli::{QueryFlags, TeamCommand, TeamFlags, TeamMembers, TeamSettings};
+use crate::cli::{QueryFlags, Setting, TeamCommand, TeamFlags, TeamMembers, TeamSettings};
 use crate::output::{self, Fact, Format, Row, visible};
 use crate::teams::{self, Listing, Member, Team};
 use crate::{block_on, connection};
@@ -24,12 +26,13 @@ pub fn run(flags: &TeamFlags) -> anyhow::Result<ExitCode> {
 
 async fn act(command: &TeamCommand) -> anyhow::Result<ExitCode> {
     match command {
-        TeamCommand::Create(settings) => create(settings).await?,
-        TeamCommand::Update(settings) => {
+        TeamCommand::Create { settings, inherit } => create(settings, *inherit).await?,
+        TeamCommand::Update { settings, clear } => {
             let (team, query) = (&settings.team, &settings.query);
+            let body = body_of(settings, clear)?;
             listing(query).await?;
             let path = format!("/teams/{team}");
-            send(query, Method::PUT, &path, Some(&body_of(settings))).await?;
+            send(query, Method::PUT, &path, Some(&body)).await?;
             report(query, team, "updated")?;
         }
         TeamCommand::Delete {
@@ -67,24 +70,29 @@ async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
     Ok(listing)
 }
 
+/// The leader's answer to a change.
+#[derive(Deserialize)]
+struct Changed {
+    warning: Option<String>,
+    /// The members of the team through which a removed person still belongs to it.
+    #[serde(default)]
+    still_member_through: Vec<String>,
+}
+
 /// Sends a change, and prints the leader's warning about it.
 async fn send(
     query: &QueryFlags,
     method: Method,
     path: &str,
     body: Option<&Value>,
-) -> anyhow::Result<()> {
-    #[derive(Deserialize)]
-    struct Changed {
-        warning: Option<String>,
-    }
+) -> anyhow::Result<Changed> {
     let client = Client::for_cluster(&query.target);
     let body = body.map(Value::to_string).unwrap_or_default();
-    let Changed { warning } = client.send(method, path, body).await?;
-    if let Some(warning) = warning {
-        eprintln!("warning: {}", visible(&warning));
+    let changed: Changed = client.send(method, path, body).await?;
+    if let Some(warning) = &changed.warning {
+        eprintln!("warning: {}", visible(warning));
     }
-    Ok(())
+    Ok(changed)
 }
 
 fn report(query: &QueryFlags, team: &str, result: &str) -> anyhow::Result<()> {
@@ -94,17 +102,41 @@ fn report(query: &QueryFlags, team: &str, result: &str) -> anyhow::Result<()> {
     }
 }
 
-fn body_of(settings: &TeamSettings) -> Value {
-    let lists = [("roles", &settings.roles), ("users", &settings.users)];
-    let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
-    given.map(|(field, list)| (field, list.clone())).collect()
+/// Returns the body of a request with only the settings that the command names.
+fn body_of(settings: &TeamSettings, clear: &[Setting]) -> anyhow::Result<Value> {
+    let all = [
+        ("roles", json!(settings.roles)),
+        ("users", json!(settings.users)),
+        ("hosts", json!(settings.hosts)),
+        ("ports", json!(settings.ports)),
+        ("default_time_limit", json!(settings.default_time_limit)),
+        ("max_time_limit", json!(settings.max_time_limit)),
+        ("relaxed", json!(settings.relax)),
+        ("jobs_submit_jobs", json!(settings.jobs_submit_jobs)),
+    ];
+    let mut body = json!({});
+    for (field, value) in all {
+        let is_given = ![json!([]), Value::Null, json!(false)].contains(&value);
+        let is_cleared = clear.iter().any(|it| json!(it) == field);
+        ensure!(
+            !(is_given && is_cleared),
+            "the command both sets and clears '{field}': remove one of the flags"
+        );
+        if is_given || is_cleared {
+            body[field] = value;
+        }
+    }
+    Ok(body)
 }
 
-async fn create(settings: &TeamSettings) -> anyhow::Result<()> {
+async fn create(settings: &TeamSettings, inherit: bool) -> anyhow::Result<()> {
     let (team, query) = (&settings.team, &settings.query);
     listing(query).await?;
-    let mut body = body_of(settings);
+    let mut body = body_of(settings, &[])?;
     body["name"] = team.as_str().into();
+    if inherit {
+        body["inherit"] = true.into();
+    }
     send(query, Method::POST, "/teams", Some(&body)).await?;
     report(query, team, "created")?;
     if query.output == Format::Table {
@@ -122,7 +154,7 @@ async fn create(settings: &TeamSettings) -> anyhow::Result<()> {
 struct Outcome<'a> {
     team: &'a str,
     principal: &'a str,
-    /// `added`, `removed` or `failed`.
+    /// `added`, `removed`, `still_member` or `failed`.
     result: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -145,6 +177,16 @@ async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::R
         let sent = match is_unreachable {
             true => Err(anyhow::anyhow!("not sent, because no master is available")),
             false => send(query, method.clone(), &path, body.as_ref()).await,
+        };
+        let (result, text) = match &sent {
+            Ok(changed) if !changed.still_member_through.is_empty() => {
+                let through = changed.still_member_through.join(", ");
+                (
+                    "still_member",
+                    format!("still a member through {}", visible(&through)),
+                )
+            }
+            _ => (result, text.clone()),
         };
         let error = sent.err().map(|error| {
             is_unreachable |= error.downcast_ref().is_some_and(ClientError::is_retryable);
@@ -245,11 +287,25 @@ async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
     if query.output == Format::Json {
         return output::print_one(team);
     }
-    let facts = [
+    let mut facts = vec![
         Fact::new("team", name),
         Fact::new("roles", &roles(team)),
         Fact::new("users", &users(team)),
     ];
+    let policy = &team.policy;
+    let limit = |limit: Option<Span>| limit.map(|it| format_duration(it.0)).unwrap_or_default();
+    let submits = if policy.jobs_submit_jobs { "yes" } else { "" };
+    let more = [
+        ("hosts", policy.hosts.join(",")),
+        ("ports", policy.ports.join(",")),
+        ("default time limit", limit(policy.default_time_limit)),
+        ("maximum time limit", limit(policy.max_time_limit)),
+        ("confinement", policy.confinement.join(",")),
+        ("relaxed", policy.relaxed.join(",")),
+        ("jobs submit jobs", submits.to_owned()),
+    ];
+    let more = more.iter().filter(|(_, value)| !value.is_empty());
+    facts.extend(more.map(|(name, value)| Fact::new(name, value)));
     output::print(Format::Table, &facts, "facts")?;
     output::write_out(b"\n")?;
     output::print(Format::Table, &team.members, "members")

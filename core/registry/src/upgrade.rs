@@ -2,7 +2,9 @@
 //! so that an outdated member stops instead of diverging. Within a format, a leader writes only
 //! what the oldest member supports.
 
-use caprock_proto::caprock::registry::{AcceptStep, Entry, accept_step::Step, entry::Command};
+use caprock_proto::caprock::registry::change_team::Change;
+use caprock_proto::caprock::registry::{AcceptStep, ChangeTeam, Entry};
+use caprock_proto::caprock::registry::{accept_step::Step, entry::Command};
 
 use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
 
@@ -49,11 +51,21 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 6 | `receipts` |
 /// | 6 | `checkpoint` |
 /// | 7 | teams; not proposed before |
-/// | 8 | `discard_held`; not proposed before |
+/// | 8 | `discard_held`, `revoke_user` and `restore_user`; not proposed before |
+/// | 8 | the team and the run in audit records; the policy of a team is not proposed before |
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
 pub fn to_revision(entry: &mut Entry, revision: u32) {
+    if revision < crate::OWNERS_REVISION {
+        for record in &mut entry.audit {
+            record.team.clear();
+        }
+        let origins = entry.audit.iter_mut().flat_map(|it| &mut it.origin);
+        for origin in origins.chain(&mut entry.origin) {
+            origin.run.clear();
+        }
+    }
     if revision < crate::CHECKPOINT_REVISION {
         entry.checkpoint = false;
     }
@@ -100,12 +112,19 @@ pub fn needed_revision(entry: &Entry) -> u32 {
             crate::LOST_AGENTS_IMPORT_REVISION
         }
         Some(Command::Import(_) | Command::FinishMigration(_)) => crate::MIGRATION_REVISION,
+        Some(Command::ChangeTeam(it)) if has_policy(it) => crate::OWNERS_REVISION,
         Some(Command::ChangeTeam(_)) => crate::TEAMS_REVISION,
+        Some(Command::RevokeUser(_) | Command::RestoreUser(_)) => crate::LOGIN_REVISION,
         Some(Command::DiscardHeld(_)) => crate::HOLD_REVISION,
         Some(Command::Launch(it)) if it.borrows => crate::LENDING_REVISION,
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => crate::LENDING_REVISION,
         _ => 0,
     }
+}
+
+fn has_policy(call: &ChangeTeam) -> bool {
+    matches!(&call.change, Some(Change::Create(it) | Change::Update(it))
+        if it.policy.is_some() || !it.cleared.is_empty())
 }
 
 #[cfg(test)]

@@ -9,7 +9,9 @@ use caprock_registry::{
     CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
     RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
 };
-use caprock_registry::{HOLD_REVISION, needed_revision, to_revision};
+use caprock_registry::{
+    HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION, needed_revision, to_revision,
+};
 use prost::{Message, encoding};
 
 const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
@@ -71,6 +73,24 @@ const ADDED: &[(u32, &str)] = &[
     (TEAMS_REVISION, "TeamRecord.users = 3"),
     (TEAMS_REVISION, "TeamRecord.members = 4"),
     (TEAMS_REVISION, "SnapshotChunk.team = 140"),
+    (OWNERS_REVISION, "TeamSettings.policy = 3"),
+    (OWNERS_REVISION, "TeamSettings.cleared = 4"),
+    (OWNERS_REVISION, "TeamPolicy.hosts = 1"),
+    (OWNERS_REVISION, "TeamPolicy.ports = 2"),
+    (OWNERS_REVISION, "TeamPolicy.default_time_limit_ms = 3"),
+    (OWNERS_REVISION, "TeamPolicy.max_time_limit_ms = 4"),
+    (OWNERS_REVISION, "TeamPolicy.relaxed = 5"),
+    (OWNERS_REVISION, "TeamPolicy.jobs_submit_jobs = 6"),
+    (OWNERS_REVISION, "TeamRecord.policy = 5"),
+    (OWNERS_REVISION, "AuditRecord.team = 7"),
+    (OWNERS_REVISION, "Origin.run = 3"),
+    (LOGIN_REVISION, "Entry.revoke_user = 160"),
+    (LOGIN_REVISION, "Entry.restore_user = 161"),
+    (LOGIN_REVISION, "RestoreUser.principal = 1"),
+    (LOGIN_REVISION, "RevokedUserRecord.principal = 1"),
+    (LOGIN_REVISION, "RevokedUserRecord.revoked_ms = 2"),
+    (LOGIN_REVISION, "RevokedUserRecord.revoked_by = 3"),
+    (LOGIN_REVISION, "SnapshotChunk.revoked_user = 160"),
     (HOLD_REVISION, "Entry.discard_held = 150"),
     (HOLD_REVISION, "DiscardHeld.items = 1"),
     (HOLD_REVISION, "SnapshotChunk.hold = 150"),

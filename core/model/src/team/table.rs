@@ -6,15 +6,14 @@ use std::sync::Arc;
 use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::{ChangeTeam, TeamMember, TeamRecord, TeamSettings};
 
-use super::{DEFAULT, check_name};
-use crate::{Invalid, role};
+use super::policy::{LIST_MAX, Replacement, without_repeats};
+use super::{DEFAULT, Policy, check_name};
+use crate::{Confinement, Invalid, Ranges, role};
 
 pub use caprock_proto::caprock::registry::team_member::Permissions;
 
 const TEAMS_MAX: usize = 1_000;
 const MEMBERS_MAX: usize = 1_000;
-/// The maximum number of a team's roles, and of its users.
-const LIST_MAX: usize = 100;
 /// The maximum length of a principal or a user.
 const TEXT_BYTES_MAX: usize = 255;
 /// The roles of jobs and frameworks that name none. They stay with the default team.
@@ -30,6 +29,7 @@ pub struct Team {
     pub users: Vec<String>,
     /// The permissions of each principal.
     pub members: BTreeMap<String, Permissions>,
+    pub policy: Policy,
 }
 
 impl Team {
@@ -43,6 +43,7 @@ impl Team {
             roles: self.roles.clone(),
             users: self.users.clone(),
             members: self.members.iter().map(member).collect(),
+            policy: self.policy.to_record(),
         }
     }
 }
@@ -53,6 +54,10 @@ pub struct Teams {
     teams: BTreeMap<String, Arc<Team>>,
     /// The team of each role that a team lists.
     owners: BTreeMap<String, String>,
+    /// The team of each assigned host name and wildcard.
+    hosts: BTreeMap<String, String>,
+    /// All assigned ports.
+    ports: Ranges,
 }
 
 impl Teams {
@@ -87,6 +92,33 @@ impl Teams {
         lineage.find_map(|role| self.owners.get(role).map(String::as_str))
     }
 
+    /// Returns the name of the team to which a host name is assigned, which may be `default`. The
+    /// name itself precedes a wildcard, and a longer wildcard a shorter one.
+    pub fn of_host(&self, host: &str) -> Option<&str> {
+        let mut wildcards = host
+            .match_indices('.')
+            .map(|it| format!("*{}", &host[it.0..]));
+        let exact = self.hosts.get(host);
+        let owner = exact.or_else(|| wildcards.find_map(|it| self.hosts.get(&it)));
+        owner.map(String::as_str)
+    }
+
+    /// Returns the confinement of a team's tasks.
+    pub fn confinement(&self, team: Option<&str>) -> Confinement {
+        match self.get(team).map(|it| &it.policy.relaxed[..]) {
+            Some([word]) if word == "all" => Confinement::NONE,
+            relaxed => Confinement::of_team(team, relaxed.filter(|it| !it.is_empty())),
+        }
+    }
+
+    /// Returns the ports that are assigned to other teams than this one.
+    pub fn ports_of_others(&self, team: Option<&str>) -> Ranges {
+        match self.get(team).filter(|it| !it.policy.ports.is_empty()) {
+            Some(own) => self.ports.minus(&own.policy.ports),
+            None => self.ports.clone(),
+        }
+    }
+
     /// Adds or replaces a team without validating it.
     pub fn insert(&mut self, record: &TeamRecord) {
         let member = |it: &TeamMember| (it.principal.clone(), it.permissions());
@@ -95,6 +127,7 @@ impl Teams {
             roles: record.roles.clone(),
             users: record.users.clone(),
             members: record.members.iter().map(member).collect(),
+            policy: (record.policy.as_ref()).map_or_else(Policy::default, Policy::from_record),
         });
     }
 
@@ -102,13 +135,24 @@ impl Teams {
         self.remove(&team.name);
         let owned = team.roles.iter().map(|it| (it.clone(), team.name.clone()));
         self.owners.extend(owned);
+        let hosts = team.policy.hosts.iter();
+        self.hosts
+            .extend(hosts.map(|it| (it.clone(), team.name.clone())));
+        self.ports = self.ports.union(&team.policy.ports);
         self.teams.insert(team.name.clone(), Arc::new(team));
     }
 
     fn remove(&mut self, name: &str) {
-        for role in self.teams.remove(name).iter().flat_map(|team| &team.roles) {
+        let Some(team) = self.teams.remove(name) else {
+            return;
+        };
+        for role in &team.roles {
             self.owners.remove(role);
         }
+        for host in &team.policy.hosts {
+            self.hosts.remove(host);
+        }
+        self.ports = self.ports.minus(&team.policy.ports);
     }
 
     /// Makes a change.
@@ -190,14 +234,51 @@ impl Teams {
             }
             team.roles = without_repeats(&settings.roles);
         }
-        if !settings.users.is_empty() {
-            team.users = without_repeats(&settings.users);
+        let users = without_repeats(&settings.users);
+        team.users = Replacement(settings).of("users", &team.users, users);
+        let needs = |what: &str| {
+            Err(Invalid(format!(
+                "the team '{}' needs at least one {what}, the default of its jobs: name another, \
+                 or omit the field to keep the current ones",
+                team.name
+            )))
+        };
+        if team.name != DEFAULT && team.users.is_empty() {
+            return needs("user");
         }
+        if team.name != DEFAULT && settings.cleared.iter().any(|it| it == "roles") {
+            return needs("role");
+        }
+        team.policy = team.policy.changed(settings)?;
+        if team.name == DEFAULT && team.policy.jobs_submit_jobs {
+            let text = "jobs of the default team cannot submit jobs, because they could run them \
+                        as other users: create a team for them";
+            return Err(text.into());
+        }
+        self.check_assignments(team)?;
         for user in &team.users {
             check_text("user", user)?;
         }
         let mut roles = team.roles.iter();
         roles.try_for_each(|role| self.check_role(&team.name, role))
+    }
+
+    /// Checks that no other team has the same host name, wildcard or port.
+    fn check_assignments(&self, team: &Team) -> Result<(), Invalid> {
+        for other in self.iter().filter(|other| other.name != team.name) {
+            let (own, held) = (&team.policy, &other.policy);
+            let port = own.ports.minus(&own.ports.minus(&held.ports)).iter().next();
+            let port = port.map(|(first, _)| format!("port {first}"));
+            let host = own.hosts.iter().find(|it| held.hosts.contains(it));
+            if let Some(taken) = host.map(|it| format!("host name '{it}'")).or(port) {
+                return Err(Invalid(format!(
+                    "the {taken} is assigned to the team '{0}': remove it there first, with \
+                     'caprock team update {0}'",
+                    other.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that a role is free. If two teams shared a role or its quota, one could use up the
@@ -246,14 +327,10 @@ fn check_text(what: &str, text: &str) -> Result<(), Invalid> {
     })
 }
 
-fn without_repeats(texts: &[String]) -> Vec<String> {
-    let is_first = |(at, text): &(usize, &String)| !texts[..*at].contains(text);
-    let firsts = texts.iter().enumerate().filter(is_first);
-    firsts.map(|(_, text)| text.clone()).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use caprock_proto::caprock::registry::TeamPolicy;
+
     use super::*;
 
     fn apply(teams: &mut Teams, name: &str, change: Change) -> Result<(), Invalid> {
@@ -284,6 +361,56 @@ mod tests {
         apply(&mut teams, "blog", Change::Delete(true)).unwrap();
         let owners = ["eng/shop", "eng/shopping", "store"].map(|it| teams.of_role(it));
         assert_eq!(owners, [None, None, Some("shop")]);
+    }
+
+    #[test]
+    fn each_host_name_and_port_has_one_team() {
+        let assigning = |host: &str, ports: &str| TeamSettings {
+            policy: Some(TeamPolicy {
+                hosts: vec![host.to_owned()],
+                ports: vec![ports.to_owned()],
+                ..TeamPolicy::default()
+            }),
+            ..TeamSettings::default()
+        };
+        let mut teams = Teams::default();
+        let shared = assigning("*.example.com", "80-90");
+        apply(&mut teams, DEFAULT, Change::Update(shared)).unwrap();
+        for taken in [assigning("*.example.com", "1"), assigning("a.b", "90-99")] {
+            assert!(apply(&mut teams, "shop", Change::Create(taken)).is_err());
+        }
+        let own = assigning("*.shop.example.com", "5432");
+        apply(&mut teams, "shop", Change::Create(own)).unwrap();
+        let hosts = ["a.b.shop.example.com", "shop.example.com", "example.com"];
+        let owners = hosts.map(|it| teams.of_host(it));
+        assert_eq!(owners, [Some("shop"), Some(DEFAULT), None]);
+        assert_eq!(teams.ports_of_others(None), Ranges::new([(5432, 5432)]));
+        assert_eq!(teams.ports_of_others(Some("shop")), Ranges::new([(80, 90)]));
+        apply(&mut teams, "shop", Change::Delete(true)).unwrap();
+        assert_eq!(teams.of_host(hosts[0]), Some(DEFAULT));
+        assert!(teams.ports_of_others(None).is_empty());
+    }
+
+    #[test]
+    fn only_the_default_team_can_lose_its_last_user() {
+        let clear = |name: &str| {
+            Change::Update(TeamSettings {
+                cleared: vec![name.to_owned()],
+                ..TeamSettings::default()
+            })
+        };
+        let one_user = Change::Update(TeamSettings {
+            users: vec!["app".to_owned()],
+            ..TeamSettings::default()
+        });
+        let mut teams = Teams::default();
+        apply(&mut teams, DEFAULT, one_user).unwrap();
+        apply(&mut teams, DEFAULT, clear("users")).unwrap();
+        assert!(teams.get(None).unwrap().users.is_empty());
+        apply(&mut teams, "shop", Change::Create(TeamSettings::default())).unwrap();
+        for name in ["users", "roles"] {
+            assert!(apply(&mut teams, "shop", clear(name)).is_err(), "{name}");
+        }
     }
 
     #[test]
