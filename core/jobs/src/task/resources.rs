@@ -34,6 +34,25 @@ pub(crate) fn divisible(offered: &Resources) -> Resources {
     offered.filter(|entry| !entry.is_indivisible() && !entry.is_shared())
 }
 
+/// Returns resources without some ports.
+pub(crate) fn without_ports(resources: Resources, ports: &Ranges) -> Resources {
+    if ports.is_empty() {
+        return resources;
+    }
+    let mut kept = Resources::new();
+    for entry in resources.iter() {
+        match entry.amount() {
+            Amount::Ranges(ranges) if entry.name().as_str() == "ports" => {
+                kept.insert(&entry.with_amount(Amount::Ranges(ranges.minus(ports))));
+            }
+            _ => {
+                kept.insert(entry);
+            }
+        }
+    }
+    kept
+}
+
 /// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
 /// used first, because other roles cannot use them. Each of the run's `failures` selects other
 /// ports, because a program that the agent does not know may be using one. Ports that were

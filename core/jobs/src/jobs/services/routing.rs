@@ -14,6 +14,7 @@ impl Jobs {
     /// another team, or in the default team another user. A service holds the routes of every
     /// version that it may still run.
     pub(in crate::jobs) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
+        specs.iter().try_for_each(|it| self.check_assignments(it))?;
         if specs.iter().all(|spec| spec.routes().is_empty()) {
             return Ok(());
         }
@@ -34,9 +35,13 @@ impl Jobs {
             for route in spec.routes() {
                 let others = held.entry((route.tcp, &route.host)).or_default();
                 if is_new {
-                    others
+                    // Services that have moved to different teams keep the routes that they had.
+                    let before = self.spec_replaced_by(spec);
+                    let is_kept = before.is_some_and(|it| it.routes().contains(route));
+                    let mut rivals = others
                         .iter()
-                        .try_for_each(|other| check_pair((route, spec), *other))?;
+                        .filter(|it| !is_kept || it.1.team() == spec.team());
+                    rivals.try_for_each(|other| check_pair((route, spec), *other))?;
                 }
                 others.push((route, spec));
             }
