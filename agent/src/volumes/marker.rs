@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use caprock_agent_core::{VolumeDisk, VolumeOutcome, VolumeStep, VolumeWork};
+use caprock_agent_core::{Volume, VolumeDisk, VolumeOutcome, VolumeStep, VolumeWork};
 use rustix::fs::XattrFlags;
 
 use super::{is_mount_point, path_of};
@@ -31,10 +31,16 @@ enum Error {
 
 /// Performs one step. This blocks for as long as the disk does.
 pub fn tend(work_dir: &Path, work: &VolumeWork) -> VolumeOutcome {
-    let place = match Place::of(work_dir, work) {
+    let place = match Place::of(work_dir, &work.volume, &work.token) {
         Ok(place) => place,
         Err(error) => return VolumeOutcome::Failed(error.to_string()),
     };
+    if let Some(former) = &work.former
+        && let Err(error) =
+            Place::of(work_dir, former, &work.token).and_then(|it| it.move_to(&place))
+    {
+        return VolumeOutcome::Failed(error.to_string());
+    }
     let (verb, result) = match work.step {
         VolumeStep::Create => ("create", place.create()),
         VolumeStep::Mark => ("mark", place.mark_existing()),
@@ -60,9 +66,9 @@ struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    fn of(work_dir: &Path, work: &'a VolumeWork) -> io::Result<Self> {
-        let (dir, token) = (path_of(work_dir, &work.volume)?, work.token.as_str());
-        let is_disk = matches!(work.volume.disk, VolumeDisk::Mount(_));
+    fn of(work_dir: &Path, volume: &Volume, token: &'a str) -> io::Result<Self> {
+        let dir = path_of(work_dir, volume)?;
+        let is_disk = matches!(volume.disk, VolumeDisk::Mount(_));
         let marker = match is_disk {
             true => work_dir.join("mount-markers").join(token),
             false => dir.with_file_name(format!(".caprock-{token}")),
@@ -73,6 +79,28 @@ impl<'a> Place<'a> {
             token,
             is_disk,
         })
+    }
+
+    /// Renames the directory and then its marker, so that a repeated call completes the move.
+    fn move_to(&self, target: &Self) -> io::Result<()> {
+        if self.dir == target.dir || !self.marker.try_exists()? {
+            return Ok(());
+        }
+        let rename = |from: &Path, to: &Path| {
+            to.parent().map_or(Ok(()), create_directories)?;
+            fs::rename(from, to)?;
+            sync_parent(to).and_then(|()| sync_parent(from))
+        };
+        if fs::symlink_metadata(&self.dir).is_ok() {
+            rename(&self.dir, &target.dir).map_err(|error| {
+                let (from, to) = (self.dir.display(), target.dir.display());
+                io::Error::other(format!(
+                    "cannot move {from} to {to}: {error}; move or mount its data there, and remove \
+                     the first directory"
+                ))
+            })?;
+        }
+        rename(&self.marker, &target.marker)
     }
 
     fn create(&self) -> Result<(), Error> {
@@ -102,6 +130,7 @@ impl<'a> Place<'a> {
     fn delete(&self) -> Result<(), Error> {
         if !self.is_disk {
             self.read_marker()?;
+            self.refuse_file()?;
             caprock_tree::remove(&self.dir).map_err(io::Error::from)?;
             return Ok(sync_parent(&self.dir)?);
         }
@@ -134,7 +163,23 @@ impl<'a> Place<'a> {
         Ok(is_mounted && !facts.contains(MOUNTED))
     }
 
+    /// Fails if a file has taken the place of the directory, such as the archive of a backup.
+    fn refuse_file(&self) -> Result<(), Error> {
+        let is_file = match fs::metadata(&self.dir) {
+            Ok(found) => !found.is_dir(),
+            Err(error) => error.kind() == io::ErrorKind::NotADirectory,
+        };
+        match is_file {
+            true => Err(Error::Absent(format!(
+                "{} is not a directory; move the file away, and restore the volume's directory",
+                self.dir.display()
+            ))),
+            false => Ok(()),
+        }
+    }
+
     fn is_mounted(&self) -> Result<bool, Error> {
+        self.refuse_file()?;
         is_mount_point(&self.dir).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Error::Absent(format!(
                 "the directory {} does not exist; mount its disk",
@@ -208,8 +253,6 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use caprock_agent_core::Volume;
-
     use super::*;
 
     fn step(work_dir: &Path, disk: &VolumeDisk, step: VolumeStep) -> VolumeOutcome {
@@ -218,9 +261,40 @@ mod tests {
         let work = VolumeWork {
             step,
             volume,
+            former: None,
             token,
         };
         tend(work_dir, &work)
+    }
+
+    #[test]
+    fn renamed_volume_keeps_its_data_however_far_an_earlier_attempt_came() {
+        for is_half_done in [false, true] {
+            let work_dir = tempfile::tempdir().unwrap();
+            step(work_dir.path(), &VolumeDisk::WorkDir, VolumeStep::Create);
+            let roles = work_dir.path().join("volumes/roles");
+            fs::write(roles.join("db/v1/file"), "kept").unwrap();
+            if is_half_done {
+                fs::create_dir(roles.join("shop")).unwrap();
+                fs::rename(roles.join("db/v1"), roles.join("shop/v2")).unwrap();
+            }
+            let volume = |role: &str, id: &str| Volume {
+                role: role.into(),
+                id: id.into(),
+                disk: VolumeDisk::WorkDir,
+            };
+            let work = VolumeWork {
+                step: VolumeStep::Check,
+                volume: volume("shop", "v2"),
+                former: Some(volume("db", "v1")),
+                token: "t".into(),
+            };
+            for _ in 0..2 {
+                assert_eq!(tend(work_dir.path(), &work), VolumeOutcome::Done);
+            }
+            assert_eq!(fs::read(roles.join("shop/v2/file")).unwrap(), b"kept");
+            assert_eq!(fs::read_dir(roles.join("db")).unwrap().count(), 0);
+        }
     }
 
     fn is_absent(outcome: &VolumeOutcome) -> bool {
@@ -254,6 +328,19 @@ mod tests {
             assert_eq!(take(it), VolumeOutcome::Done, "{it:?}");
         }
         assert_eq!(fs::read_dir(disk.join("roles/db")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn file_in_place_of_the_directory_is_neither_used_nor_deleted() {
+        let work = tempfile::tempdir().unwrap();
+        let take = |it| step(work.path(), &VolumeDisk::WorkDir, it);
+        let dir = work.path().join("volumes/roles/db/v1");
+        assert_eq!(take(VolumeStep::Create), VolumeOutcome::Done);
+        fs::remove_dir(&dir).unwrap();
+        fs::write(&dir, "an archive").unwrap();
+        for it in [VolumeStep::Mark, VolumeStep::Check, VolumeStep::Delete] {
+            assert!(is_absent(&take(it)) && dir.is_file(), "{it:?}");
+        }
     }
 
     #[test]

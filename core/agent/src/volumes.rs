@@ -6,6 +6,8 @@
 
 mod ledger;
 
+use std::iter::zip;
+
 use caprock_model::{ContainerId, DurationMs, Resource};
 use caprock_proto::caprock::checkpoint::{self, volume::State};
 use caprock_proto::mesos::v1::offer::Operation;
@@ -112,6 +114,13 @@ fn destroyed_by(info: &Operation) -> Vec<Volume> {
     volumes_of(info.destroy.iter().flat_map(|destroy| &destroy.volumes))
 }
 
+/// Returns the volumes that get another role or ID, each before and after.
+fn renamed_by(info: &Operation) -> Vec<(Volume, Volume)> {
+    let reserves = info.reserve.iter();
+    let pairs = reserves.flat_map(|it| zip(volumes_of(&it.source), volumes_of(&it.resources)));
+    pairs.filter(|(from, to)| from != to).collect()
+}
+
 fn used_by(spec: &LaunchSpec) -> impl Iterator<Item = &Volume> {
     let mounts = spec.volumes.iter().chain(&spec.pod_volumes);
     mounts.map(|mount| &mount.volume)
@@ -121,11 +130,15 @@ impl Agent {
     /// Starts the disk changes for an operation that was applied to the resources.
     pub(crate) fn follow_up(&mut self, info: &Operation) {
         let (created, destroyed) = (created_by(info), destroyed_by(info));
-        if created.is_empty() && destroyed.is_empty() {
+        let renamed = renamed_by(info);
+        if created.is_empty() && destroyed.is_empty() && renamed.is_empty() {
             return;
         }
         // A repeated order may name a volume that has since been destroyed or created again.
         let kept = self.volumes();
+        for (from, to) in renamed.iter().filter(|(from, _)| !kept.contains(from)) {
+            self.ledger.rename(from, to);
+        }
         for volume in destroyed.iter().filter(|volume| !kept.contains(volume)) {
             self.ledger.destroy(volume);
         }

@@ -208,6 +208,8 @@ pub struct Published {
     pub name: String,
     /// `None` is the default team.
     pub team: Option<String>,
+    /// The name of the team from which the service has moved, whose instances may still serve.
+    pub former_team: Option<String>,
     pub user: String,
     /// The version that has `routes`.
     pub version: u32,
@@ -222,6 +224,9 @@ impl Published {
         (has_routes && job.phase == Phase::Active).then(|| Self {
             name: job.spec.name.clone(),
             team: job.spec.team().map(str::to_owned),
+            former_team: (job.history.values().map(|version| version.spec.team()))
+                .rfind(|it| *it != job.spec.team())
+                .map(|it| it.unwrap_or(caprock_model::team::DEFAULT).to_owned()),
             user: job.spec.user.clone(),
             version: job.version,
             routes: job.spec.routes().to_vec(),

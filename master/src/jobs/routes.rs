@@ -5,6 +5,7 @@ use caprock_discovery::Catalog;
 use caprock_discovery::view::Instance;
 use caprock_jobs::routes::Published;
 use caprock_jobs::routes::traefik::{Backend, Configuration};
+use caprock_model::team;
 use serde_json::Value;
 
 struct Healthy<'a>(&'a Instance);
@@ -35,7 +36,9 @@ pub fn traefik(
         let team = service.team.as_deref();
         let may_see = |user: &str| is_listed(Owner { team, user });
         if may_see(&service.user) && (name.is_empty() || name == service.name) {
-            let entries = catalog.service(&service.name, team);
+            let former = service.former_team.as_deref().map(team::stored);
+            let teams = [team].into_iter().chain(former);
+            let entries = teams.flat_map(|team| catalog.service(&service.name, team));
             let entries = entries.filter(|it| it.is_healthy() && may_see(&it.user));
             let backends: Vec<_> = entries.map(|it| Healthy(&it.instance)).collect();
             configuration.add(id, &service, &backends);

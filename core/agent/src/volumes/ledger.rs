@@ -37,6 +37,8 @@ pub enum Step {
 pub struct Work {
     pub step: Step,
     pub volume: Volume,
+    /// Where the directory and its marker may still be. They are moved before the step.
+    pub former: Option<Volume>,
     pub token: String,
 }
 
@@ -52,6 +54,8 @@ pub enum Outcome {
 #[derive(Debug)]
 struct Entry {
     volume: Volume,
+    /// The volume before it was renamed, until the shell has moved its directory.
+    former: Option<Volume>,
     state: State,
     is_destroyed: bool,
     /// The step that the shell is performing, and when it began.
@@ -66,6 +70,7 @@ impl Entry {
     fn new(volume: Volume, state: State, is_destroyed: bool) -> Self {
         Self {
             volume,
+            former: None,
             state,
             is_destroyed,
             running: None,
@@ -73,6 +78,12 @@ impl Entry {
             problem: None,
             is_logged: false,
         }
+    }
+
+    /// Returns whether the volume's data is, or will be, in the directory of another.
+    fn has_place_of(&self, other: &Volume) -> bool {
+        let mut places = self.former.iter().chain([&self.volume]);
+        places.any(|it| it.has_place_of(other))
     }
 
     fn next_step(&self) -> Step {
@@ -106,7 +117,15 @@ impl Ledger {
             let (role, id) = (record.role, record.id);
             let volume = Volume { role, id, disk };
             if record.is_destroyed || kept.contains(&volume) {
-                let entry = Entry::new(volume, state, record.is_destroyed);
+                let former = (!record.former_id.is_empty()).then(|| Volume {
+                    role: record.former_role,
+                    id: record.former_id,
+                    disk: volume.disk.clone(),
+                });
+                let entry = Entry {
+                    former,
+                    ..Entry::new(volume, state, record.is_destroyed)
+                };
                 ledger.entries.insert(record.token, entry);
             }
         }
@@ -125,13 +144,16 @@ impl Ledger {
             },
             state: it.state as i32,
             is_destroyed: it.is_destroyed,
+            former_role: it.former.iter().map(|it| it.role.as_str()).collect(),
+            former_id: it.former.iter().map(|it| it.id.as_str()).collect(),
         });
         records.collect()
     }
 
     /// Returns all volumes, including the destroyed ones whose data remains.
     pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
-        self.entries.values().map(|entry| &entry.volume)
+        let entries = self.entries.values();
+        entries.flat_map(|entry| entry.former.iter().chain([&entry.volume]))
     }
 
     /// Returns whether a volume that is not destroyed is on this MOUNT disk.
@@ -149,6 +171,15 @@ impl Ledger {
         }
     }
 
+    /// Gives a volume another role and ID. It keeps its token, and so its marker.
+    pub fn rename(&mut self, from: &Volume, to: &Volume) {
+        let live = self.entries.values_mut().filter(|it| !it.is_destroyed);
+        for entry in live.filter(|it| it.volume == *from) {
+            entry.former.get_or_insert_with(|| from.clone());
+            (entry.volume, entry.is_found) = (to.clone(), false);
+        }
+    }
+
     pub fn destroy(&mut self, volume: &Volume) {
         let live = self.entries.values_mut().filter(|it| !it.is_destroyed);
         for entry in live.filter(|it| it.volume == *volume) {
@@ -159,7 +190,7 @@ impl Ledger {
 
     fn at<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = (&'a String, &'a Entry)> {
         let all = self.entries.iter();
-        all.filter(move |(_, it)| it.volume.has_place_of(volume))
+        all.filter(move |(_, it)| it.has_place_of(volume))
     }
 
     /// Returns whether a container may use a volume. The shell rejects one that does not exist.
@@ -225,6 +256,7 @@ impl Ledger {
         Some(Work {
             step,
             volume,
+            former: entry.former.clone(),
             token,
         })
     }
@@ -235,13 +267,18 @@ impl Ledger {
             return (false, Vec::new());
         };
         entry.running = None;
+        if entry.volume != work.volume {
+            // The volume was renamed during the step, so the result is about its former place.
+            let renamed = entry.volume.clone();
+            return (false, self.start(&renamed, now).into_iter().collect());
+        }
         let (volume, is_destroyed) = (&work.volume, entry.is_destroyed);
         let has_data = entry.state == State::Marked;
         let mut next = Vec::new();
         let mut is_changed = true;
         match (outcome, work.step) {
             (Outcome::Done, Step::Create | Step::Mark | Step::Check) => {
-                is_changed = !has_data;
+                is_changed = entry.former.take().is_some() || !has_data;
                 (entry.state, entry.is_found, entry.problem) = (State::Marked, !is_destroyed, None);
                 // Any earlier volume at this place was on a disk that is gone.
                 let is_earlier = |token: &String, it: &Entry| {

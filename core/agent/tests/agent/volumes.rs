@@ -99,6 +99,33 @@ fn launch_on_volume(rig: &mut AgentRig) -> Effects {
 }
 
 #[test]
+fn renamed_volume_is_moved_and_neither_created_nor_deleted() {
+    let mut rig = rig_with_volume();
+    let rename = Operation {
+        r#type: Some(operation::Type::Reserve as i32),
+        reserve: Some(operation::Reserve {
+            source: vec![volume(64, "v")],
+            resources: vec![volume(64, "w")],
+        }),
+        ..Operation::default()
+    };
+    let places = |effects: &Effects| -> Vec<(String, Option<String>)> {
+        let asked = effects.iter().filter_map(|effect| match effect {
+            Effect::TendVolume(work) => Some(work.clone()),
+            _ => None,
+        });
+        let ids = asked.map(|work| (work.volume.id, work.former.map(|it| it.id)));
+        ids.collect()
+    };
+    let effects = apply(&mut rig, 3, rename);
+    assert_eq!(places(&effects), [("w".into(), Some("v".into()))]);
+    answer(&mut rig, &effects, VolumeStep::Check, VolumeOutcome::Done);
+    let mut task = task("t1");
+    task.resources.push(volume(64, "w"));
+    assert_eq!(places(&rig.launch(task)), [("w".into(), None)]);
+}
+
+#[test]
 fn creation_follows_the_checkpoint_and_precedes_the_report() {
     let mut rig = rig_with_disk();
     let effects = apply(&mut rig, 2, create(volume(64, "v")));

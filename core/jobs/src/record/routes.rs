@@ -106,6 +106,9 @@ pub(crate) struct PublishedRecord {
     name: String,
     #[serde(default, skip_serializing_if = "is_default")]
     team: Option<String>,
+    /// This field was added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    former_team: Option<String>,
     user: String,
     version: u32,
     routes: Vec<RouteRecord>,
@@ -120,6 +123,7 @@ impl Stored for Published {
         PublishedRecord {
             name: self.name.clone(),
             team: self.team.clone(),
+            former_team: self.former_team.clone(),
             user: self.user.clone(),
             version: self.version,
             routes: store(&self.routes),
@@ -132,6 +136,7 @@ impl Stored for Published {
         Self {
             name: record.name,
             team: record.team,
+            former_team: record.former_team,
             user: record.user,
             version: record.version,
             routes: load(record.routes),

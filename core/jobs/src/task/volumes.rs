@@ -33,6 +33,26 @@ pub(crate) fn of_instance<'a>(
     })
 }
 
+/// Returns a volume with another role and ID. Returns `None` if the agent's flags reserve its disk
+/// for a role that does not include the new one.
+pub(crate) fn renamed(volume: &Resource, role: &str, id: &str) -> Option<Resource> {
+    let mut fixed = volume.clone();
+    while let [earlier @ .., _] = fixed.reservations()
+        && fixed.is_dynamically_reserved()
+    {
+        fixed = fixed.with_reservations(earlier);
+    }
+    let mut stack = fixed.reservations().to_vec();
+    let is_reserved = fixed
+        .reservation_role()
+        .is_some_and(|it| it.as_str() == role);
+    stack.extend((!is_reserved).then(|| Reservation::dynamic(role, None)));
+    let mut renamed = fixed.with_reservations(&stack).to_proto();
+    id.clone_into(&mut renamed.disk.as_mut()?.persistence.as_mut()?.id);
+    let renamed = Resource::from_proto(&renamed).ok();
+    renamed.filter(|_| fixed.is_available_to(role))
+}
+
 /// Returns a volume's path in the sandbox. Mesos puts a persistent volume there, and it can then be
 /// mounted elsewhere.
 pub(super) fn sandbox_path(volume: &Volume) -> String {

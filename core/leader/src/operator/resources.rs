@@ -8,9 +8,10 @@ use caprock_model::{AgentId, Invalid, Resources};
 use caprock_proto::caprock::registry::{ApplyOperation, entry::Command};
 use caprock_proto::mesos::v1;
 use caprock_proto::mesos::v1::offer::Operation;
-use caprock_proto::mesos::v1::offer::operation::Type;
+use caprock_proto::mesos::v1::offer::operation::{Reserve, Type};
 use caprock_registry::{Agent, Outcome, Rejection};
 
+use crate::claims::VolumeMove;
 use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::input::{ProposalId, RequestId};
@@ -19,6 +20,9 @@ use crate::operator::caller::OperatorCaller;
 use crate::orders;
 use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
+
+/// Checks an operation on an agent with these used resources, for a principal.
+type Judge = fn(&Agent, &Resources, Option<&str>, &mut Operation) -> Result<Conversion, Invalid>;
 
 /// An operator's operation that is waiting to be committed.
 #[derive(Debug)]
@@ -34,20 +38,51 @@ impl LeaderState {
         cx: &mut StepContext<'_>,
         caller: OperatorCaller,
         agent: &v1::AgentId,
-        mut operation: Operation,
+        operation: Operation,
     ) {
-        let id = AgentId::from(agent);
-        let Some(agent) = cx.registry.agent(&id).cloned() else {
+        self.propose_conversion(cx, caller, &AgentId::from(agent), operation, judge);
+    }
+
+    /// Gives the unused volume of a service another role and ID. Only the job runner asks for this.
+    pub(crate) fn move_volume(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        request: RequestId,
+        moved: &VolumeMove,
+    ) {
+        let operation = Operation {
+            r#type: Some(Type::Reserve as i32),
+            reserve: Some(Reserve {
+                source: vec![moved.from.to_proto()],
+                resources: vec![moved.to.to_proto()],
+            }),
+            ..Operation::default()
+        };
+        let caller = OperatorCaller::new(request, None, None);
+        self.propose_conversion(cx, caller, &moved.agent, operation, |_, _, _, operation| {
+            Ok(conversion(operation)?)
+        });
+    }
+
+    fn propose_conversion(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        caller: OperatorCaller,
+        id: &AgentId,
+        mut operation: Operation,
+        judge: Judge,
+    ) {
+        let Some(agent) = cx.registry.agent(id).cloned() else {
             let text = "No agent found with specified ID".to_owned();
             return cx.reply(caller.request, Reply::BadRequest(text));
         };
-        let leaving = self.agents.peer(&id).is_none_or(|peer| peer.removing);
+        let leaving = self.agents.peer(id).is_none_or(|peer| peer.removing);
         if !agent.is_reachable() || leaving {
             let text = "No agent found with specified ID".to_owned();
             return cx.reply(caller.request, Reply::BadRequest(text));
         }
         let mut used = agent.used.unallocated();
-        used += &self.agents.volumes_held_on(&id).unallocated();
+        used += &self.agents.volumes_held_on(id).unallocated();
         let conversion = match judge(&agent, &used, caller.principal.as_deref(), &mut operation) {
             Ok(conversion) => conversion,
             Err(Invalid(text)) => return cx.reply(caller.request, Reply::BadRequest(text)),
@@ -64,7 +99,7 @@ impl LeaderState {
             kind: operation.r#type(),
         };
         let proposal = self.proposals.next_id();
-        let peer = self.agents.peer_or_new(&id);
+        let peer = self.agents.peer_or_new(id);
         peer.holds.insert(proposal, conversion.consumed);
         let command = Command::ApplyOperation(ApplyOperation {
             agent_id: id.to_string(),

@@ -4,7 +4,7 @@
 //! service, so it outlives scaling and cancellation. The runner never destroys a volume: a claim
 //! ends when an operator has destroyed its volumes, or when a user detaches the instance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{Millis, Quantities, Resource, Scalar};
 use caprock_proto::mesos::v1::TaskState;
@@ -30,44 +30,80 @@ pub(crate) struct Claim {
     pub role: String,
     /// Whether the agent has reported the volumes. Until then, the launch may have been lost.
     pub created: bool,
+    /// Set while the volumes of a moved service have their former role and ID.
+    pub former: Option<FormerVolumes>,
+}
+
+/// The qualified name and the role that a service had before it moved to another team.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FormerVolumes {
+    pub name: String,
+    pub role: String,
 }
 
 impl Claim {
-    fn volumes_on<'a>(
+    pub(super) fn volumes_on<'a>(
         &'a self,
         host: Host<'a>,
         (name, index): &(String, Index),
     ) -> impl Iterator<Item = (&'a str, &'a Resource)> + use<'a> {
-        volumes::of_instance(&host.stock.total, &self.role, name, *index)
+        let current = volumes::of_instance(&host.stock.total, &self.role, name, *index);
+        current.chain(self.former_volumes_on(host, *index))
+    }
+
+    /// Returns the volumes that have yet to be renamed.
+    pub(super) fn former_volumes_on<'a>(
+        &'a self,
+        host: Host<'a>,
+        index: Index,
+    ) -> impl Iterator<Item = (&'a str, &'a Resource)> + use<'a> {
+        let (former, total) = (self.former.iter(), &host.stock.total);
+        former.flat_map(move |it| volumes::of_instance(total, &it.role, &it.name, index))
     }
 }
 
 /// The claims, by service name and instance index.
 #[derive(Clone, Debug, Default)]
-pub(in crate::jobs) struct VolumeClaims(BTreeMap<(String, Index), Claim>);
+pub(in crate::jobs) struct VolumeClaims {
+    all: BTreeMap<(String, Index), Claim>,
+    /// The claims that have former volumes.
+    moving: BTreeSet<(String, Index)>,
+}
 
 impl VolumeClaims {
     pub fn get(&self, name: &str, index: Index) -> Option<&Claim> {
-        self.0.get(&(name.to_owned(), index))
+        self.all.get(&(name.to_owned(), index))
     }
 
-    pub fn of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> {
+    pub fn of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> + use<'_> {
         let name = name.to_owned();
-        self.0
+        self.all
             .range((name.clone(), Index::MIN)..=(name, Index::MAX))
     }
 
     pub fn load(&mut self, key: (String, Index), claim: Claim) {
-        self.0.insert(key, claim);
+        match claim.former {
+            Some(_) => self.moving.insert(key.clone()),
+            None => self.moving.remove(&key),
+        };
+        self.all.insert(key, claim);
+    }
+
+    /// Returns the claims whose volumes have yet to be renamed.
+    pub fn moving(&self) -> impl Iterator<Item = (&(String, Index), &Claim)> {
+        self.moving.iter().map(|key| (key, &self.all[key]))
     }
 
     pub fn set(&mut self, key: (String, Index), claim: Option<Claim>, changed: &mut Changed) {
-        if self.0.get(&key) != claim.as_ref() {
+        if self.all.get(&key) != claim.as_ref() {
             changed.insert(Key::Claim(key.0.clone(), key.1));
             match claim {
-                Some(claim) => self.0.insert(key, claim),
-                None => self.0.remove(&key),
-            };
+                Some(claim) => self.load(key, claim),
+                None => {
+                    self.moving.remove(&key);
+                    self.all.remove(&key);
+                }
+            }
         }
     }
 
@@ -79,7 +115,7 @@ impl VolumeClaims {
             return false;
         }
         let mut changes = Vec::new();
-        for (key, claim) in &self.0 {
+        for (key, claim) in &self.all {
             let has_volumes = |host| claim.volumes_on(host, key).next().is_some();
             let home = hosts.get(&claim.agent);
             let holder = match home {
@@ -113,18 +149,24 @@ impl VolumeClaims {
         if !spec.is_stateful() {
             return Ok(());
         }
+        let name = spec.qualified_name();
+        let mut formers = self.moving().filter_map(|(_, claim)| claim.former.as_ref());
+        if formers.any(|former| former.name == name) {
+            let text = "volumes of this name are moving to another team: try again when they have";
+            return Err(invalid(spec, "name", text.to_owned()));
+        }
         if role == "*" {
             let text = "persistent volumes cannot be reserved for the role '*': set another role";
             return Err(invalid(spec, "role", text.to_owned()));
         }
-        if let Some((_, claim)) = self.of(&spec.qualified_name()).find(|it| it.1.role != role) {
+        if let Some((_, claim)) = self.of(&name).find(|it| it.1.role != role) {
             let text = format!(
                 "its volumes are reserved for the role '{}': keep that role, or use another name",
                 claim.role
             );
             return Err(invalid(spec, "role", text));
         }
-        for volume in self.summaries(hosts, &spec.qualified_name()) {
+        for volume in self.summaries(hosts, &name) {
             let mut requested = spec.persistent_volumes();
             let requested = requested.find(|(_, name, _)| *name == volume.name);
             if let (Some((.., size)), Some(actual)) = (requested, volume.size_mb)
@@ -205,6 +247,7 @@ impl Jobs {
             user: spec.user.clone(),
             role: self.role_of(spec).to_owned(),
             created: self.binding_claim(spec, index).is_some(),
+            former: None,
         };
         let key = (spec.qualified_name(), index);
         (self.services.volumes).set(key, Some(claim), &mut self.changed);
@@ -244,7 +287,7 @@ impl Jobs {
             )));
         }
         (self.services.volumes).set((name, index), None, &mut self.changed);
-        self.queue.is_due = true;
+        self.queue.wake();
         let run = self.run_mut(id, index);
         match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {
             Some(live) => {
