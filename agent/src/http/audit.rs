@@ -124,6 +124,7 @@ fn describe(
         origin: Origin {
             address: peer.map(|it| it.address.to_string()).unwrap_or_default(),
             through: "agent".to_owned(),
+            ..Origin::default()
         },
     });
     let ids = containers::lineage(container).into_iter();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use caprock_client::Operator;
 use caprock_master::audit::Shown;
+use caprock_model::team::qualify;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::block_on;
@@ -20,13 +21,20 @@ impl Row for Shown {
 
     fn cells(&self) -> Vec<String> {
         let time = output::utc(self.time_ms);
+        let job = (self.job.iter()).map(|it| format!(" ({})", qualify(it, self.team.as_deref())));
+        let run = self.run.iter().map(|it| format!(" in {it}"));
+        let change: String = [self.change.clone()]
+            .into_iter()
+            .chain(job)
+            .chain(run)
+            .collect();
         let cells = [
             &time,
             &self.who,
             &self.from,
             &self.through,
             &self.what,
-            &self.change,
+            &change,
         ];
         cells
             .map(|cell| if cell.is_empty() { "-" } else { cell }.to_owned())
@@ -52,11 +60,16 @@ async fn read(operator: &Operator, flags: &AuditFlags, after: u64) -> anyhow::Re
     let since = flags.since.filter(|_| after == 0);
     query.extend(since.map(|since| format!("since={}ms", since.as_millis())));
     query.extend(flags.what.map(|what| format!("what={what}")));
-    let who = flags
-        .who
-        .iter()
-        .map(|who| utf8_percent_encode(who, NON_ALPHANUMERIC));
-    query.extend(who.map(|who| format!("who={who}")));
+    for (name, value) in [
+        ("who", &flags.who),
+        ("team", &flags.team),
+        ("job", &flags.job),
+    ] {
+        let value = value
+            .iter()
+            .map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
+        query.extend(value.map(|value| format!("{name}={value}")));
+    }
     let answer = operator
         .get_path(&format!("/audit?{}", query.join("&")))
         .await?;

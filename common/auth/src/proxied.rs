@@ -71,7 +71,11 @@ impl Requester {
     pub fn of(headers: &HeaderMap) -> Option<Self> {
         let fields = text(headers, &REQUESTER)?;
         let (principal, address, through) = serde_json::from_str(&fields).ok()?;
-        let origin = Origin { address, through };
+        let origin = Origin {
+            address,
+            through,
+            ..Origin::default()
+        };
         Some(Self { principal, origin })
     }
 }

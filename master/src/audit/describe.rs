@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use caprock_auth::acl::permissions_name;
-use caprock_model::Resources;
+use caprock_model::{DurationMs, Resources, format_duration, team};
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
@@ -37,6 +37,7 @@ pub enum Kind {
     Task,
     Team,
     Token,
+    User,
     Volume,
     Weight,
 }
@@ -118,6 +119,8 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         }
         Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
         Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
+        Command::RevokeUser(it) => (Kind::User, format!("revoked {}", it.principal)),
+        Command::RestoreUser(it) => (Kind::User, format!("restored {}", it.principal)),
         Command::Import(it) => import(it),
         Command::FinishMigration(_) => (Kind::Migration, "finished".to_owned()),
         Command::DiscardHeld(it) => {
@@ -138,6 +141,17 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         | Command::ResealSecrets(_)
         | Command::WriteJobs(_) => return Vec::new(),
     }]
+}
+
+/// Returns the team whose secret or settings a command changes. Jobs and frameworks have their team
+/// in the details of their events.
+pub(super) fn team_of(command: &Command) -> Option<&str> {
+    match command {
+        Command::PutSecret(put) => team::split(&put.secret.as_ref()?.name).1,
+        Command::DeleteSecret(delete) => team::split(&delete.name).1,
+        Command::ChangeTeam(call) => team::stored(&call.name),
+        _ => None,
+    }
 }
 
 fn join_token(create: &CreateJoinToken) -> Change {
@@ -178,7 +192,20 @@ fn team_change(call: &ChangeTeam) -> String {
 
     let team = &call.name;
     let settings = |verb: &str, it: &TeamSettings| {
-        let lists = [("roles", &it.roles), ("users", &it.users)];
+        let policy = it.policy.clone().unwrap_or_default();
+        let limit = |ms| Vec::from_iter((ms != 0).then(|| format_duration(DurationMs(ms))));
+        let allowed = Vec::from_iter(policy.jobs_submit_jobs.then(|| "true".to_owned()));
+        let lists = [
+            ("roles", &it.roles),
+            ("users", &it.users),
+            ("hosts", &policy.hosts),
+            ("ports", &policy.ports),
+            ("default_time_limit", &limit(policy.default_time_limit_ms)),
+            ("max_time_limit", &limit(policy.max_time_limit_ms)),
+            ("relaxed", &policy.relaxed),
+            ("jobs_submit_jobs", &allowed),
+            ("cleared", &it.cleared),
+        ];
         let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
         let lists = lists.map(|(name, items)| format!("; {name} {}", items.join(", ")));
         format!("{verb} {team}{}", lists.collect::<String>())

@@ -58,6 +58,7 @@ impl SessionLog {
         let origin = session.origin.as_ref().map(|origin| Origin {
             address: clipped(&origin.address),
             through: clipped(&origin.through),
+            run: clipped(&origin.run),
         });
         let text = describe(&registry, session)?;
         let mut record = super::record(&session.principal, origin, Kind::Session, &text);

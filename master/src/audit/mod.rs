@@ -38,6 +38,10 @@ tokio::task_local! {
     static CURRENT: Arc<Requester>;
 }
 
+/// What a token says about the run of a pipeline, or the task, that sends a request.
+#[derive(Debug, Clone)]
+pub(crate) struct Run(pub String);
+
 /// The sender of a request.
 #[derive(Debug, Default)]
 pub(crate) struct Requester {
@@ -70,6 +74,7 @@ impl Requester {
             origin: Some(Origin {
                 address: address.unwrap_or_default(),
                 through: forwarder.map_or_else(|| format!("member-{member}"), clipped),
+                run: String::new(),
             }),
             account: request.extensions().get().cloned(),
             claim: None,
@@ -84,6 +89,13 @@ impl Requester {
             account: self.account.clone(),
             claim,
         }
+    }
+
+    /// Returns the same sender, with the run that its token names.
+    pub fn with_run(&self, run: &Run) -> Self {
+        let mut sender = self.with_claim(self.claim.clone());
+        sender.origin.get_or_insert_default().run = clipped(&run.0);
+        sender
     }
 
     /// Returns the name that the sender of a gRPC request has authenticated as.
@@ -200,10 +212,14 @@ pub(crate) fn encode_annotated(
     mut entry: Entry,
     annotate: impl FnOnce(&mut Entry),
 ) -> bytes::Bytes {
-    for (kind, text) in entry.command.iter().flat_map(describe::changes) {
-        entry
-            .audit
-            .push(record(&entry.principal, entry.origin.clone(), kind, &text));
+    if let Some(command) = &entry.command {
+        let team = describe::team_of(command).unwrap_or_default();
+        for (kind, text) in describe::changes(command) {
+            entry.audit.push(AuditRecord {
+                team: team.to_owned(),
+                ..record(&entry.principal, entry.origin.clone(), kind, &text)
+            });
+        }
     }
     annotate(&mut entry);
     caprock_registry::to_revision(&mut entry, store.common_revision());
