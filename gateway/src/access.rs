@@ -20,8 +20,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Rejects a request that a gateway neither answers nor forwards.
 ///
 /// # Errors
-/// Returns an error response for gRPC, for undeclared paths, and for changes by a page that may
-/// only read.
+/// Returns an error response for gRPC, for invalid paths, and for changes by a page that may only
+/// read.
 pub fn admit<B>(request: &Request<B>) -> Result<(), Box<Reply>> {
     if accept::is_grpc(request.headers()) {
         let text = "a gateway serves no gRPC: connect to a master";
@@ -29,7 +29,13 @@ pub fn admit<B>(request: &Request<B>) -> Result<(), Box<Reply>> {
         let body = reply::empty(StatusCode::OK).into_body();
         return Err(Box::new(response.map(|()| body)));
     }
-    let first = route::find(request.uri().path())?;
+    let path = request.uri().path();
+    let Ok(first) = route::find(path) else {
+        // Only the leader knows Caprock's own routes. It receives the origin of a page that may
+        // only read, and rejects its changes as it rejects undeclared paths.
+        route::normalize(path)?;
+        return Ok(());
+    };
     // The leader answers other methods, including the preflight requests of browsers.
     let route = policy::for_method(ROUTES, first.path, request.method()).unwrap_or(first);
     route.rule.check_origin(request.extensions())

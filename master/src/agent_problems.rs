@@ -1,13 +1,14 @@
 //! `GET /agent-problems`: the conditions of agents, and the volumes that frameworks cannot use.
 
-use caprock_http::{Reply, reply};
+use std::sync::Arc;
+
 use caprock_leader::LeaderView;
 use caprock_registry::Agent;
-use http::request::Parts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Acls;
+use crate::access::Caller;
+use crate::api::{Answer, Json, State};
 use crate::published::Published;
 
 /// The problems of one agent. The response lists only agents that have any.
@@ -53,27 +54,23 @@ pub struct Volume {
     pub size_mb: Option<f64>,
 }
 
-pub(crate) fn handle(
-    acls: &Acls,
-    published: &Published,
-    principal: Option<&str>,
-    parts: &Parts,
-) -> Reply {
+pub(crate) async fn list(
+    State(published): State<Arc<Published>>,
+    caller: Caller,
+) -> Answer<Json<Vec<AgentProblems>>> {
     let (registry, view) = (published.registry(), published.view());
-    let is_visible = |it: &Volume| acls.common().may_view_role(principal, &it.role);
+    let is_visible = |it: &Volume| caller.sees_role(&it.role);
     let rows = registry.agents().filter_map(|agent| {
         let mut row = problems_of(agent, &view)?;
         row.unclaimed_volumes.retain(is_visible);
         row.unreachable_volumes.retain(is_visible);
-        row.unusable_volumes
-            .retain(|it| acls.common().may_view_role(principal, &it.role));
+        row.unusable_volumes.retain(|it| caller.sees_role(&it.role));
         let volumes = row.unclaimed_volumes.len()
             + row.unreachable_volumes.len()
             + row.unusable_volumes.len();
         (volumes > 0 || !row.conditions.is_empty()).then_some(row)
     });
-    let rows: Vec<AgentProblems> = rows.collect();
-    reply::json(&parts.headers, None, serde_json::json!(rows).to_string())
+    Ok(Json::of(&rows.collect::<Vec<_>>()))
 }
 
 /// Returns the conditions of an agent.

@@ -14,12 +14,12 @@ use caprock_http::problem::ErrorCode;
 use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::idempotency_key;
-use caprock_master_api::route::{self, Endpoint};
+use caprock_master_api::route;
 use caprock_proto::caprock::registry::{Entry, Receipt};
 use caprock_registry::{KEY_REUSED, Remembered, request_digest};
-use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{HeaderMap, StatusCode};
 
+use crate::api::{Request, Retry};
 use crate::published::Published;
 use crate::secrets::environments::without_environments;
 
@@ -29,7 +29,8 @@ pub struct Claim {
     /// The key under which the registry stores the receipt.
     key: String,
     digest: Bytes,
-    endpoint: Endpoint,
+    /// The status of a successful response without a body.
+    status: StatusCode,
     /// The value of a secret, whose plain digest would let a reader of the log test guesses.
     secret: Option<Bytes>,
     keys_expired_to: u64,
@@ -44,13 +45,11 @@ impl Claim {
     pub fn of(
         open_keys: &Tally<String>,
         published: &Published,
-        endpoint: Endpoint,
-        principal: Option<&str>,
-        (parts, body): (&Parts, &Bytes),
+        request: &Request,
     ) -> Result<Option<Self>, Box<Reply>> {
-        let only_reads = matches!(parts.method, Method::GET | Method::HEAD)
-            || matches!(endpoint, Endpoint::JobPlan | Endpoint::Simulate);
-        if only_reads {
+        let Request { parts, body, .. } = request;
+        let (retry, principal) = (request.route.retry, request.caller.principal());
+        if retry == Retry::Unkeyed {
             return Ok(None);
         }
         let Some(key) = idempotency_key(&parts.headers)? else {
@@ -67,15 +66,15 @@ impl Claim {
             let text = "An earlier attempt of this request is still in progress: try again";
             reply::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, Duration::ZERO)
         })?;
-        let is_secret = endpoint == Endpoint::Secrets && parts.method == Method::PUT;
-        let public = (endpoint == Endpoint::Jobs).then(|| without_environments(body));
+        let is_secret = retry == Retry::SameSecret;
+        let public = (retry == Retry::SameJobs).then(|| without_environments(body));
         let public = public.as_ref().and_then(Option::as_deref).unwrap_or(body);
         Ok(Some(Self {
             digest: request_digest(&[if is_secret { &[] } else { public }]),
             secret: is_secret.then(|| body.clone()),
             keys_expired_to: published.view().keys_expired_to,
             key,
-            endpoint,
+            status: request.route.signature.status,
             _place: place,
         }))
     }
@@ -92,15 +91,14 @@ impl Claim {
     }
 
     /// Returns the response to a key that has been used: the first response again, or 409.
-    pub fn replay(&self, first: &Remembered, is_same: bool, parts: &Parts) -> Reply {
-        match (&first.rejection, self.endpoint) {
+    pub fn replay(&self, first: &Remembered, is_same: bool, request: &HeaderMap) -> Reply {
+        match &first.rejection {
             _ if !is_same => {
                 ErrorCode::IdempotencyKeyReused.mark(reply::text(StatusCode::CONFLICT, KEY_REUSED))
             }
-            (Some(text), _) => reply::text(StatusCode::CONFLICT, &**text),
-            (None, Endpoint::KillTask) => reply::empty(StatusCode::ACCEPTED),
-            (None, _) if first.response.is_empty() => reply::empty(StatusCode::OK),
-            (None, _) => reply::ok(&parts.headers, accept::JSON, first.response.to_vec()),
+            Some(text) => reply::text(StatusCode::CONFLICT, &**text),
+            None if first.response.is_empty() => reply::empty(self.status),
+            None => reply::ok(request, accept::JSON, first.response.to_vec()),
         }
     }
 

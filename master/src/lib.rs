@@ -20,9 +20,10 @@
 //! leader transfers leadership) and [`watchdog`] (reports a dead one); `http` (all endpoints);
 //! `grpc`; `jobs` (behind `caprock job`); [`pki`] (the cluster's certificates); [`audit`] and
 //! [`events`]; `reads` and `metrics` (what clients see); [`offline`] (snapshot files and stopped
-//! members). The routes are declared in `caprock-master-api`, and followers forward requests with
-//! `caprock-gateway`. `mesos_agents` holds the sessions of Apache Mesos agents. `admission` decides
-//! whose request runs next, and `idempotency` recognises retries.
+//! members). The routes are declared in `http/routes` with the types of `api`, and those of Mesos
+//! in `caprock-master-api`. Followers forward requests with `caprock-gateway`. `mesos_agents` holds
+//! the sessions of Apache Mesos agents. `admission` decides whose request runs next, and
+//! `idempotency` recognises retries.
 
 // The comments of flags are also their help text, where markup would be printed.
 #![allow(rustdoc::bare_urls)]
@@ -33,6 +34,7 @@ pub mod agent_problems;
 mod agent_proxy;
 mod agent_versions;
 mod alarm_checks;
+mod api;
 pub mod audit;
 mod backups;
 mod change;
@@ -61,7 +63,6 @@ mod mesos_agents;
 mod metrics;
 pub mod node;
 pub mod offline;
-pub mod openapi;
 mod own_log;
 pub mod peer_identity;
 pub mod pki;
@@ -70,16 +71,17 @@ mod raft_threads;
 mod reads;
 pub mod rehearsal;
 mod requests;
+pub mod revoked_users;
 pub mod secrets;
 mod snapshot_file;
 mod state_size;
 mod subscribers;
-mod teams;
+pub mod teams;
 mod timer;
 pub mod watchdog;
 
+pub use crate::http::routes::{api_reference, openapi};
 pub use admission::{ClientLoad, OwnerLoad};
-pub use caprock_master_api::api_reference;
 pub use caprock_process::version::{CAPROCK_VERSION, MESOS_VERSION};
 pub use config::{FollowerMode, MasterConfig, MemberId};
 pub use node::{is_permanent, run};

@@ -1,14 +1,15 @@
 //! `GET /log`: the end of this master's log. Unlike READ_LOG, it needs no leader.
 
-use caprock_http::{Reply, reply};
+use caprock_http::reply;
 use caprock_process::log_tail;
-use http::request::Parts;
+
+use crate::api::{Answer, Head, Text};
 
 /// The size of the log tail that the process keeps in memory.
 const TAIL_BYTES: u64 = 1 << 20;
 
-pub fn handle(parts: &Parts) -> Reply {
-    reply::ok(&parts.headers, "text/plain; charset=utf-8", tail())
+pub(crate) async fn show(head: Head) -> Answer<Text> {
+    Ok(Text(reply::ok(&head.headers, reply::TEXT, tail())))
 }
 
 /// Returns the part of this master's log that is in memory.

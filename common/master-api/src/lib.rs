@@ -1,5 +1,5 @@
-//! The declaration of a master's API: its routes, their access rules, and the headers of forwarded
-//! requests. Masters serve this API and gateways forward it, so both depend on this crate.
+//! The part of a master's API that gateways must know: the routes and calls of Mesos, their access
+//! rules, and the headers of forwarded requests.
 //!
 //! Reading order: [`table`], [`route`], [`headers`].
 

@@ -11,19 +11,16 @@ use crate::table::ROUTES;
 /// The libprocess actor name of the master, which may precede each path.
 const ACTOR: &str = "master";
 
-/// The handlers of a master.
+/// The handlers of the routes in [`ROUTES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
     SchedulerApi,
     OperatorApi,
     Health,
-    Ready,
     Version,
-    OpenApi,
     Redirect,
     Flags,
     MetricsSnapshot,
-    Metrics,
     State,
     StateSummary,
     Slaves,
@@ -48,52 +45,7 @@ pub enum Endpoint {
     FilesRead,
     FilesDebug,
     Ui,
-    Explain,
-    Simulate,
-    Jobs,
-    JobQueue,
-    Usage,
-    Services,
-    OpenIdConfiguration,
-    KeySet,
-    JobPlan,
-    Secrets,
-    Teams,
-    Audit,
-    Clients,
-    Events,
-    KillTask,
-    Log,
     AgentProxy,
-    AgentProblems,
-    AgentVersions,
-    Migration,
-    MigrationImport,
-    MigrationFinish,
-    Restore,
-    Console(ConsoleEndpoint),
-}
-
-/// The handlers behind the web console.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConsoleEndpoint {
-    Assets,
-    Session,
-    Login,
-    Members,
-    TransferLeader,
-    Status,
-    Overview,
-    Agents,
-    Frameworks,
-    Tasks,
-    Jobs,
-    Roles,
-    Secrets,
-    Volumes,
-    Effects,
-    Log,
-    JobFile,
 }
 
 /// A row of the access table.
@@ -104,7 +56,7 @@ pub type Route = policy::Route<Endpoint>;
 pub enum NoRoute {
     /// The path does not start with a slash.
     Relative,
-    /// There is no such endpoint.
+    /// There is no such endpoint, although the path may be that of one of Caprock's own routes.
     Unknown,
 }
 

@@ -1,9 +1,9 @@
-//! Everything that a master serves, and who may call it. Anything that is not here is rejected.
+//! What a master serves, and who may call it, except for Caprock's own HTTP routes, which
+//! `master/src/http/routes` declares with their handlers. Anything else is rejected.
 //!
-//! To add a route, add its row, its arm in `master/src/http/server.rs` and its description in
-//! `master/src/openapi`. Then regenerate the references with
-//! `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test `access_table` sends
-//! every row of `api.md` to real processes; a `PerObject` row needs a sample request there.
+//! After a change, regenerate the references with `CAPROCK_WRITE_DOCS=1 script/test reference`. The
+//! end-to-end test `access_table` sends every row of `api.md` to real processes; a `PerObject` row
+//! needs a sample request there.
 
 use caprock_auth::acl::Action::*;
 use caprock_auth::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
@@ -15,7 +15,7 @@ use caprock_auth::policy::{
 };
 use caprock_tls::Role;
 
-use crate::route::{ConsoleEndpoint as C, Endpoint as E, Route};
+use crate::route::{Endpoint as E, Route};
 
 const STATE: Acl = Filter(&[ViewFrameworks, ViewTasks, ViewExecutors]);
 const SANDBOX: Acl = PerObject(&[AccessSandboxes]);
@@ -28,14 +28,6 @@ const SESSION: Acl = PerObject(&[
     WaitNestedContainers,
     KillNestedContainers,
 ]);
-const SUBMISSION: Acl = PerObject(&[
-    RunTasks,
-    UsePriorities,
-    UseSecrets,
-    RegisterFrameworks,
-    ReserveResources,
-    CreateVolumes,
-]);
 const FRAMEWORK: Acl = PerObject(&[
     RegisterFrameworks,
     RunTasks,
@@ -47,24 +39,17 @@ const FRAMEWORK: Acl = PerObject(&[
     ResizeVolumes,
 ]);
 
-/// HTTP routes. A request with an undeclared method is authenticated by the first row of its path.
+/// The HTTP routes of Mesos, and those that a gateway treats specially. A request with an
+/// undeclared method is authenticated by the first row of its path.
 #[rustfmt::skip]
 pub const ROUTES: &[Route] = &[
     local(GET, "/", E::Ui, Public, Open, "Web console. It loads its data from the other routes"),
     local(ANY, "/health", E::Health, Public, Open, "200 while the process is running"),
-    local(GET, "/ready", E::Ready, Public, Open, "200 if in contact with a leader and caught up"),
     local(GET, "/version", E::Version, Public, Open, "Versions of Caprock and the Mesos API"),
-    local(GET, "/openapi.json", E::OpenApi, Public, Open,
-        "OpenAPI description of the routes that are not a Mesos API"),
     local(ANY, "/redirect", E::Redirect, Public, Open, "307 to the leader"),
     local(ANY, "/system/stats.json", E::SystemStats, Public, Open, "Load and memory of the host"),
     local(GET, "/flags", E::Flags, ReadOnly, Require(ViewFlags), "Flags of this master"),
-    local(GET, "/metrics", E::Metrics, ReadOnly, Path, "Metrics for Prometheus"),
     local(ANY, "/metrics/snapshot", E::MetricsSnapshot, ReadOnly, Path, "Metrics in JSON"),
-    local(GET, "/log", E::Log, ReadOnly, Require(AccessMesosLogs),
-        "The last megabyte of this master's log"),
-    local(GET, "/events", E::Events, ReadOnly, Filter(&[ViewRoles, ViewFrameworks, ViewTasks]),
-        "Event timeline, as a page or a stream"),
     local(POST, "/logging/toggle", E::LoggingToggle, ReadWrite, Path,
         "Raise the log level temporarily"),
     local(GET, "/files/browse", E::FilesBrowse, ReadOnly, Open, "404: a master serves no files"),
@@ -72,13 +57,6 @@ pub const ROUTES: &[Route] = &[
         "404: a master serves no files"),
     local(GET, "/files/read", E::FilesRead, ReadOnly, Open, "404: a master serves no files"),
     local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path, "Empty list of served files"),
-
-    local(GET, "/services", E::Services, Query, Filter(&[ViewFrameworks, ViewTasks]),
-        "Services, or the instances of the service that follows in the path"),
-    local(GET, "/.well-known/openid-configuration", E::OpenIdConfiguration, Public, Open,
-        "OpenID discovery document for the tokens of tasks"),
-    local(GET, "/.well-known/jwks.json", E::KeySet, Public, Open,
-        "Public keys that verify the tokens of tasks"),
 
     local(GET, "/agents/{agent_id}/health", E::AgentProxy, ReadOnly, Open,
         "Proxied: 200 if this master reaches the agent"),
@@ -98,55 +76,6 @@ pub const ROUTES: &[Route] = &[
     leader(POST, "/api/v1/scheduler", E::SchedulerApi, Scheduler, FRAMEWORK, "Scheduler API"),
     leader(POST, "/api/v1", E::OperatorApi, ReadWrite, PerCall, "Operator API"),
 
-    leader(GET, "/jobs", E::Jobs, Query, Filter(&[ViewTasks]), "List jobs"),
-    leader(POST, "/jobs", E::Jobs, Jobs, SUBMISSION,
-        "Submit jobs. Replacing a job also needs `run_tasks` for that job's user"),
-    leader(POST, "/job-plan", E::JobPlan, Jobs, SUBMISSION, "Predict what a submission would do"),
-    leader(GET, "/jobs/{job}", E::Jobs, Query, PerObject(&[ViewTasks]), "Show a job"),
-    leader(GET, "/jobs/{job}/logs", E::Jobs, Query, PerObject(&[ViewTasks, AccessSandboxes]),
-        "Read the output of one of a job's tasks"),
-    leader(DELETE, "/jobs/{job}", E::Jobs, Jobs, PerObject(&[RunTasks]), "Cancel a job"),
-    leader(POST, "/jobs/{job}/cancel", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Cancel some tasks of a batch job"),
-    leader(POST, "/jobs/{job}/retry", E::Jobs, Jobs, SUBMISSION,
-        "Run the failed tasks of a batch job again"),
-    leader(POST, "/jobs/{job}/scale", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Set the number of instances of a service"),
-    leader(POST, "/jobs/{job}/restart", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Replace all instances of a service"),
-    leader(POST, "/jobs/{job}/rollback", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Return a service to an earlier version"),
-    leader(POST, "/jobs/{job}/promote", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Continue an update after its canaries"),
-    leader(POST, "/jobs/{job}/detach", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Let an instance start on another agent with empty volumes"),
-    leader(POST, "/jobs/{job}/run", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Start a run of a schedule"),
-    leader(POST, "/jobs/{job}/pause", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Pause a schedule"),
-    leader(POST, "/jobs/{job}/resume", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Resume a schedule"),
-    leader(GET, "/job-queue", E::JobQueue, Query, Open, "Policy and length of the job queue"),
-    leader(PUT, "/job-queue", E::JobQueue, Jobs, Require(UpdateJobQueue),
-        "Set the policy of the job queue"),
-    leader(GET, "/usage", E::Usage, Query, Filter(&[ViewTasks]),
-        "Resource hours of jobs by day, team and user"),
-    leader(GET, "/secrets", E::Secrets, Query, Filter(&[UseSecrets, ManageSecrets]),
-        "List secrets, without their values"),
-    leader(PUT, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]), "Set a secret"),
-    leader(DELETE, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]),
-        "Delete a secret"),
-    leader(GET, "/teams", E::Teams, Query, Filter(&[ManageTeams, ViewTasks]),
-        "List teams. Members see their own"),
-    leader(POST, "/teams", E::Teams, Jobs, Require(ManageTeams), "Create a team"),
-    leader(PUT, "/teams/{team}", E::Teams, Jobs, Require(ManageTeams),
-        "Set the roles and users of a team"),
-    leader(DELETE, "/teams/{team}", E::Teams, Jobs, Require(ManageTeams), "Delete a team"),
-    leader(PUT, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
-        "Add a member, or set its permissions. The team's administrators may too"),
-    leader(DELETE, "/teams/{team}/members/{principal}", E::Teams, Jobs, PerObject(&[ManageTeams]),
-        "Remove a member. The team's administrators, and that member, may too"),
-
     leader(ANY, "/state", E::State, ReadOnly,
         Filter(&[ViewFrameworks, ViewTasks, ViewExecutors, ViewFlags]), "State of the cluster"),
     leader(ANY, "/state-summary", E::StateSummary, ReadOnly, STATE, "Summary of the state"),
@@ -154,72 +83,8 @@ pub const ROUTES: &[Route] = &[
     leader(ANY, "/frameworks", E::Frameworks, ReadOnly, STATE, "Frameworks"),
     leader(ANY, "/tasks", E::Tasks, ReadOnly, Filter(&[ViewFrameworks, ViewTasks]), "Tasks"),
     leader(ANY, "/roles", E::Roles, ReadOnly, Filter(&[ViewRoles]), "Roles"),
-    leader(GET, "/status", E::Console(C::Status), Query,
-        Filter(&[ViewRoles, ViewFrameworks, ViewTasks]),
-        "Health of the cluster. A member that is not ready answers itself, except with `?leader`"),
-    leader(GET, "/audit", E::Audit, ReadOnly, Path,
-        "Audit trail. The caller must also see every role, framework and task"),
-    leader(GET, "/clients", E::Clients, ReadOnly, Path, "Clients, by the load that they cause"),
-    leader(GET, "/explain", E::Explain, ReadOnly, Filter(&[ViewRoles, ViewFrameworks, ViewTasks]),
-        "Explain an allocation"),
-    leader(POST, "/simulate", E::Simulate, ReadOnly, Filter(&[ViewRoles, ViewFrameworks]),
-        "Simulate an allocation"),
 
-    local(GET, "/login", E::Console(C::Login), Public, Open,
-        "The caller's principal and groups, and whether there is a login provider"),
-    local(POST, "/login", E::Console(C::Login), Public, Open,
-        "Perform one step of a login through the provider"),
-    local(PUT, "/login", E::Console(C::Login), Public, Open,
-        "Extend the caller's open streams on all masters with the token of this request"),
-
-    local(GET, "/console/assets", E::Console(C::Assets), Public, Open, "Files of the web console"),
-    local(GET, "/console/session", E::Console(C::Session), Public, Open,
-        "The caller's principal, and whether the console needs a login"),
-    local(POST, "/console/session", E::Console(C::Session), Public, Open,
-        "Exchange a password for a session of the console"),
-    local(GET, "/console/members", E::Console(C::Members), Query, Open,
-        "Console: the quorum as this member sees it"),
-    leader(GET, "/console/overview", E::Console(C::Overview), Query,
-        Filter(&[ViewFrameworks, ViewTasks]), "Console: counts, capacity and problems"),
-    leader(GET, "/console/agents", E::Console(C::Agents), Query,
-        Filter(&[ViewFrameworks, ViewTasks, ViewRoles]), "Console: a page of agents"),
-    leader(GET, "/console/frameworks", E::Console(C::Frameworks), Query,
-        Filter(&[ViewFrameworks]), "Console: a page of frameworks"),
-    leader(GET, "/console/tasks", E::Console(C::Tasks), Query,
-        Filter(&[ViewFrameworks, ViewTasks]), "Console: a page of tasks"),
-    leader(GET, "/console/jobs", E::Console(C::Jobs), Query, Filter(&[ViewTasks]),
-        "Console: a page of jobs"),
-    leader(GET, "/console/roles", E::Console(C::Roles), Query, Filter(&[ViewRoles, GetQuotas]),
-        "Console: a page of roles"),
-    leader(GET, "/console/secrets", E::Console(C::Secrets), Query,
-        Filter(&[UseSecrets, ManageSecrets, ViewTasks]),
-        "Console: a page of secrets and the jobs that use them, without values"),
-    leader(GET, "/console/volumes", E::Console(C::Volumes), Query,
-        Filter(&[ViewRoles, ViewFrameworks, ViewTasks]), "Console: a page of persistent volumes"),
-    leader(GET, "/console/effects", E::Console(C::Effects), Query,
-        Filter(&[ViewRoles, ViewFrameworks, ViewTasks]),
-        "Console: what a drain, the removal of an agent or a teardown would do"),
-    local(GET, "/console/log", E::Console(C::Log), ReadOnly, Require(AccessMesosLogs),
-        "Console: the end of a master's log"),
-    local(POST, "/console/job-file", E::Console(C::JobFile), Query, Open,
-        "Console: convert a job file to JSON"),
-    leader(POST, "/quorum/transfer-leader", E::Console(C::TransferLeader), ReadWrite,
-        Require(ManageMembers), "Transfer leadership to the member in `{\"to\": ID}`"),
-
-    leader(GET, "/agent-problems", E::AgentProblems, ReadOnly, Filter(&[ViewRoles]),
-        "Conditions of agents, and volumes that are unclaimed or on unreachable agents"),
-    leader(GET, "/agent-versions", E::AgentVersions, ReadOnly, Open,
-        "Kind (Caprock or Mesos), version and memory enforcement of each agent"),
-    leader(GET, "/migration", E::Migration, Query, Require(ManageMembers),
-        "State of the migration from Mesos"),
-    leader(POST, "/migration-import", E::MigrationImport, Identity, Require(ManageMembers),
-        "Import agents, frameworks and tasks of a Mesos cluster"),
-    leader(POST, "/migration-finish", E::MigrationFinish, Identity, Require(ManageMembers),
-        "Declare the migration finished"),
-    leader(GET, "/restore", E::Restore, Query, Require(ManageMembers),
-        "Actions that a restore or a recovery holds back"),
-    leader(POST, "/restore", E::Restore, ReadWrite, Require(ManageMembers),
-        "Carry out or discard held actions"),
+    local(GET, "/console/assets", E::Ui, Public, Open, "Files of the web console"),
 
     leader(GET, "/weights", E::Weights, Query, Filter(&[ViewRoles]), "Weights of roles"),
     leader(PUT, "/weights", E::Weights, ReadWrite, PerObject(&[UpdateWeights]), "Set weights"),
@@ -229,8 +94,6 @@ pub const ROUTES: &[Route] = &[
         "Remove the quota of the role that follows in the path"),
     leader(POST, "/teardown", E::Teardown, ReadWrite, PerObject(&[TeardownFrameworks]),
         "Remove a framework"),
-    leader(POST, "/kill-task", E::KillTask, Jobs, PerObject(&[KillNestedContainers]),
-        "Kill a task, with its grace period"),
     leader(POST, "/reserve", E::Reserve, ReadWrite, PerObject(&[ReserveResources]),
         "Reserve resources"),
     leader(POST, "/unreserve", E::Unreserve, ReadWrite, PerObject(&[UnreserveResources]),
@@ -391,9 +254,9 @@ pub const AGENT_MESSAGES: &[Call] = &[
     call("ExitedExecutorMessage", Public, Open),
 ];
 
-/// The routes that a gateway answers itself. It forwards the other [`ROUTES`] to the leader,
+/// The routes that a gateway answers itself. It forwards other requests to the leader,
 /// translates the [`MESSAGES`], and serves no gRPC.
-pub const GATEWAY_ROUTES: &[E] = &[E::Health, E::Ui, E::Console(C::Assets)];
+pub const GATEWAY_ROUTES: &[E] = &[E::Health, E::Ui];
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,6 @@
 //! Classifies requests by the resource that they compete for.
 
-use caprock_master_api::route::{ConsoleEndpoint, Endpoint};
 use caprock_proto::mesos::v1::scheduler::{Call, call::Type};
-use http::Method;
 
 /// The cost of a request whose work grows with the cluster and not with its own size.
 pub(super) const COSTLY: usize = 8;
@@ -52,39 +50,6 @@ impl Kind {
             | Type::Message
             | Type::Request
             | Type::Unknown => Self::Call,
-        }
-    }
-
-    /// Classifies a request to one of Caprock's own routes.
-    pub fn of_route(endpoint: Endpoint, method: &Method) -> Self {
-        match (endpoint, method) {
-            (Endpoint::Explain | Endpoint::Simulate | Endpoint::JobPlan | Endpoint::Usage, _) => {
-                Self::Read
-            }
-            (Endpoint::Jobs | Endpoint::JobQueue, &Method::GET | &Method::HEAD) => Self::JobRead,
-            (Endpoint::Jobs, &Method::POST) | (Endpoint::Secrets, _) => Self::JobChange,
-            (_, &Method::GET | &Method::HEAD) => Self::CostlyCall,
-            _ => Self::Urgent,
-        }
-    }
-
-    /// Classifies a request to a route that any client may poll. Returns `None` for other routes,
-    /// and for the console's pages. They take a [`Kind::Read`] slot while they are built, and must
-    /// not hold another one while they wait for it or for another master.
-    pub fn of_view(endpoint: Endpoint) -> Option<Self> {
-        use ConsoleEndpoint as Console;
-        match endpoint {
-            Endpoint::Services
-            | Endpoint::OpenIdConfiguration
-            | Endpoint::KeySet
-            | Endpoint::Events
-            | Endpoint::Audit
-            | Endpoint::Log
-            | Endpoint::OpenApi
-            | Endpoint::AgentProblems => Some(Self::CostlyCall),
-            Endpoint::Console(Console::Session) => Some(Self::CostlyCall),
-            Endpoint::Console(Console::TransferLeader) => Some(Self::Urgent),
-            _ => None,
         }
     }
 

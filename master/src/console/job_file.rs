@@ -2,16 +2,18 @@
 
 use caprock_http::reply;
 use caprock_jobs::Spec;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Built;
+use crate::api::Body;
 use crate::job_file;
 
 /// Parsing takes CPU time from a master. The CLI reads larger files.
 const BYTES_MAX: usize = 512 * 1024;
 
-#[derive(Deserialize)]
-struct File {
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct File {
     text: String,
     /// The user of the jobs that name none.
     user: String,
@@ -22,16 +24,12 @@ pub(super) struct Converted {
     jobs: Vec<Spec>,
 }
 
-pub(super) fn convert(body: &[u8]) -> Built<Converted> {
-    if body.len() > BYTES_MAX {
+pub(super) fn convert(body: &Body<File>) -> Built<Converted> {
+    if body.bytes().len() > BYTES_MAX {
         let text = "The console reads job files of up to 512 KiB: use 'caprock job submit'";
         return Err(Box::new(reply::bad_request(text)));
     }
-    let File { text, user } = serde_json::from_slice(body).map_err(|error| {
-        reply::bad_request(format!(
-            r#"Expecting {{"text": ..., "user": ...}}: {error}"#
-        ))
-    })?;
+    let File { text, user } = body.expecting(r#"{"text": ..., "user": ...}"#)?;
     let jobs = job_file::parse(&text, &user);
     let jobs = jobs.map_err(|error| reply::bad_request(format!("Job file{error}")))?;
     Ok(Converted { jobs })

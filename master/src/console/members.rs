@@ -9,7 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Built, Reader, teams};
+use super::{Built, Console, Reader, teams};
+use crate::access::Caller;
 use crate::audit::Requester;
 use crate::events;
 use crate::peer_identity::probe;
@@ -85,10 +86,12 @@ pub(crate) struct Transferred {
 
 /// Transfers leadership. The request must name the new leader so that it is idempotent, because
 /// gateways repeat it when the leader changes.
-pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built<Transferred> {
-    let Transfer { to } = serde_json::from_slice(body)
-        .map_err(|error| reply::bad_request(format!(r#"Expecting {{"to": MEMBER}}: {error}"#)))?;
-    let console = reader.console;
+pub(super) async fn transfer(
+    console: &Console,
+    caller: &Caller,
+    parts: &Parts,
+    Transfer { to }: Transfer,
+) -> Built<Transferred> {
     if to == console.member.id {
         return Ok(Transferred { leader: to });
     }
@@ -102,7 +105,7 @@ pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Buil
     let requester = Requester::of(&request, console.member.id);
     let text = format!("requested a transfer of leadership to {to}");
     let note = Box::pin(events::note_member(&console.store, text));
-    let requester = requester.authenticated_as(reader.principal);
+    let requester = requester.authenticated_as(caller.principal().map(str::to_owned));
     requester.scope(note).await;
     let transferred = console.store.transfer_leadership(Some(to)).await;
     let leader = transferred.map_err(|error| {

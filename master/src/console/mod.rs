@@ -7,8 +7,8 @@
 //! counts cover only that team. A single object is found in any team, so that its link works
 //! whichever team is selected.
 //!
-//! Reading order: [`password_login`], `members`, `listing` (search, sorting and paging), then one
-//! file for each kind of object.
+//! Reading order: [`password_login`], [`pages`] (the handlers), `members`, `listing` (search,
+//! sorting and paging), then one file for each kind of object.
 
 mod agents;
 mod effects;
@@ -17,9 +17,10 @@ mod job_file;
 mod jobs;
 mod listing;
 mod log;
-mod login;
+pub mod login;
 mod members;
 mod overview;
+pub mod pages;
 pub mod password_login;
 mod permissions;
 mod roles;
@@ -32,23 +33,22 @@ mod volumes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use caprock_auth::acl::{Action, Common, Owner};
+use caprock_auth::acl::Action;
 use caprock_http::{Reply, query, reply};
-use caprock_master_api::route::{self, ConsoleEndpoint};
+use caprock_master_api::route;
 use caprock_model::Resources;
 use caprock_process::clock;
 use caprock_tls::Tls;
-use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::access::{Acls, Authenticator, Selection};
+use crate::access::{Acls, Authenticator, Caller, Selection};
 use crate::admission::{Admission, Kind};
 use crate::agent_versions::AgentVersions;
+use crate::api::{self, FromRef, Input, Json, Operation};
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
 use crate::health_facts::HealthSources;
@@ -57,7 +57,6 @@ use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
 use crate::reads::Snapshot;
-pub(crate) use members::{Transfer, Transferred};
 use permissions::Permissions;
 
 type Parameters = BTreeMap<String, String>;
@@ -81,52 +80,6 @@ pub(crate) struct Console {
     pub job_context: Arc<JobContext>,
 }
 
-/// Answers a request of the console.
-pub async fn handle(
-    console: &Arc<Console>,
-    endpoint: ConsoleEndpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Result<Reply, Box<Reply>> {
-    // The public routes have no reader, because its error would reveal which teams exist.
-    let reader = || Reader::new(console, principal, parts);
-    let value = match endpoint {
-        ConsoleEndpoint::Assets => return Ok(asset(parts)),
-        ConsoleEndpoint::Session => {
-            password_login::handle(&console.authenticator, &console.published, parts, &body)?
-        }
-        ConsoleEndpoint::Login => return Box::pin(login::handle(console, parts, &body)).await,
-        ConsoleEndpoint::Members => members::show(&reader()?).await,
-        ConsoleEndpoint::TransferLeader => {
-            return Ok(respond(
-                parts,
-                members::transfer(reader()?, parts, &body).await?,
-            ));
-        }
-        ConsoleEndpoint::Status => return Ok(respond(parts, status::show(reader()?).await?)),
-        ConsoleEndpoint::Overview => {
-            let reader = reader()?;
-            let jobs = jobs::health(&reader).await;
-            reader.build(|it| Ok(overview::show(it, jobs))).await?
-        }
-        ConsoleEndpoint::Agents => reader()?.build(agents::show).await?,
-        ConsoleEndpoint::Frameworks => reader()?.build(frameworks::show).await?,
-        ConsoleEndpoint::Tasks => reader()?.build(tasks::show).await?,
-        ConsoleEndpoint::Roles => reader()?.build(roles::show).await?,
-        ConsoleEndpoint::Jobs => return Ok(respond(parts, jobs::show(reader()?).await?)),
-        ConsoleEndpoint::Secrets => secrets::show(reader()?).await?,
-        ConsoleEndpoint::Volumes => reader()?.build(volumes::show).await?,
-        ConsoleEndpoint::Effects => effects::show(reader()?).await?,
-        ConsoleEndpoint::Log => Box::pin(log::show(&reader()?, parts)).await?,
-        ConsoleEndpoint::JobFile => {
-            let jobs = reader()?.build(move |_| job_file::convert(&body)).await?;
-            return Ok(respond(parts, jobs));
-        }
-    };
-    Ok(respond(parts, value))
-}
-
 // The console computes ages from the master's time, because the browser's clock may be wrong.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "{T}")]
@@ -139,15 +92,9 @@ pub(crate) struct Timed<T> {
 
 /// Sends an object. One with a job's specification must not be a [`Value`], which sorts its keys
 /// and so changes the order of `named_ports`.
-fn respond(parts: &Parts, body: impl Serialize) -> Reply {
+fn respond<T: Serialize>(body: T) -> Json<Timed<T>> {
     let now_ms = clock::wall().0;
-    let mut reply = match serde_json::to_string(&Timed { body, now_ms }) {
-        Ok(text) => reply::json(&parts.headers, None, text),
-        Err(error) => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    };
-    let no_store = HeaderValue::from_static("no-store");
-    reply.headers_mut().insert(CACHE_CONTROL, no_store);
-    reply
+    Json::of(&Timed { body, now_ms }).cache_control(HeaderValue::from_static("no-store"))
 }
 
 /// Serves the console's page or one of its files.
@@ -159,46 +106,50 @@ pub fn asset(parts: &Parts) -> Reply {
     }
 }
 
-/// One read request and its caller.
-struct Reader {
+/// One read request and its caller. A public route must not take one, because its error would
+/// reveal which teams exist.
+pub(crate) struct Reader {
     console: Arc<Console>,
-    principal: Option<String>,
-    acls: Common,
+    caller: Caller,
     selection: Selection,
     may: Permissions,
     parameters: Parameters,
 }
 
-impl Reader {
-    fn new(
-        console: &Arc<Console>,
-        principal: Option<String>,
-        parts: &Parts,
-    ) -> Result<Self, Box<Reply>> {
+impl<S> Input<S> for Reader
+where
+    Arc<Console>: FromRef<S>,
+{
+    const HAS_CALLER: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Built<Self> {
+        let console: Arc<Console> = FromRef::from_ref(state);
+        let (caller, parts) = (&request.caller, &request.parts);
         Ok(Self {
-            console: Arc::clone(console),
-            acls: console.acls.common(),
-            selection: console.acls.selected_team(principal.as_deref(), parts)?,
-            principal,
-            may: Permissions::of(&console.authenticator, &console.acls, parts),
+            selection: caller.selection()?,
+            caller: caller.clone(),
+            may: Permissions::of(&console.authenticator, caller, parts),
             parameters: query::parse(parts.uri.query().unwrap_or_default()),
+            console,
         })
     }
 
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.in_team()
+    }
+}
+
+impl Reader {
     fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.get(name).map(String::as_str)
     }
 
     fn allows_all(&self, action: Action) -> bool {
-        self.acls.allows_all(action, self.principal.as_deref())
-    }
-
-    fn sees_job(&self, owner: Owner<'_>) -> bool {
-        self.acls.may_view_task(self.principal.as_deref(), owner)
+        self.caller.allows_all(action)
     }
 
     fn sees_role(&self, role: &str) -> bool {
-        self.acls.may_view_role(self.principal.as_deref(), role)
+        self.caller.sees_role(role)
     }
 
     fn sees_all_work(&self) -> bool {
@@ -214,7 +165,7 @@ impl Reader {
     fn snapshot(&self) -> Snapshot {
         let published = &self.console.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
-        let viewer = self.console.acls.viewer(self.principal.as_deref());
+        let viewer = self.caller.viewer();
         Snapshot::without_sums(registry, view, published.shown)
             .seen_by(viewer.filter(|_| !self.sees_all_work()))
     }
@@ -223,7 +174,7 @@ impl Reader {
         self,
         build: impl FnOnce(&Self) -> Built<T> + Send + 'static,
     ) -> Built<T> {
-        let (admission, principal) = (&self.console.admission, self.principal.as_deref());
+        let (admission, principal) = (&self.console.admission, self.caller.principal());
         let permit = admission.request(Kind::Read, principal, 0).await?;
         let built = tokio::task::spawn_blocking(move || {
             let _permit = permit;

@@ -5,6 +5,8 @@
 //! CA. Changing either one invalidates the session. Including the CA's key prevents the holder of a
 //! token from guessing the password offline.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use caprock_auth::credentials;
@@ -14,42 +16,48 @@ use caprock_console::REQUESTED_BY_CONSOLE;
 use caprock_http::{Reply, reply};
 use caprock_process::clock;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Built;
+use super::{Built, Console, Timed, respond};
 use crate::access::Authenticator;
+use crate::api::{Body, Head, Json, State};
 use crate::published::Published;
 
 const LIFETIME_MS: i64 = 8 * 60 * 60 * 1000;
 const EXPIRES: &str = "expires_ms";
 
-#[derive(Deserialize)]
-struct Login {
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Login {
     principal: String,
     password: String,
 }
 
-/// Serves `GET`, which describes the caller and how to log in, and `POST`, which exchanges a
-/// password for a session.
-pub(super) fn handle(
-    authenticator: &Authenticator,
-    published: &Published,
-    parts: &Parts,
-    body: &[u8],
-) -> Built {
-    if parts.method != Method::POST {
-        return Ok(json!({
-            "principal": authenticator.identify(parts),
-            "login_required": authenticator.requires(Realm::Query),
-            "has_passwords": authenticator.has_passwords(),
-            "has_provider": authenticator.logins.has_provider(),
-        }));
-    }
+/// Describes the caller, and how to log in.
+pub(crate) async fn show(
+    State(console): State<Arc<Console>>,
+    parts: Head,
+) -> Built<Json<Timed<Value>>> {
+    let authenticator = &console.authenticator;
+    Ok(respond(json!({
+        "principal": authenticator.identify(&parts),
+        "login_required": authenticator.requires(Realm::Query),
+        "has_passwords": authenticator.has_passwords(),
+        "has_provider": authenticator.logins.has_provider(),
+    })))
+}
+
+/// Exchanges a password for a session.
+pub(crate) async fn log_in(
+    State(console): State<Arc<Console>>,
+    body: Body<Login>,
+) -> Built<Json<Timed<Value>>> {
+    let (authenticator, published) = (&console.authenticator, &console.published);
     // The parser's error could quote the password.
-    let login: Login = serde_json::from_slice(body)
+    let login = body
+        .parse()
         .map_err(|_| reply::bad_request(r#"Expecting {"principal": ..., "password": ...}"#))?;
     if !authenticator.knows(&login.principal, &login.password) {
         let text = "Wrong user name or password";
@@ -57,7 +65,7 @@ pub(super) fn handle(
     }
     let key = key(published, &login.principal, &login.password);
     let token = issue(&key, &login.principal, clock::wall().0);
-    Ok(json!({ "token": token }))
+    Ok(respond(json!({ "token": token })))
 }
 
 /// Replaces a valid session by the password that it stands for, so that the leader and agents

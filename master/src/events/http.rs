@@ -9,18 +9,19 @@ use std::time::{Duration, Instant};
 use caprock_http::{Reply, reply, stream};
 use caprock_process::clock;
 use caprock_raft_store::Leadership;
-use http::StatusCode;
-use http::request::Parts;
+use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
 use super::page::Page;
-use super::query::Query;
+use super::query::{Parameters, Query};
 use super::visibility::Reader;
-use crate::access::Acls;
+use crate::access::Caller;
+use crate::api::{Answer, Json, LooseQuery, Operation, Output, State};
 use crate::machine::{Leading, RegistryStore};
 use crate::member::MemberInfo;
 use crate::published::Published;
 
+const LINES: &str = "application/x-ndjson";
 const POLL: Duration = Duration::from_millis(200);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// A member that is cut off ends its streams after this time, so that clients try another one.
@@ -37,50 +38,70 @@ pub(crate) struct Timeline {
     pub member: MemberInfo,
     pub store: RegistryStore,
     pub published: Arc<Published>,
-    pub acls: Arc<Acls>,
 }
 
-pub(crate) fn handle(timeline: &Arc<Timeline>, principal: Option<String>, parts: &Parts) -> Reply {
-    let query = match Query::parse(parts.uri.query().unwrap_or_default(), clock::wall()) {
-        Ok(query) => query,
-        Err(error) => return reply::bad_request(error.to_string()),
-    };
+/// The response to a request for events.
+pub(crate) enum Events {
+    Page(Json<Page>),
+    Stream(Reply),
+}
+
+impl Output for Events {
+    const STREAMS: bool = true;
+
+    fn into_reply(self, request: &HeaderMap) -> Reply {
+        match self {
+            Self::Page(page) => page.into_reply(request),
+            Self::Stream(stream) => stream,
+        }
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.returns::<Page>().returns_as::<String>(LINES)
+    }
+}
+
+pub(crate) async fn list(
+    State(timeline): State<Arc<Timeline>>,
+    caller: Caller,
+    LooseQuery(parameters): LooseQuery<Parameters>,
+) -> Answer<Events> {
+    let query = Query::new(parameters, clock::wall());
+    let query = query.map_err(|error| reply::bad_request(error.to_string()))?;
     let epoch = timeline.store.epoch();
     if epoch == 0 {
         let text = "This member has not joined the cluster yet";
-        return reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+        return Err(reply::text(StatusCode::SERVICE_UNAVAILABLE, text).into());
     }
     if let Some(wanted) = query.epoch.filter(|wanted| *wanted != epoch) {
         let text = format!(
             "The cluster is in epoch {epoch}, not {wanted}: it was restored or recovered, so \
              indexes may have been reused. Start again without 'after'"
         );
-        return reply::text(StatusCode::CONFLICT, text);
+        return Err(reply::text(StatusCode::CONFLICT, text).into());
     }
     if !query.follow {
-        let page = read(timeline, principal.as_deref(), &query);
-        return reply::json(&parts.headers, None, encode(&page));
+        let page = read(&timeline, &caller, &query);
+        return Ok(Events::Page(Json::of(&page)));
     }
     let Ok(permit) = STREAMS.try_acquire() else {
         let text = format!("This member already serves {STREAMS_MAX} event streams");
-        return reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+        return Err(reply::text(StatusCode::SERVICE_UNAVAILABLE, text).into());
     };
-    let (sender, reply) = stream::open("application/x-ndjson", 1);
-    let timeline = Arc::clone(timeline);
+    let (sender, reply) = stream::open(LINES, 1);
     tokio::spawn(async move {
-        follow(&timeline, principal.as_deref(), query, &sender).await;
+        follow(&timeline, &caller, query, &sender).await;
         drop(permit);
     });
-    reply
+    Ok(Events::Stream(reply))
 }
 
 fn encode(page: &Page) -> String {
     serde_json::to_string(page).expect("a page is plain data")
 }
 
-fn read(timeline: &Timeline, principal: Option<&str>, query: &Query) -> Page {
-    let acls = timeline.acls.common();
-    let reader = Reader::new(&acls, principal);
+fn read(timeline: &Timeline, caller: &Caller, query: &Query) -> Page {
+    let reader = Reader::new(caller);
     Page {
         epoch: timeline.store.epoch(),
         member: timeline.member.id,
@@ -89,16 +110,11 @@ fn read(timeline: &Timeline, principal: Option<&str>, query: &Query) -> Page {
     }
 }
 
-async fn follow(
-    timeline: &Timeline,
-    principal: Option<&str>,
-    mut query: Query,
-    to: &stream::Sender,
-) {
+async fn follow(timeline: &Timeline, caller: &Caller, mut query: Query, to: &stream::Sender) {
     let mut led_at = Instant::now();
     let mut sent: Option<(Instant, bool)> = None;
     while !to.is_closed() && timeline.store.current_leadership() != Leadership::Stopped {
-        let page = read(timeline, principal, &query);
+        let page = read(timeline, &caller.current(), &query);
         let is_behind = page.more && query.after.is_some();
         query.after = Some(page.index);
         let is_due = |(at, had_leader): (Instant, bool)| {

@@ -36,7 +36,6 @@ pub(crate) use alarms::differing_members;
 pub(crate) use elections::announce_transfer;
 pub(crate) use notice::Notice;
 pub use page::{Event, Incomplete, Page, Severity};
-pub(crate) use query::LIMIT_MAX;
 
 /// Returns the names of all kinds of events, sorted.
 pub fn kinds() -> Vec<String> {

@@ -3,23 +3,78 @@
 use caprock_model::{Millis, parse_duration};
 use caprock_registry::{AUDIT_RECORDS_MAX, Registry};
 use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::page::{Incomplete, Page, Severity, Stored};
 use super::visibility::Reader;
 
 const LIMIT_DEFAULT: usize = 1_000;
-pub(crate) const LIMIT_MAX: usize = 10_000;
+const LIMIT_MAX: usize = 10_000;
 /// The audit trail's kind for launches and for kills by frameworks, which are too frequent for a
 /// timeline.
 const LAUNCHES_KIND: &str = "task";
 
-/// The parameters that name an object, and the attributes that hold its ID and its name.
-const OBJECTS: [(&str, [&str; 2]); 4] = [
-    ("agent", ["agent_id", "hostname"]),
-    ("framework", ["framework_id", "framework"]),
-    ("task", ["task_id", "task"]),
-    ("job", ["job_id", "job"]),
-];
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Parameters {
+    /// Returns the oldest events after this index instead of the newest.
+    #[schemars(with = "Option<u64>")]
+    after: Option<String>,
+    /// Returns only events before this index.
+    #[schemars(with = "Option<u64>")]
+    before: Option<String>,
+    /// The maximum age, such as `12h`.
+    since: Option<String>,
+    /// The minimum age, such as `1h`.
+    until: Option<String>,
+    #[schemars(extend("description" = describe_kinds()))]
+    kind: Option<String>,
+    /// The lowest severity.
+    #[schemars(extend("enum" = ["info", "warning", "error"]))]
+    severity: Option<String>,
+    /// The ID or the host name of an agent.
+    agent: Option<String>,
+    /// The ID or the name of a framework.
+    framework: Option<String>,
+    /// The ID or the name of a task.
+    task: Option<String>,
+    /// The ID or the name of a job.
+    job: Option<String>,
+    /// Omits the events of other teams.
+    team: Option<String>,
+    /// Text that an event must contain.
+    search: Option<String>,
+    /// The maximum number of events.
+    #[schemars(with = "Option<usize>", extend("minimum" = 1, "maximum" = LIMIT_MAX))]
+    limit: Option<String>,
+    /// The epoch to which `after` belongs. In another, the status is 409.
+    #[schemars(with = "Option<u64>")]
+    epoch: Option<String>,
+    /// Streams one page per line.
+    #[schemars(with = "Option<bool>")]
+    follow: Option<String>,
+}
+
+fn describe_kinds() -> String {
+    format!("Kinds, separated by commas: {}.", super::kinds().join(", "))
+}
+
+/// Parses a parameter if it is present.
+fn parse<T>(
+    (name, expected): (&str, &str),
+    value: Option<String>,
+    parse: impl FnOnce(&str) -> Option<T>,
+) -> Result<Option<T>, InvalidQuery> {
+    let invalid = |value| InvalidQuery::Value {
+        name: name.to_owned(),
+        value,
+        expected: expected.to_owned(),
+    };
+    value
+        .map(|it| parse(&it).ok_or_else(|| invalid(it)))
+        .transpose()
+}
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidQuery {
@@ -29,11 +84,6 @@ pub(super) enum InvalidQuery {
         value: String,
         expected: String,
     },
-    #[error(
-        "Unknown parameter '{0}': expecting after, before, since, until, kind, severity, agent, \
-         framework, task, job, team, search, limit, epoch or follow"
-    )]
-    Unknown(String),
     #[error("'follow' cannot be combined with 'before' or 'until'")]
     BoundedStream,
 }
@@ -59,51 +109,55 @@ pub(super) struct Query {
 }
 
 impl Query {
-    pub fn parse(text: &str, now: Millis) -> Result<Self, InvalidQuery> {
-        let mut query = Self::default();
-        for (name, value) in caprock_http::query::parse(text) {
-            let invalid = |expected: &str| InvalidQuery::Value {
-                name: name.clone(),
-                value: value.clone(),
-                expected: expected.to_owned(),
-            };
-            let number = || value.parse().map_err(|_| invalid("a number"));
-            let time = || match parse_duration(&value) {
-                Ok(age) if age.0 >= 0 => Ok((now - age).0),
-                _ => Err(invalid("a duration, such as 12h")),
-            };
-            match name.as_str() {
-                "after" => query.after = Some(number()?),
-                "before" => query.before = Some(number()?),
-                "epoch" => query.epoch = Some(number()?),
-                "since" => query.since_ms = Some(time()?),
-                "until" => query.until_ms = Some(time()?),
-                "limit" => {
-                    let limit = value.parse().ok().filter(|n| (1..=LIMIT_MAX).contains(n));
-                    query.limit = Some(limit.ok_or_else(|| invalid(&format!("1 to {LIMIT_MAX}")))?);
-                }
-                "kind" => {
-                    query.kinds = value.split(',').map(str::to_lowercase).collect();
-                    let known = super::kinds();
-                    if !query.kinds.iter().all(|kind| known.contains(kind)) {
-                        return Err(invalid(&known.join(", ")));
-                    }
-                }
-                "severity" => {
-                    let severity = Severity::from_str(&value, true);
-                    query.severity = severity.map_err(|_| invalid("info, warning or error"))?;
-                }
-                "team" => query.team = Some(value),
-                "search" => query.search = Some(value.to_lowercase()),
-                "follow" => query.follow = !matches!(value.as_str(), "false" | "0"),
-                // This parameter has no effect, because every member answers from its own copy.
-                "local" => {}
-                other => match OBJECTS.iter().find(|(object, _)| *object == other) {
-                    Some((_, attributes)) => query.objects.push((*attributes, value)),
-                    None => return Err(InvalidQuery::Unknown(name)),
-                },
-            }
-        }
+    pub fn new(given: Parameters, now: Millis) -> Result<Self, InvalidQuery> {
+        let number = |name, value| parse((name, "a number"), value, |it| it.parse::<u64>().ok());
+        let time = |name, value| {
+            parse((name, "a duration, such as 12h"), value, |it| {
+                let age = parse_duration(it).ok().filter(|age| age.0 >= 0)?;
+                Some((now - age).0)
+            })
+        };
+        let known = given
+            .kind
+            .as_ref()
+            .map(|_| super::kinds())
+            .unwrap_or_default();
+        let kinds = parse(("kind", &known.join(", ")), given.kind, |list| {
+            let kinds = Vec::from_iter(list.split(',').map(str::to_lowercase));
+            kinds.iter().all(|it| known.contains(it)).then_some(kinds)
+        });
+        let severity = parse(
+            ("severity", "info, warning or error"),
+            given.severity,
+            |it| Severity::from_str(it, true).ok(),
+        );
+        let limit = parse(("limit", &format!("1 to {LIMIT_MAX}")), given.limit, |it| {
+            it.parse::<usize>()
+                .ok()
+                .filter(|n| (1..=LIMIT_MAX).contains(n))
+        });
+        // These attributes hold the ID and the name of the object.
+        let objects = [
+            (["agent_id", "hostname"], given.agent),
+            (["framework_id", "framework"], given.framework),
+            (["task_id", "task"], given.task),
+            (["job_id", "job"], given.job),
+        ];
+        let objects = objects.into_iter().filter_map(|(of, it)| Some((of, it?)));
+        let query = Self {
+            after: number("after", given.after)?,
+            before: number("before", given.before)?,
+            since_ms: time("since", given.since)?,
+            until_ms: time("until", given.until)?,
+            kinds: kinds?.unwrap_or_default(),
+            severity: severity?.unwrap_or_default(),
+            objects: objects.collect(),
+            team: given.team,
+            search: given.search.map(|it| it.to_lowercase()),
+            limit: limit?,
+            epoch: number("epoch", given.epoch)?,
+            follow: given.follow.is_some_and(|it| it != "false" && it != "0"),
+        };
         match query.follow && (query.before.is_some() || query.until_ms.is_some()) {
             true => Err(InvalidQuery::BoundedStream),
             false => Ok(query),
@@ -204,12 +258,13 @@ impl Query {
 
 #[cfg(test)]
 mod tests {
-    use caprock_auth::acl::{self, Common};
+    use caprock_auth::acl::{self, Common, Rights};
     use caprock_proto::caprock::registry::entry::Command;
     use caprock_proto::caprock::registry::{AuditRecord, RecordUpdates};
     use caprock_registry::Limits;
 
     use super::*;
+    use crate::api::LooseQuery;
     use crate::events::Notice;
 
     fn add(registry: &mut Registry, records: Vec<AuditRecord>) {
@@ -225,8 +280,8 @@ mod tests {
     }
 
     fn page(registry: &Registry, query: &str) -> Page {
-        let query = Query::parse(query, Millis(0)).unwrap();
-        query.page(registry, &Reader::new(&Common::default(), None))
+        let query = Query::new(LooseQuery::parse(query).unwrap().0, Millis(0)).unwrap();
+        query.page(registry, &Reader::new(&Rights::default()))
     }
 
     fn indexes(page: &Page) -> Vec<u64> {
@@ -281,7 +336,7 @@ mod tests {
         let acls =
             format!(r#"{{"permissive": false, "view_tasks": {own}, "view_frameworks": {own}}}"#);
         let acls: Common = acl::read(Some(&acls)).unwrap();
-        let seen = Query::default().page(&registry, &Reader::new(&acls, Some("ann")));
+        let seen = Query::default().page(&registry, &Reader::new(&Rights::new(acls, Some("ann"))));
         assert_eq!(indexes(&seen), [1, 2, 3, 5, 5]);
         assert!(
             seen.events[..3]
@@ -294,9 +349,11 @@ mod tests {
 
     #[test]
     fn invalid_parameters_are_named() {
-        for query in ["limit=0", "kind=tasks", "since=-1h", "after=x", "snice=1h"] {
-            let error = Query::parse(query, Millis(0)).unwrap_err().to_string();
+        for query in ["limit=0", "kind=tasks", "since=-1h", "after=x"] {
+            let LooseQuery(given) = LooseQuery::parse(query).unwrap();
+            let error = Query::new(given, Millis(0)).unwrap_err().to_string();
             assert!(error.contains(query.split('=').next().unwrap()), "{error}");
         }
+        assert!(LooseQuery::<Parameters>::parse("snice=1h").is_err());
     }
 }

@@ -1,27 +1,23 @@
 //! `GET /explain` and `POST /simulate`: why resources are allocated as they are, and how a change
 //! would affect that. The leader's loop only copies its state. Another thread allocates.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use caprock_auth::acl::Action;
-use caprock_auth::policy::Denied;
 use caprock_explain::answer::FrameworkAnswer;
-use caprock_explain::simulate::Start;
+use caprock_explain::simulate::{Simulation, Start};
 use caprock_explain::{Answer, ClusterView, Question, explain, explain_task, simulate};
-use caprock_http::{Reply, query, reply};
+use caprock_http::{Reply, reply};
 use caprock_leader::task_facts;
 use caprock_master_api::NO_LEADER;
-use caprock_master_api::route::Endpoint;
 use caprock_model::{FrameworkId, Resources, Role, TaskId};
 use caprock_registry::{Framework, Registry};
 use http::StatusCode;
-use http::request::Parts;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use crate::access::{Acls, Viewer};
+use crate::access::{Caller, Viewer};
+use crate::api::{self, FromRef, Input, Json, LooseQuery, OptionalBody};
 use crate::driver::DriverHandle;
 use crate::published::Published;
 
@@ -40,57 +36,92 @@ pub(crate) struct Experiment {
     forget_refusals: bool,
 }
 
-/// Answers a request to one of the two endpoints.
-pub(super) async fn handle(
-    published: &Arc<Published>,
-    acls: &Arc<Acls>,
-    driver: &DriverHandle,
-    endpoint: Endpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Reply {
-    let Some(cluster) = driver.cluster_view().await else {
-        return reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
-    };
-    let (published, acls) = (Arc::clone(published), Arc::clone(acls));
-    let headers = parts.headers.clone();
-    let parameters = query::parse(parts.uri.query().unwrap_or_default());
-    let built = tokio::task::spawn_blocking(move || {
-        let registry = published.registry();
-        let visible = Visible {
-            viewer: acls.viewer(principal.as_deref()),
-            acls: &acls,
-            principal: principal.as_deref(),
-            registry: &registry,
-        };
-        let text = match endpoint {
-            Endpoint::Simulate => experiment(&cluster, &body, &visible),
-            _ => question(&cluster, &parameters, &visible),
-        };
-        match text {
-            Ok(text) => reply::json(&headers, None, text),
-            Err(refused) => *refused,
-        }
-    });
-    built
-        .await
-        .unwrap_or_else(|error| reply::unfinished(&error))
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Subject {
+    /// The ID of a task. One of the four parameters is required.
+    task: Option<String>,
+    /// The ID or the name of a framework.
+    framework: Option<String>,
+    /// The ID or the host name of an agent.
+    agent: Option<String>,
+    /// The name of a role.
+    role: Option<String>,
 }
 
-type Built = Result<String, Box<Reply>>;
+pub(super) async fn explain_allocation(
+    reader: Reader,
+    LooseQuery(subject): LooseQuery<Subject>,
+) -> Built<Json<Answer>> {
+    reader
+        .build(move |cluster, visible| question(cluster, &subject, visible))
+        .await
+}
+
+pub(super) async fn simulate_allocation(
+    reader: Reader,
+    body: OptionalBody<Experiment>,
+) -> Built<Json<Simulation>> {
+    reader
+        .build(move |cluster, visible| experiment(cluster, &body, visible))
+        .await
+}
+
+/// A caller of the two routes.
+pub(super) struct Reader {
+    published: Arc<Published>,
+    driver: DriverHandle,
+    caller: Caller,
+}
+
+impl<S> Input<S> for Reader
+where
+    Arc<Published>: FromRef<S>,
+    DriverHandle: FromRef<S>,
+{
+    const HAS_CALLER: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Built<Self> {
+        Ok(Self {
+            published: FromRef::from_ref(state),
+            driver: FromRef::from_ref(state),
+            caller: Caller::extract(state, request)?,
+        })
+    }
+}
+
+impl Reader {
+    async fn build<T: Send + 'static>(
+        self,
+        build: impl FnOnce(&ClusterView, &Visible<'_>) -> Built<T> + Send + 'static,
+    ) -> Built<T> {
+        let cluster = self.driver.cluster_view().await;
+        let cluster =
+            cluster.ok_or_else(|| reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER))?;
+        let built = tokio::task::spawn_blocking(move || {
+            let registry = self.published.registry();
+            let visible = Visible {
+                viewer: self.caller.viewer(),
+                caller: &self.caller,
+                registry: &registry,
+            };
+            build(&cluster, &visible)
+        });
+        built.await.map_err(|error| reply::unfinished(&error))?
+    }
+}
+
+type Built<T = String> = Result<T, Box<Reply>>;
 
 /// The objects that the ACLs let the caller see.
 struct Visible<'a> {
-    acls: &'a Acls,
-    principal: Option<&'a str>,
+    caller: &'a Caller,
     viewer: Option<Viewer>,
     registry: &'a Registry,
 }
 
 impl Visible<'_> {
     fn role(&self, role: &str) -> bool {
-        self.acls.common().may_view_role(self.principal, role)
+        self.caller.sees_role(role)
     }
 
     /// Describes resources, without the reservations and volumes that the caller may not see.
@@ -137,23 +168,22 @@ impl Visible<'_> {
 
 fn question(
     cluster: &ClusterView,
-    parameters: &BTreeMap<String, String>,
+    subject: &Subject,
     visible: &Visible<'_>,
-) -> Built {
-    let asked = |kind| parameters.get(kind).map(String::as_str);
+) -> Built<Json<Answer>> {
     let none = |kind: &str, name: &str| {
         let text = format!("There is no {kind} '{name}'");
         Box::new(reply::text(StatusCode::NOT_FOUND, text))
     };
-    let mut answer = if let Some(name) = asked("task") {
-        task(cluster, visible, name, asked("framework"))?
-    } else if let Some(name) = asked("framework") {
+    let mut answer = if let Some(name) = subject.task.as_deref() {
+        task(cluster, visible, name, subject.framework.as_deref())?
+    } else if let Some(name) = subject.framework.as_deref() {
         let id = cluster
             .framework_named(name)
             .filter(|id| visible.framework(id.as_str()))
             .ok_or_else(|| none("framework", name))?;
         explain(cluster, &Question::Framework(id)).ok_or_else(|| none("framework", name))?
-    } else if let Some(name) = asked("agent") {
+    } else if let Some(name) = subject.agent.as_deref() {
         let id = cluster
             .agent_named(name)
             .ok_or_else(|| none("agent", name))?;
@@ -165,14 +195,14 @@ fn question(
             answer.free = visible.resources(&agent.supply.available)?;
         }
         answer
-    } else if let Some(name) = asked("role") {
+    } else if let Some(name) = subject.role.as_deref() {
         explain(cluster, &Question::Role(Role::from(name))).ok_or_else(|| none("role", name))?
     } else {
         let text = "Expecting one of the query parameters 'framework', 'role', 'agent', 'task'";
         return Err(Box::new(reply::bad_request(text)));
     };
     hide(&mut answer, visible)?;
-    Ok(json(&answer))
+    Ok(Json::of(&answer))
 }
 
 fn task(
@@ -208,9 +238,8 @@ fn task(
 /// Omits the roles and frameworks that the caller may not see.
 fn hide(answer: &mut Answer, visible: &Visible<'_>) -> Result<(), Box<Reply>> {
     let refused = |role: &str| {
-        let acls = visible.acls.common();
-        let team = acls.teams().of_role(role);
-        Err(Denied::in_team(visible.principal, Action::ViewRoles, team).into())
+        let team = visible.caller.teams().of_role(role);
+        Err(visible.caller.denied(Action::ViewRoles, team).into())
     };
     match answer {
         Answer::Role(answer) if !visible.role(&answer.role) => return refused(&answer.role),
@@ -243,13 +272,14 @@ fn hide_roles(answer: &mut FrameworkAnswer, visible: &Visible<'_>) {
     answer.refusals.retain(|line| visible.role(&line.role));
 }
 
-fn experiment(cluster: &ClusterView, body: &Bytes, visible: &Visible<'_>) -> Built {
+fn experiment(
+    cluster: &ClusterView,
+    body: &OptionalBody<Experiment>,
+    visible: &Visible<'_>,
+) -> Built<Json<Simulation>> {
     let bad = |text: String| Box::new(reply::bad_request(text));
-    let wanted: Experiment = match body.is_empty() {
-        true => Experiment::default(),
-        false => serde_json::from_slice(body)
-            .map_err(|error| bad(format!("Failed to parse body into JSON: {error}")))?,
-    };
+    let unreadable = |error| bad(format!("Failed to parse body into JSON: {error}"));
+    let wanted = body.parse().map_err(unreadable)?;
     let start = Start {
         keep_offers: wanted.keep_offers,
         forget_refusals: wanted.forget_refusals,
@@ -257,9 +287,5 @@ fn experiment(cluster: &ClusterView, body: &Bytes, visible: &Visible<'_>) -> Bui
     let mut simulation = simulate(cluster, &wanted.set, start).map_err(|error| bad(error.0))?;
     let shares = &mut simulation.shares;
     shares.retain(|line| visible.role(&line.role) && visible.framework(&line.framework_id));
-    Ok(json(&simulation))
-}
-
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("the answers are plain data with text as keys")
+    Ok(Json::of(&simulation))
 }

@@ -1,8 +1,8 @@
 //! `POST /kill-task`: an operator kills a task in the same way as its scheduler would.
 
-use caprock_auth::acl::Action;
-use caprock_http::{Reply, reply};
-use caprock_model::{FrameworkId, TaskId};
+use std::sync::Arc;
+
+use caprock_http::reply;
 use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::mesos::v1::{DurationInfo, KillPolicy};
 use caprock_registry::Registry;
@@ -11,8 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::answer;
-use crate::access::Acls;
 use crate::access::owners::TaskOwner;
+use crate::access::{Approved, Caller};
+use crate::api::{self, Accepted, Body, State};
 use crate::driver::{Answer, DriverHandle};
 use crate::events::Notice;
 use crate::published::Published;
@@ -29,22 +30,13 @@ pub(crate) struct Request {
     grace_period_ms: Option<u32>,
 }
 
-pub(super) async fn handle(
-    published: &Published,
-    acls: &Acls,
-    driver: &DriverHandle,
-    principal: Option<String>,
-    body: &[u8],
-) -> Reply {
-    let request: Request = match serde_json::from_slice(body) {
-        Ok(request) => request,
-        Err(error) => return reply::bad_request(format!("Expecting {EXAMPLE}: {error}")),
-    };
-    let admitted = admit(&published.registry(), acls, principal.as_deref(), &request);
-    let event = match admitted {
-        Ok(event) => event,
-        Err((status, text)) => return reply::text(status, text),
-    };
+pub(super) async fn kill(
+    State(published): State<Arc<Published>>,
+    State(driver): State<DriverHandle>,
+    caller: Caller,
+    body: Body<Request>,
+) -> api::Answer<Accepted> {
+    let request = body.expecting(EXAMPLE)?;
     let kill = RequestKill {
         framework_id: request.framework_id,
         task_id: request.task_id,
@@ -54,67 +46,39 @@ pub(super) async fn handle(
             }),
         }),
     };
-    match driver.kill_task(principal, kill, event).await {
+    let (kill, event) = admit(&published.registry(), &caller, kill)?;
+    Ok(Accepted::from(match driver.kill_task(kill, event).await {
         Answer::Reply(verdict) => answer::reply(verdict),
         Answer::Stream(_) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
-    }
+    }))
 }
 
-/// Checks that the caller may kill the task and that it can be killed. Returns the kill's event.
+/// Checks that the caller may kill the task and that it can be killed. Returns the kill's event too.
 fn admit(
     registry: &Registry,
-    acls: &Acls,
-    principal: Option<&str>,
-    request: &Request,
-) -> Result<AuditRecord, (StatusCode, String)> {
-    let id = TaskId::from(request.task_id.as_str());
-    let framework = registry.framework(&FrameworkId::from(request.framework_id.as_str()));
-    let found = framework.and_then(|framework| {
-        let mut completed = framework.completed_tasks.iter().rev();
-        let task = framework.task(&id).or(framework.unreachable_tasks.get(&id));
-        Some((
-            framework,
-            task.or_else(|| completed.find(|it| it.id == id))?,
-        ))
-    });
-    let acls = &acls.common();
-    let forbidden = || {
-        let text = format!(
-            "Not authorized to kill task {id}: it needs kill_nested_containers, or the permissions \
-             'submitter' in the task's team"
-        );
-        Err((StatusCode::FORBIDDEN, text))
-    };
-    let Some((framework, task)) = found else {
-        // Otherwise the status would reveal which tasks other users have.
-        if !acls.allows_all(Action::KillNestedContainers, principal) {
-            return forbidden();
-        }
-        let text = format!("Framework {} has no task {id}", request.framework_id);
-        return Err((StatusCode::NOT_FOUND, text));
-    };
-    let owner = TaskOwner::of(framework, task);
+    caller: &Caller,
+    kill: RequestKill,
+) -> api::Answer<(Approved<RequestKill>, AuditRecord)> {
+    let (kill, framework, task) = caller.approve_kill(kill, registry)?;
+    let (id, owner) = (&task.id, TaskOwner::of(framework, task));
     let owner = owner.get();
-    if !acls.allows_on(Action::KillNestedContainers, principal, owner) {
-        return forbidden();
-    }
-    if framework.unreachable_tasks.contains_key(&id) {
+    if framework.unreachable_tasks.contains_key(id) {
         let text = format!(
             "The agent of task {id} is unreachable: wait until it returns, or remove it with \
              'caprock agent gone {}'",
             task.agent_id
         );
-        return Err((StatusCode::CONFLICT, text));
+        return Err(reply::text(StatusCode::CONFLICT, text).into());
     }
-    if task.has_ended() || framework.task(&id).is_none() {
-        return Err((StatusCode::CONFLICT, format!("Task {id} is terminal")));
+    if task.has_ended() || framework.task(id).is_none() {
+        return Err(reply::text(StatusCode::CONFLICT, format!("Task {id} is terminal")).into());
     }
     let agent = registry.agent(&task.agent_id);
     let hostname = agent.map_or(task.agent_id.as_str(), |agent| &agent.info.hostname);
     let name = &framework.info.name;
     let message = format!("killed task {id} of {name} on {hostname}");
     let notice = Notice::new("task", "killed", message)
-        .with("task_id", &id)
+        .with("task_id", id)
         .with("task", &task.info.name())
         .with("user", owner.user)
         .with("team", owner.team.unwrap_or_default())
@@ -122,5 +86,5 @@ fn admit(
         .with("hostname", hostname)
         .of_framework(framework.id.as_str(), &framework.info);
     // Kills have their own history, so that a flood of task failures does not evict them.
-    Ok(notice.stored_as("kill").record(principal))
+    Ok((kill, notice.stored_as("kill").record(caller.principal())))
 }

@@ -75,7 +75,6 @@ impl Proof {
                 Self::CurrentRegistry
             }
             Endpoint::SchedulerApi => Self::Lease,
-            Endpoint::Jobs | Endpoint::Secrets if !method.is_safe() => Self::Lease,
             _ => Self::Quorum,
         }
     }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_leader::MigrationStep;
-use caprock_master_api::route::Endpoint;
 use caprock_mesos::migrate::{AwaitedFramework, Progress};
+use caprock_model::{Confinement, Protection};
 use caprock_proto::caprock::registry::Import;
 use caprock_registry::{LOST_AGENTS_IMPORT_REVISION, MIGRATION_REVISION};
 use http::StatusCode;
-use http::request::Parts;
 use prost::Message;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 
+use crate::access::Caller;
 use crate::agent_versions::AgentVersions;
+use crate::api::{self, Done, Input, Json, Operation, State};
 use crate::driver::{Answer, DriverHandle};
 use crate::machine::RegistryStore;
 use crate::mesos_agents::takeover::Takeover;
@@ -44,30 +44,58 @@ pub(crate) struct AgentVersion {
     reachable: bool,
     /// Whether the agent limits the memory of tasks without an image, if it reports that.
     limits_memory: Option<bool>,
+    /// The parts of the confinement of teams that the agent cannot provide. It is null while a
+    /// Caprock agent is not connected.
+    missing_protections: Option<Vec<&'static str>>,
 }
 
-/// Answers one request.
-pub async fn handle(
-    migration: &Migration,
-    endpoint: Endpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Reply {
-    let mut step = match endpoint {
-        Endpoint::MigrationImport => match Import::decode(body) {
-            Ok(import) if import.source.is_empty() => {
-                return reply::bad_request("Invalid import: it names no Mesos master");
-            }
-            Ok(import) => MigrationStep::Import(Box::new(import)),
-            Err(error) => return reply::bad_request(format!("Invalid import: {error}")),
-        },
-        Endpoint::MigrationFinish => MigrationStep::Finish,
-        Endpoint::AgentVersions => {
-            return reply::json(&parts.headers, None, json!(versions(migration)).to_string());
-        }
-        _ => return reply::json(&parts.headers, None, json!(progress(migration)).to_string()),
-    };
+/// The body of an import.
+pub(super) struct Imported(Import);
+
+impl<S> Input<S> for Imported {
+    fn extract(_: &S, request: &Arc<api::Request>) -> api::Answer<Self> {
+        let why = match Import::decode(Bytes::clone(&request.body)) {
+            Ok(import) if import.source.is_empty() => "it names no Mesos master".to_owned(),
+            Ok(import) => return Ok(Self(import)),
+            Err(error) => error.to_string(),
+        };
+        Err(reply::bad_request(format!("Invalid import: {why}")).into())
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.binary_body("The message `caprock.registry.Import`.")
+    }
+}
+
+pub(super) async fn show(State(migration): State<Arc<Migration>>) -> api::Answer<Json<Progress>> {
+    Ok(Json::of(&progress(&migration)))
+}
+
+pub(super) async fn agent_versions(
+    State(migration): State<Arc<Migration>>,
+) -> api::Answer<Json<BTreeMap<String, AgentVersion>>> {
+    Ok(Json::of(&versions(&migration)))
+}
+
+pub(super) async fn import(
+    State(migration): State<Arc<Migration>>,
+    caller: Caller,
+    Imported(import): Imported,
+) -> api::Answer<Done> {
+    let step = MigrationStep::Import(Box::new(import));
+    Ok(migrate(&migration, &caller, step).await.into())
+}
+
+pub(super) async fn finish(
+    State(migration): State<Arc<Migration>>,
+    caller: Caller,
+) -> api::Answer<Done> {
+    Ok(migrate(&migration, &caller, MigrationStep::Finish)
+        .await
+        .into())
+}
+
+async fn migrate(migration: &Migration, caller: &Caller, mut step: MigrationStep) -> Reply {
     if migration.store.common_revision() < MIGRATION_REVISION {
         let text = "A migration requires that all masters run Caprock 0.3.0 or newer";
         return reply::text(StatusCode::CONFLICT, text);
@@ -82,6 +110,7 @@ pub async fn handle(
         }
         import.incomplete = false;
     }
+    let principal = caller.principal().map(str::to_owned);
     match migration.driver.migrate(principal, step).await {
         Answer::Reply(answer) => super::answer::reply(answer),
         Answer::Stream(_) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
@@ -128,6 +157,10 @@ fn versions(migration: &Migration) -> BTreeMap<String, AgentVersion> {
             hostname: agent.info.hostname.clone(),
             reachable: agent.is_reachable(),
             limits_memory: known.limits_memory(&agent.address),
+            missing_protections: known.confinement(agent).map(|provided| {
+                let missing = Confinement::FULL.without(provided.protections());
+                missing.protections().map(Protection::name).collect()
+            }),
         };
         (agent.id.to_string(), row)
     });

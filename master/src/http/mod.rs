@@ -1,7 +1,8 @@
 //! The HTTP endpoints of a master.
 //!
 //! Reading order: [`server`] (one request from end to end), [`scheduler`], [`operator`],
-//! [`legacy`], [`own_routes`]. The routes and their rules are in `caprock-master-api`.
+//! [`legacy`], [`own_routes`]. Caprock's own routes are declared in [`routes`], and those of Mesos
+//! in `caprock-master-api`.
 
 pub(crate) mod answer;
 mod batches;
@@ -10,19 +11,19 @@ mod kill_task;
 mod leadership;
 mod legacy;
 mod migration;
+mod monitoring;
 mod operator;
 mod own_routes;
 mod revocation;
+pub(crate) mod routes;
 mod scheduler;
 mod scheduler_stream;
 mod server;
 mod services;
 
 pub(crate) use batches::ForwardingService;
-pub(crate) use explain::Experiment;
-pub(crate) use kill_task::Request as KillTask;
-pub(crate) use migration::{AgentVersion, Migration};
+pub(crate) use migration::Migration;
 pub(crate) use operator::OperatorApi;
-pub(crate) use own_routes::OwnRoutes;
+pub(crate) use routes::OwnRoutes;
 pub(crate) use scheduler::SchedulerApi;
 pub(crate) use server::Server;

@@ -1,108 +1,188 @@
-//! The one path of requests to Caprock's own routes, such as those for jobs and secrets: admission,
-//! the idempotency key, and then the handler.
+//! The one path of requests to Caprock's own [routes](super::routes): origin, authentication,
+//! leadership, method, ACL, condition, admission, idempotency key, and then the handler.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_http::tally::Tally;
-use caprock_http::{Reply, reply};
-use caprock_master_api::route::Endpoint;
+use caprock_http::server::Pipeline;
+use caprock_http::{Reply, body, cutoff, reply};
+use caprock_master_api::headers::FORWARDED_BY;
 use futures::FutureExt;
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderMap, StatusCode};
+use http_body_util::{Either, Full};
 
-use super::migration::{self, Migration};
-use super::{explain, kill_task};
+use super::leadership::{Decision, Proof};
+use super::revocation::Grant;
+use super::routes::{self, Found, OwnRoutes, Route};
+use super::server::{RequestBody, Server, has_parameter, wants_local_copy};
 use crate::access::Acls;
-use crate::admission::{Admission, Kind};
+use crate::api::{self, Answer, Confirmation, Declaration, Request, Retry};
 use crate::audit::Requester;
-use crate::driver::DriverHandle;
 use crate::idempotency::Claim;
-use crate::jobs::http::logs;
-use crate::jobs::{self, JobContext};
-use crate::published::Published;
-use crate::secrets::{self, SecretStore};
+use crate::secrets::{self, identity};
 
-/// The parts that these routes use.
-#[derive(Debug)]
-pub(crate) struct OwnRoutes {
-    pub published: Arc<Published>,
-    pub driver: DriverHandle,
-    pub acls: Arc<Acls>,
-    pub admission: Arc<Admission>,
-    pub job_context: Arc<JobContext>,
-    pub migration: Arc<Migration>,
-    pub secrets: Arc<SecretStore>,
-    /// The idempotency keys of the requests in progress.
-    pub open_keys: Tally<String>,
+/// The query parameter with which only the leader answers `/status`.
+const LEADER: &str = "leader";
+
+/// A request that this member answers.
+struct Accepted {
+    route: &'static Route,
+    principal: Option<String>,
+    parts: Parts,
+    parameters: Vec<(String, String)>,
+    body: Bytes,
 }
 
-/// Answers a request whose body has been read.
-pub(super) async fn handle(
-    routes: &Arc<OwnRoutes>,
-    endpoint: Endpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Result<Reply, Box<Reply>> {
-    let (context, name) = (&routes.job_context, principal.as_deref());
-    if endpoint != Endpoint::Jobs || !parts.method.is_safe() {
-        return answer(routes, endpoint, principal, parts, body).await;
+impl Server {
+    /// Answers a request whose path is not that of a route of Mesos.
+    pub(super) async fn answer_own(&self, mut parts: Parts, body: RequestBody) -> Answer<Reply> {
+        let found = routes::find(&parts.method, parts.uri.path()).await?;
+        let route: &'static Declaration = &found.route.declaration;
+        route.row.rule.check_origin(&parts.extensions)?;
+        if let Some(pipeline) = parts.extensions.get::<Pipeline>() {
+            pipeline.settled().await;
+        }
+        let principal = match self.authenticate_task(route, &mut parts).await? {
+            Some(name) => Some(name),
+            None => (self.authenticator).authenticate(route.row.rule.realm, &parts)?,
+        };
+        let grant = route.signature.streams.then(|| {
+            let (authenticator, acls) = (&self.authenticator, &self.acls);
+            Grant::new(authenticator, acls, principal.clone(), &parts.headers)
+        });
+        let answer = self.forward_or_accept(found, principal, parts, body);
+        let answer = answer.boxed().await?;
+        Ok(match grant {
+            Some(grant) if cutoff::is_stream(&answer) => cutoff::until(answer, grant.lost()),
+            _ => answer,
+        })
     }
-    if let Some(job) = logs::job_in(parts) {
-        let permit = routes.admission.request(Kind::JobRead, name, 0).await?;
-        return logs::handle(context, principal, parts, job, permit)
-            .boxed()
-            .await;
+
+    /// Adds the task whose token a request carries to the request, and returns its name.
+    async fn authenticate_task(
+        &self,
+        route: &Declaration,
+        parts: &mut Parts,
+    ) -> Answer<Option<String>> {
+        if !route.accepts_task_tokens || !self.authenticator.requires(route.row.rule.realm) {
+            return Ok(None);
+        }
+        let task = identity::authenticate(&self.secrets, &parts.headers);
+        Ok(task.boxed().await?.map(|task| {
+            let name = task.client_name();
+            parts.extensions.insert(task);
+            name
+        }))
     }
-    let read = || answer(routes, endpoint, principal.clone(), parts, Bytes::new()).boxed();
-    context.jobs.waiters.until_changed(name, parts, read).await
+
+    async fn forward_or_accept(
+        &self,
+        found: Found,
+        principal: Option<String>,
+        parts: Parts,
+        mut body: RequestBody,
+    ) -> Answer<Reply> {
+        let (route, limits) = (&found.route.declaration, &self.config.limits);
+        let can_report = route.confirmation == Confirmation::QuorumIfAvailable
+            && !parts.headers.contains_key(FORWARDED_BY)
+            && !has_parameter(&parts, LEADER);
+        let must_report = can_report && self.store.readiness().is_err();
+        if route.row.leader_only && !wants_local_copy(&parts) && !must_report {
+            let proof = match route.confirmation {
+                Confirmation::Lease => Proof::Lease,
+                Confirmation::Quorum | Confirmation::QuorumIfAvailable => Proof::Quorum,
+            };
+            match self.confirm_leadership(&parts, proof).await {
+                Decision::Handle | Decision::HandleAsFollower => {}
+                Decision::Reply(answer) => return Ok(*answer),
+                Decision::Forward => {
+                    let bytes = body::read(&parts.headers, body, limits).await?;
+                    let answer = self.gateway.forward(parts.clone(), bytes).boxed().await;
+                    // The leader may have failed so recently that this member has not noticed.
+                    if !can_report || answer.status() != StatusCode::SERVICE_UNAVAILABLE {
+                        return Ok(answer);
+                    }
+                    body = Either::Right(Full::default());
+                }
+            }
+        }
+        if let Some(refused) = found.wrong_method {
+            return Err(refused);
+        }
+        let row = &route.row;
+        (self.acls.caller(principal.as_deref(), &parts)).check_rule(row.rule, row.path)?;
+        // The body is read before admission, so that a slow sender holds no slot.
+        let body = body::read(&parts.headers, body, limits).await?;
+        api::refuse_conditions(route, &parts)?;
+        let request = Accepted {
+            route: found.route,
+            principal,
+            parts,
+            parameters: found.parameters,
+            body,
+        };
+        let once = || run(&self.own_routes, &self.acls, &request).boxed();
+        if !route.waits {
+            return once().await;
+        }
+        let (waiters, name) = (
+            &self.own_routes.job_context.jobs.waiters,
+            &request.principal,
+        );
+        let changed = waiters.until_changed(name.as_deref(), &request.parts, once);
+        changed.await
+    }
 }
 
-async fn answer(
-    routes: &Arc<OwnRoutes>,
-    endpoint: Endpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Result<Reply, Box<Reply>> {
-    let (kind, name) = (
-        Kind::of_route(endpoint, &parts.method),
-        principal.as_deref(),
-    );
-    let permit = routes.admission.request(kind, name, body.len()).await?;
-    let claim = Claim::of(
-        &routes.open_keys,
-        &routes.published,
-        endpoint,
-        name,
-        (parts, &body),
-    )?
-    .map(Arc::new);
+/// Runs the handler, unless the request is a retry that has been carried out.
+async fn run(routes: &Arc<OwnRoutes>, acls: &Arc<Acls>, accepted: &Accepted) -> Answer<Reply> {
+    let Accepted { parts, body, .. } = accepted;
+    let (route, name) = (accepted.route, accepted.principal.as_deref());
+    let declared = &route.declaration;
+    let permit = match declared.slot {
+        Some(kind) => Some(routes.admission.request(kind, name, body.len()).await?),
+        None => None,
+    };
+    // The caller's rights are read after all waiting, because they may have been withdrawn.
+    let request = Request {
+        route: declared,
+        caller: acls.caller(name, parts),
+        parts: parts.clone(),
+        path: accepted.parameters.clone(),
+        body: body.clone(),
+    };
+    if permit.is_none() && declared.retry == Retry::Unkeyed {
+        return Ok(route.answer(routes, request).await);
+    }
+    let claim = Claim::of(&routes.open_keys, &routes.published, &request)?.map(Arc::new);
     if let Some(claim) = &claim
-        && let Some(first) = replay(routes, claim, parts).await
+        && let Some(first) = replay(routes, claim, &parts.headers).await
     {
         return Ok(first);
     }
-    let requester = Requester::current().with_claim(claim.clone());
-    let (routes, parts) = (Arc::clone(routes), parts.clone());
+    let mut requester = Requester::current().with_claim(claim.clone());
+    if let Some(run) = parts.extensions.get() {
+        requester = requester.with_run(run);
+    }
+    let claim = claim.map(|claim| (claim, parts.headers.clone()));
+    let routes = Arc::clone(routes);
     // The task outlives a client that disconnects. Otherwise the slot and the key would be released
     // while the work continues.
     let task = tokio::spawn(requester.scope(async move {
-        let answer = dispatch(&routes, endpoint, principal, &parts, body).await;
+        let answer = route.answer(&routes, request).await;
         drop(permit);
         // An earlier attempt whose outcome was unknown may have been committed in the meantime.
-        let has_failed = !answer.status().is_success();
-        match claim {
-            Some(claim) if has_failed => replay(&routes, &claim, &parts).await.unwrap_or(answer),
-            _ => answer,
+        match claim.filter(|_| !answer.status().is_success()) {
+            Some((claim, headers)) => replay(&routes, &claim, &headers).await.unwrap_or(answer),
+            None => answer,
         }
     }));
     Ok(task.await.unwrap_or_else(|error| reply::unfinished(&error)))
 }
 
 /// Returns the response to a key that has been used, or `None` if it is new.
-async fn replay(routes: &OwnRoutes, claim: &Claim, parts: &Parts) -> Option<Reply> {
+async fn replay(routes: &OwnRoutes, claim: &Claim, headers: &HeaderMap) -> Option<Reply> {
     let first = claim.first_attempt(&routes.published)?;
     let is_same = match claim.secret() {
         Some(value) => {
@@ -111,48 +191,10 @@ async fn replay(routes: &OwnRoutes, claim: &Claim, parts: &Parts) -> Option<Repl
         None => Ok(claim.repeats(&first)),
     };
     Some(match is_same {
-        Ok(is_same) => claim.replay(&first, is_same, parts),
+        Ok(is_same) => claim.replay(&first, is_same, headers),
         Err(error) => {
             let text = format!("Cannot compare the secret with the first attempt: {error}");
             reply::text(StatusCode::SERVICE_UNAVAILABLE, text)
         }
     })
-}
-
-async fn dispatch(
-    routes: &OwnRoutes,
-    endpoint: Endpoint,
-    principal: Option<String>,
-    parts: &Parts,
-    body: Bytes,
-) -> Reply {
-    let (published, acls, driver) = (&routes.published, &routes.acls, &routes.driver);
-    let answer = match endpoint {
-        Endpoint::KillTask => kill_task::handle(published, acls, driver, principal, &body).boxed(),
-        Endpoint::Explain | Endpoint::Simulate => {
-            explain::handle(published, acls, driver, endpoint, principal, parts, body).boxed()
-        }
-        Endpoint::Secrets => {
-            secrets::http::handle(&routes.secrets, principal.as_deref(), parts, &body)
-                .map(|answer| answer.unwrap_or_else(|refused| *refused))
-                .boxed()
-        }
-        Endpoint::Usage => jobs::usage::handle(&routes.job_context, principal, parts)
-            .map(|answer| answer.unwrap_or_else(|refused| *refused))
-            .boxed(),
-        Endpoint::Restore => {
-            jobs::held::handle(&routes.job_context, principal.as_deref(), parts, &body).boxed()
-        }
-        Endpoint::Teams => {
-            crate::teams::handle(&routes.job_context, principal.as_deref(), parts, &body)
-                .map(|answer| answer.unwrap_or_else(|refused| *refused))
-                .boxed()
-        }
-        Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan => {
-            let context = (&routes.job_context, &*routes.secrets);
-            jobs::http::handle(context, endpoint, principal, parts, body).boxed()
-        }
-        _ => migration::handle(&routes.migration, endpoint, principal, parts, body).boxed(),
-    };
-    answer.await
 }

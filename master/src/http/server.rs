@@ -12,7 +12,7 @@ use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
-use caprock_master_api::route::{self, ConsoleEndpoint, Endpoint, Route};
+use caprock_master_api::route::{self, Endpoint, NoRoute, Route};
 use caprock_master_api::table::ROUTES;
 use caprock_proto::mesos::v1::master::Call;
 use futures::future::BoxFuture;
@@ -28,27 +28,21 @@ use super::answer::mark_current;
 use super::leadership::{self, Decision, Proof};
 use super::legacy;
 use super::operator::{self, OperatorApi};
-use super::own_routes::{self, OwnRoutes};
 use super::revocation::Grant;
+use super::routes::OwnRoutes;
 use super::scheduler::{self, SchedulerApi};
-use crate::access::{Acls, Authenticator};
-use crate::admission::{Admission, Kind};
+use crate::access::{Acls, Authenticator, Caller};
 use crate::agent_proxy::AgentProxy;
-use crate::audit;
 use crate::config::MasterConfig;
-use crate::console::{self, Console};
-use crate::discovery::Discovery;
-use crate::events::http::Timeline;
+use crate::console;
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
 use crate::requests::Requests;
-use crate::secrets::{SecretStore, identity};
+use crate::secrets::SecretStore;
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
-/// The query parameter with which only the leader answers `/status`.
-const LEADER: &str = "leader";
 
 /// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
 pub type RequestBody = Either<Incoming, Full<Bytes>>;
@@ -63,17 +57,13 @@ pub(crate) struct Server {
     pub gateway: Gateway,
     pub authenticator: Arc<Authenticator>,
     pub acls: Arc<Acls>,
-    pub admission: Arc<Admission>,
     pub requests: Arc<Requests>,
     pub logging_level: Arc<LoggingLevel>,
     pub agent_proxy: Arc<AgentProxy>,
-    pub console: Arc<Console>,
-    pub discovery: Arc<Discovery>,
     pub operator_api: Arc<OperatorApi>,
     pub own_routes: Arc<OwnRoutes>,
     pub scheduler_api: Arc<SchedulerApi>,
     pub secrets: Arc<SecretStore>,
-    pub timeline: Arc<Timeline>,
 }
 
 impl Server {
@@ -89,7 +79,7 @@ impl Server {
         adopt_standard_key(&mut parts.headers);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
-        self.authenticator.admit(&mut parts).await;
+        crate::access::admit(&self.secrets, &mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)
@@ -106,8 +96,11 @@ impl Server {
         answer
     }
 
-    async fn answer(&self, mut parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
-        let first = route::find(parts.uri.path())?;
+    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
+        let first = match route::find(parts.uri.path()) {
+            Err(NoRoute::Unknown) => return self.answer_own(parts, body).boxed().await,
+            of_mesos => of_mesos?,
+        };
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
         route.rule.check_origin(&parts.extensions)?;
@@ -117,10 +110,7 @@ impl Server {
         {
             pipeline.settled().await;
         }
-        let principal = match self.authenticate_task(route, &mut parts).await? {
-            Some(name) => Some(name),
-            None => self.authenticator.authenticate(route.rule.realm, &parts)?,
-        };
+        let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
         let grant = self.grant(route.endpoint, principal.as_deref(), &parts);
         let is_proxied = route.endpoint == Endpoint::AgentProxy;
         // The input of a session is a request that stays open.
@@ -144,24 +134,6 @@ impl Server {
         })
     }
 
-    /// Adds the task whose token a request carries to the request, and returns its name. Service
-    /// discovery is the only route that accepts such a token.
-    async fn authenticate_task(
-        &self,
-        route: &Route,
-        parts: &mut Parts,
-    ) -> Result<Option<String>, Box<Reply>> {
-        if route.endpoint != Endpoint::Services || !self.authenticator.requires(route.rule.realm) {
-            return Ok(None);
-        }
-        let task = identity::authenticate(&self.secrets, &parts.headers);
-        Ok(task.boxed().await?.map(|task| {
-            let name = task.client_name();
-            parts.extensions.insert(task);
-            name
-        }))
-    }
-
     /// Notes the caller's access, if the route can answer with a stream. Schedulers have their own
     /// rule.
     fn grant(&self, to: Endpoint, principal: Option<&str>, parts: &Parts) -> Option<Grant<'_>> {
@@ -170,9 +142,7 @@ impl Server {
             Endpoint::OperatorApi if principal.is_none() => {
                 self.authenticator.authenticate(Realm::Query, parts).ok()?
             }
-            Endpoint::OperatorApi | Endpoint::Events | Endpoint::AgentProxy => {
-                principal.map(str::to_owned)
-            }
+            Endpoint::OperatorApi | Endpoint::AgentProxy => principal.map(str::to_owned),
             _ => return None,
         };
         let (authenticator, acls) = (&self.authenticator, &self.acls);
@@ -188,9 +158,7 @@ impl Server {
         mut parts: Parts,
         mut body: RequestBody,
     ) -> Result<Reply, Box<Reply>> {
-        let can_report = can_report_itself(route, &parts);
-        let must_report = can_report && self.store.readiness().is_err();
-        if !route.leader_only || wants_local_copy(&parts) || must_report {
+        if !route.leader_only || wants_local_copy(&parts) {
             return self
                 .dispatch(of_method?, principal, &parts, body, None)
                 .await;
@@ -207,7 +175,7 @@ impl Server {
         match self.decide(route, &parts, proof).await {
             // The scheduler API keeps the request, to forward it if the leadership ends.
             Decision::Handle if route.endpoint == Endpoint::SchedulerApi => {
-                self.authorize(of_method?, principal.as_deref())?;
+                self.authorize(of_method?, principal.as_deref(), &parts)?;
                 return scheduler::handle(&self.scheduler_api, principal, parts, body)
                     .boxed()
                     .await;
@@ -218,12 +186,6 @@ impl Server {
                     .dispatch(of_method?, principal, &parts, body, call)
                     .await
                     .map(mark_current);
-            }
-            Decision::Forward if can_report => {
-                return self
-                    .forward_or_report(route, of_method, principal, &parts, body)
-                    .boxed()
-                    .await;
             }
             Decision::Forward => {
                 drop(call);
@@ -249,26 +211,6 @@ impl Server {
         })
     }
 
-    /// Forwards a request for the status, and reports this member's own verdict if the leader does
-    /// not answer. The leader may have failed so recently that this member has not noticed.
-    async fn forward_or_report(
-        &self,
-        route: &Route,
-        of_method: Result<&Route, Box<Reply>>,
-        principal: Option<String>,
-        parts: &Parts,
-        body: RequestBody,
-    ) -> Result<Reply, Box<Reply>> {
-        let answer = self.through_gateway(route, parts.clone(), body).boxed();
-        let answer = answer.await?;
-        if answer.status() != http::StatusCode::SERVICE_UNAVAILABLE {
-            return Ok(answer);
-        }
-        let body = Either::Right(Full::default());
-        let own = self.dispatch(of_method?, principal, parts, body, None);
-        own.boxed().await
-    }
-
     async fn decide(&self, route: &Route, parts: &Parts, proof: Proof) -> Decision {
         if route.endpoint == Endpoint::SchedulerApi
             && !parts.headers.contains_key(FORWARDED_BY)
@@ -276,6 +218,10 @@ impl Server {
         {
             return Decision::Forward;
         }
+        self.confirm_leadership(parts, proof).await
+    }
+
+    pub(super) async fn confirm_leadership(&self, parts: &Parts, proof: Proof) -> Decision {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
     }
@@ -294,10 +240,16 @@ impl Server {
         })
     }
 
-    fn authorize(&self, route: &Route, principal: Option<&str>) -> Result<(), Box<Reply>> {
-        Ok(route
-            .rule
-            .authorize(&self.acls.common(), principal, route.path)?)
+    /// Builds the caller of a request, and applies the rule of its route.
+    fn authorize(
+        &self,
+        route: &Route,
+        principal: Option<&str>,
+        parts: &Parts,
+    ) -> Result<Caller, Box<Reply>> {
+        let caller = self.acls.caller(principal, parts);
+        caller.check_rule(route.rule, route.path)?;
+        Ok(caller)
     }
 
     /// `call` is the body of a request to the operator API, if it has been decoded already.
@@ -309,18 +261,8 @@ impl Server {
         body: RequestBody,
         call: Option<Box<Call>>,
     ) -> Result<Reply, Box<Reply>> {
-        self.authorize(route, principal.as_deref())?;
+        let caller = self.authorize(route, principal.as_deref(), parts)?;
         let limits = &self.config.limits;
-        if let Some(kind) = Kind::of_view(route.endpoint) {
-            // The body is read first, so that a slow sender holds no slot.
-            let body = body::read(&parts.headers, body, limits).await?;
-            let name = principal.as_deref();
-            let _permit = self.admission.request(kind, name, body.len()).await?;
-            return self
-                .view(route.endpoint, principal, parts, body)
-                .boxed()
-                .await;
-        }
         // Without the boxes, every request would copy the state of the largest handler.
         Ok(match route.endpoint {
             Endpoint::OperatorApi => {
@@ -336,91 +278,17 @@ impl Server {
                     .await
             }
             Endpoint::AgentProxy => {
-                crate::agent_proxy::handle(&self.agent_proxy, principal.as_deref(), parts, body)
+                crate::agent_proxy::handle(&self.agent_proxy, &caller, parts, body)
                     .boxed()
                     .await
             }
             Endpoint::Ui => console::asset(parts),
-            Endpoint::Console(endpoint) => {
-                let body = body::read(&parts.headers, body, limits).await?;
-                console::handle(&self.console, endpoint, principal, parts, body)
-                    .boxed()
-                    .await?
-            }
-            Endpoint::Clients => {
-                let clients = self.admission.clients(&self.published.registry());
-                reply::json(&parts.headers, None, serde_json::json!(clients).to_string())
-            }
-            endpoint @ (Endpoint::KillTask
-            | Endpoint::Explain
-            | Endpoint::Simulate
-            | Endpoint::Secrets
-            | Endpoint::Teams
-            | Endpoint::Jobs
-            | Endpoint::JobQueue
-            | Endpoint::JobPlan
-            | Endpoint::Usage
-            | Endpoint::AgentVersions
-            | Endpoint::Restore
-            | Endpoint::Migration
-            | Endpoint::MigrationImport
-            | Endpoint::MigrationFinish) => {
-                let body = body::read(&parts.headers, body, limits).await?;
-                own_routes::handle(&self.own_routes, endpoint, principal, parts, body)
-                    .boxed()
-                    .await?
-            }
             endpoint => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                legacy::handle(&self.operator_api, endpoint, principal, parts, body)
+                legacy::handle(&self.operator_api, endpoint, &caller, parts, body)
                     .boxed()
                     .await
             }
-        })
-    }
-
-    /// Answers an admitted request to one of the routes that [`Kind::of_view`] classifies.
-    async fn view(
-        &self,
-        endpoint: Endpoint,
-        principal: Option<String>,
-        parts: &Parts,
-        body: Bytes,
-    ) -> Result<Reply, Box<Reply>> {
-        Ok(match endpoint {
-            Endpoint::Services => {
-                super::services::handle(
-                    &self.discovery,
-                    &self.published,
-                    &self.acls,
-                    principal,
-                    parts,
-                )
-                .await
-            }
-            Endpoint::OpenIdConfiguration | Endpoint::KeySet => {
-                identity::http::handle(&self.secrets, endpoint, parts)
-                    .boxed()
-                    .await?
-            }
-            Endpoint::Events => crate::events::http::handle(&self.timeline, principal, parts),
-            Endpoint::Audit => {
-                audit::http::handle(&self.acls, &self.published, principal.as_deref(), parts)
-            }
-            Endpoint::OpenApi => crate::openapi::handle(parts),
-            Endpoint::Log => crate::own_log::handle(parts),
-            Endpoint::AgentProblems => crate::agent_problems::handle(
-                &self.acls,
-                &self.published,
-                principal.as_deref(),
-                parts,
-            ),
-            Endpoint::Console(endpoint) => {
-                console::handle(&self.console, endpoint, principal, parts, body)
-                    .boxed()
-                    .await?
-            }
-            _ => reply::status_line(http::StatusCode::NOT_FOUND),
         })
     }
 }
@@ -437,18 +305,11 @@ fn is_small_and_plain(parts: &Parts, body: &RequestBody) -> bool {
             .is_some_and(|bytes| bytes <= CALL_BYTES_MAX as u64)
 }
 
-fn wants_local_copy(parts: &Parts) -> bool {
+pub(super) fn wants_local_copy(parts: &Parts) -> bool {
     parts.method == Method::GET && has_parameter(parts, LOCAL)
 }
 
-/// Returns whether this member gives its own verdict if there is no leader to ask.
-fn can_report_itself(route: &Route, parts: &Parts) -> bool {
-    route.endpoint == Endpoint::Console(ConsoleEndpoint::Status)
-        && !parts.headers.contains_key(FORWARDED_BY)
-        && !has_parameter(parts, LEADER)
-}
-
-fn has_parameter(parts: &Parts, name: &str) -> bool {
+pub(super) fn has_parameter(parts: &Parts, name: &str) -> bool {
     caprock_http::query::parse(parts.uri.query().unwrap_or_default()).contains_key(name)
 }
 

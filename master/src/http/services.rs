@@ -1,69 +1,154 @@
 //! `GET /services` and `GET /services/NAME`, also with `@TEAM` before or after the name.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_auth::acl::{Common, Owner};
+use caprock_auth::acl::{Action, Owner};
 use caprock_discovery::view::{Service, Services, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
-use caprock_http::{Reply, query, reply};
+use caprock_http::{Reply, reply};
+use caprock_jobs::Either;
 use caprock_model::team;
-use http::request::Parts;
 use http::{HeaderMap, StatusCode};
-use percent_encoding::percent_decode_str;
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::answer::mark_state;
-use crate::access::Acls;
+use crate::access::Caller;
+use crate::api::{self, Answer, FromRef, Head, Input, LooseQuery, Operation, Output, Path};
 use crate::discovery::Discovery;
 use crate::published::Published;
 use crate::secrets::identity::TaskCaller;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
 const CUT_OFF: &str = "This master is cut off and has outdated routes: ask another master\n";
-const PARAMETERS: [&str; 4] = ["all", "format", "port", "team"];
 
-/// Answers from this member's own state.
-pub async fn handle(
-    discovery: &Discovery,
-    published: &Published,
-    acls: &Arc<Acls>,
-    principal: Option<String>,
-    parts: &Parts,
-) -> Reply {
-    let Some(catalog) = discovery.catalog().await else {
-        return reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
-    };
-    let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
-    let name = path.split_once("services").map_or("", |(_, name)| name);
-    let selection = match acls.selected_team(principal.as_deref(), parts) {
-        Ok(selection) => selection,
-        Err(refusal) => return *refusal,
-    };
-    let task = parts.extensions.get::<TaskCaller>();
-    let team = match task {
-        Some(task) if !selection.is_explicit() => task.team(),
-        _ => selection.team(),
-    };
-    let request = Request {
-        target: Target::parse(name, team, selection.is_explicit()),
-        task: task.cloned(),
-        parameters: query::parse(parts.uri.query().unwrap_or_default()),
-        headers: parts.headers.clone(),
-        acls: Arc::clone(acls),
-        principal,
-    };
-    // Traefik cannot check the age of a response, but after an error it keeps its routes.
-    if request.is_for_traefik() && discovery.is_superseded() {
-        return reply::text(StatusCode::SERVICE_UNAVAILABLE, CUT_OFF);
+/// The forms of a response for Prometheus and for Traefik.
+type ForProxies = Either<Vec<TargetGroup>, Map<String, Value>>;
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ServiceName {
+    /// The name of the service.
+    name: String,
+}
+
+/// The query for one service, or for all.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Options<const IS_ONE: bool> {
+    /// Includes instances that are not healthy.
+    #[schemars(with = "Option<bool>")]
+    all: Option<String>,
+    /// The form of the response. The default is `json`.
+    #[schemars(extend("enum" = formats(IS_ONE)))]
+    format: Option<String>,
+    /// The name of the port to use instead of the first one.
+    port: Option<String>,
+}
+
+fn formats(is_one: bool) -> Vec<&'static str> {
+    let all = ["json", "text", "prometheus", "traefik"].into_iter();
+    all.filter(|it| is_one || *it != "text").collect()
+}
+
+/// The response about one service, or about all.
+pub(super) struct Shown<const IS_ONE: bool>(Reply);
+
+impl<const IS_ONE: bool> Output for Shown<IS_ONE> {
+    fn into_reply(self, _: &HeaderMap) -> Reply {
+        self.0
     }
-    let applied = catalog.registry().applied();
-    match tokio::task::spawn_blocking(move || request.answer(&catalog)).await {
-        Ok(mut answer) => {
-            mark_state(&mut answer, applied, published.age_ms());
-            answer
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        match IS_ONE {
+            true => operation
+                .returns::<Either<Service, ForProxies>>()
+                .returns_text(),
+            false => operation.returns::<Either<Services, ForProxies>>(),
         }
-        Err(error) => reply::unfinished(&error),
+    }
+}
+
+pub(super) async fn list(
+    reader: Reader,
+    options: Answer<LooseQuery<Options<false>>>,
+) -> Answer<Shown<false>> {
+    reader.answer("", options).await
+}
+
+pub(super) async fn show(
+    reader: Reader,
+    Path(ServiceName { name }): Path<ServiceName>,
+    options: Answer<LooseQuery<Options<true>>>,
+) -> Answer<Shown<true>> {
+    reader.answer(&name, options).await
+}
+
+/// A caller of the two routes.
+pub(super) struct Reader {
+    discovery: Arc<Discovery>,
+    published: Arc<Published>,
+    caller: Caller,
+    head: Head,
+}
+
+impl<S> Input<S> for Reader
+where
+    Arc<Discovery>: FromRef<S>,
+    Arc<Published>: FromRef<S>,
+{
+    const HAS_CALLER: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Answer<Self> {
+        Ok(Self {
+            discovery: FromRef::from_ref(state),
+            published: FromRef::from_ref(state),
+            caller: Caller::extract(state, request)?,
+            head: Head::extract(state, request)?,
+        })
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.in_team()
+    }
+}
+
+impl Reader {
+    /// Answers from this member's own state.
+    async fn answer<const IS_ONE: bool>(
+        self,
+        name: &str,
+        options: Answer<LooseQuery<Options<IS_ONE>>>,
+    ) -> Answer<Shown<IS_ONE>> {
+        // A member that has not caught up may not know the selected team either.
+        let unavailable = |text| reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+        let catalog = self.discovery.catalog().await;
+        let catalog = catalog.ok_or_else(|| unavailable(NOT_READY))?;
+        let selection = self.caller.selection()?;
+        let LooseQuery(Options { all, format, port }) = options?;
+        let task = self.head.extensions.get::<TaskCaller>();
+        let team = match task {
+            Some(task) if !selection.is_explicit() => task.team(),
+            _ => selection.team(),
+        };
+        let request = Request {
+            target: Target::parse(name, team, selection.is_explicit()),
+            task: task.cloned(),
+            all: all.is_some_and(|it| it != "false"),
+            format,
+            port,
+            headers: self.head.headers.clone(),
+            caller: self.caller.clone(),
+        };
+        // Traefik cannot check the age of a response, but after an error it keeps its routes.
+        if request.is_for_traefik() && self.discovery.is_superseded() {
+            return Err(unavailable(CUT_OFF).into());
+        }
+        let applied = catalog.registry().applied();
+        let built = tokio::task::spawn_blocking(move || request.answer(&catalog));
+        let mut answer = built.await.map_err(|error| reply::unfinished(&error))?;
+        mark_state(&mut answer, applied, self.published.age_ms());
+        Ok(Shown(answer))
     }
 }
 
@@ -109,27 +194,21 @@ impl Target {
 
 struct Request {
     target: Target,
-    parameters: BTreeMap<String, String>,
+    all: bool,
+    format: Option<String>,
+    port: Option<String>,
     headers: HeaderMap,
-    acls: Arc<Acls>,
-    principal: Option<String>,
+    caller: Caller,
     /// If a task sent the request, its token decides what it sees, and not the ACLs.
     task: Option<TaskCaller>,
 }
 
 impl Request {
     fn is_for_traefik(&self) -> bool {
-        self.parameters
-            .get("format")
-            .is_some_and(|it| it == "traefik")
+        self.format.as_deref() == Some("traefik")
     }
 
     fn answer(&self, catalog: &Catalog) -> Reply {
-        let mut names = self.parameters.keys();
-        if let Some(unknown) = names.find(|name| !PARAMETERS.contains(&name.as_str())) {
-            let known = PARAMETERS.join(", ");
-            return reply::bad_request(format!("Unknown parameter '{unknown}': use {known}\n"));
-        }
         let name = self.target.name.as_str();
         if self.is_for_traefik() {
             return self.traefik(catalog);
@@ -138,12 +217,13 @@ impl Request {
             "" => catalog.entries().collect(),
             _ => catalog.service(name, self.target.team.as_deref()).collect(),
         };
-        let acls = self.acls.common();
-        entries.retain(|it| self.target.includes(it.team.as_deref()) && self.may_see(&acls, it));
-        let all = self.parameters.get("all").is_some_and(|it| it != "false");
-        let selected = entries.iter().copied().filter(|it| all || it.is_healthy());
-        let port = self.parameters.get("port").map(String::as_str);
-        match (self.parameters.get("format").map(String::as_str), name) {
+        entries.retain(|it| self.target.includes(it.team.as_deref()) && self.may_see(it));
+        let selected = entries
+            .iter()
+            .copied()
+            .filter(|it| self.all || it.is_healthy());
+        let port = self.port.as_deref();
+        match (self.format.as_deref(), name) {
             // Respond with an empty list, because after an error Prometheus would keep the targets
             // of a service that is gone.
             (Some("prometheus"), _) => {
@@ -178,9 +258,8 @@ impl Request {
     }
 
     fn traefik(&self, catalog: &Catalog) -> Reply {
-        let acls = self.acls.common();
         let is_listed =
-            |owner: Owner<'_>| self.target.includes(owner.team) && self.sees_tasks(&acls, owner);
+            |owner: Owner<'_>| self.target.includes(owner.team) && self.sees_tasks(owner);
         match crate::jobs::routes::traefik(catalog, &self.target.name, is_listed) {
             Ok(configuration) => self.json(&configuration),
             // After an error, Traefik keeps the routes that it has.
@@ -191,21 +270,23 @@ impl Request {
         }
     }
 
-    fn sees_tasks(&self, acls: &Common, owner: Owner<'_>) -> bool {
+    fn sees_tasks(&self, owner: Owner<'_>) -> bool {
         match &self.task {
-            Some(task) => task.sees(acls, owner),
-            None => acls.may_view_task(self.principal.as_deref(), owner),
+            Some(task) => task.sees(self.caller.rules(), owner),
+            None => self.caller.sees_job(owner),
         }
     }
 
-    fn may_see(&self, acls: &Common, entry: &Entry) -> bool {
-        let (team, principal) = (entry.team.as_deref(), self.principal.as_deref());
+    fn may_see(&self, entry: &Entry) -> bool {
+        let team = entry.team.as_deref();
         let may_see_framework = |user| match &self.task {
-            Some(task) => task.sees(acls, Owner { team, user }),
-            None => acls.may_view_framework(principal, Owner { team, user }),
+            Some(task) => task.sees(self.caller.rules(), Owner { team, user }),
+            None => self
+                .caller
+                .allows_on(Action::ViewFrameworks, Owner { team, user }),
         };
         let user = &entry.user;
-        self.sees_tasks(acls, Owner { team, user })
+        self.sees_tasks(Owner { team, user })
             && entry
                 .framework_user
                 .as_deref()

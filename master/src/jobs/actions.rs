@@ -1,37 +1,6 @@
-//! Parses `POST /jobs/JOB/ACTION`.
+//! Describes the actions on a job.
 
-use caprock_jobs::api::{Detach, Rollback, Scale};
 use caprock_jobs::{Action, JobId};
-
-/// Why a request names no action.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum InvalidAction {
-    #[error(
-        "Unknown action '{0}': expecting cancel, retry, scale, restart, rollback, promote, \
-         detach, run, pause or resume"
-    )]
-    Unknown(String),
-    #[error("Invalid body for '{0}': {1}")]
-    Body(String, serde_json::Error),
-}
-
-pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
-    let body = if body.is_empty() { b"{}" } else { body };
-    let action = match name {
-        "scale" => serde_json::from_slice(body).map(|Scale { count }| Action::Scale(count)),
-        "rollback" => {
-            serde_json::from_slice(body).map(|Rollback { version }| Action::Rollback(version))
-        }
-        "restart" => Ok(Action::Restart),
-        "promote" => Ok(Action::Promote),
-        "detach" => serde_json::from_slice(body).map(|Detach { index }| Action::Detach(index)),
-        "run" => Ok(Action::Run),
-        "pause" => Ok(Action::Pause),
-        "resume" => Ok(Action::Resume),
-        _ => return Err(InvalidAction::Unknown(name.to_owned())),
-    };
-    action.map_err(|error| InvalidAction::Body(name.to_owned(), error))
-}
 
 /// Returns the text of the audit record.
 pub(super) fn describe(action: Action, job: JobId) -> String {
@@ -45,5 +14,13 @@ pub(super) fn describe(action: Action, job: JobId) -> String {
         Action::Run => format!("started a run of {job}"),
         Action::Pause => format!("paused {job}"),
         Action::Resume => format!("resumed {job}"),
+        Action::Hold => format!("held {job}"),
+        Action::Release => format!("released {job}"),
+        Action::Update(change) => {
+            let priority = change.priority.map(|it| format!("priority {it}"));
+            let limit = change.time_limit.map(|it| format!("time limit {}", it.0));
+            let fields = Vec::from_iter(priority.into_iter().chain(limit));
+            format!("updated {job} to {}", fields.join(" and "))
+        }
     }
 }

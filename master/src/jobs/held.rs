@@ -4,8 +4,10 @@
 //! leaves the list. Each item is thus resolved atomically, and a request can be repeated.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use caprock_http::{Reply, reply};
+use caprock_auth::policy::Denied;
+use caprock_http::reply;
 use caprock_jobs::hold::{self, Item, Kind, Resolution, Status};
 use caprock_leader::Reply as Verdict;
 use caprock_process::clock;
@@ -16,9 +18,10 @@ use caprock_proto::caprock::registry::{AuditRecord, DiscardHeld};
 use caprock_proto::mesos::v1::master::call;
 use caprock_registry::hold::FRAMEWORK_ITEM;
 use http::StatusCode;
-use http::request::Parts;
 
 use super::{JobContext, Trace};
+use crate::access::Caller;
+use crate::api::{self, Body, Json, State};
 use crate::audit::{self, Requester};
 use crate::driver::Answer;
 
@@ -33,39 +36,33 @@ enum Failure {
     Refused(String),
 }
 
-pub(crate) async fn handle(
-    master: &JobContext,
-    principal: Option<&str>,
-    parts: &Parts,
-    body: &[u8],
-) -> Reply {
-    let mut status = Status::default();
-    if !parts.method.is_safe() {
-        let resolution = match serde_json::from_slice(body) {
-            Ok(resolution) => resolution,
-            Err(error) => return reply::bad_request(format!("Expecting {EXAMPLE}: {error}")),
-        };
-        // A receipt for one of the entries would hide that a later one has failed.
-        let requester = Requester::current().with_claim(None);
-        match requester
-            .scope(resolve(master, principal, resolution))
-            .await
-        {
-            Ok(resolved) => status.resolved = resolved,
-            Err(Failure::Refused(text)) => return reply::text(StatusCode::CONFLICT, text),
-            Err(Failure::Unavailable(text)) => {
-                return reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
-            }
-        }
-    }
-    status.held = hold::list(&master.published.registry_to_keep());
-    let text = serde_json::to_string(&status).expect("the status is plain data");
-    reply::json(&parts.headers, None, text)
+pub(crate) async fn list(State(master): State<Arc<JobContext>>) -> api::Answer<Json<Status>> {
+    Ok(status(&master, Vec::new()))
+}
+
+pub(crate) async fn carry_out(
+    State(master): State<Arc<JobContext>>,
+    caller: Caller,
+    body: Body<Resolution>,
+) -> api::Answer<Json<Status>> {
+    let resolving = resolve(&master, &caller, body.expecting(EXAMPLE)?);
+    // A receipt for one of the entries would hide that a later one has failed.
+    let requester = Requester::current().with_claim(None);
+    let resolved = requester.scope(resolving).await.map_err(|it| match it {
+        Failure::Refused(text) => reply::text(StatusCode::CONFLICT, text),
+        Failure::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
+    })?;
+    Ok(status(&master, resolved))
+}
+
+fn status(master: &JobContext, resolved: Vec<Item>) -> Json<Status> {
+    let held = hold::list(&master.published.registry_to_keep());
+    Json::of(&Status { held, resolved })
 }
 
 async fn resolve(
     master: &JobContext,
-    principal: Option<&str>,
+    caller: &Caller,
     Resolution { items, discard }: Resolution,
 ) -> Result<Vec<Item>, Failure> {
     let chosen = BTreeSet::from_iter(items);
@@ -81,7 +78,7 @@ async fn resolve(
                 dropped.push(item.item.clone());
             }
             Kind::Framework | Kind::Kill | Kind::Machine | Kind::Volume | Kind::Drain => {
-                match call_leader(master, principal, item, discard).await {
+                match call_leader(master, caller, item, discard).await {
                     Err(Failure::Refused(text)) => refusals.push(format!("{}: {text}", item.item)),
                     other => other?,
                 }
@@ -89,10 +86,10 @@ async fn resolve(
         }
     }
     if !dropped.is_empty() {
-        drop_actions(master, principal, dropped).await?;
+        drop_actions(master, caller.principal(), dropped).await?;
     }
     if !of_jobs.is_empty() {
-        resolve_jobs(master, principal, of_jobs, discard).await?;
+        resolve_jobs(master, caller, of_jobs, discard).await?;
     }
     match refusals.is_empty() {
         true => Ok(items),
@@ -112,7 +109,7 @@ fn audit_record(principal: Option<&str>, items: &[Item], discard: bool) -> Audit
 /// Makes the operator call that carries out an item, or that reactivates an agent instead.
 async fn call_leader(
     master: &JobContext,
-    principal: Option<&str>,
+    caller: &Caller,
     item: &Item,
     discard: bool,
 ) -> Result<(), Failure> {
@@ -121,11 +118,12 @@ async fn call_leader(
         let held = registry.held_actions().find(|it| it.item == item.item);
         held.and_then(|held| held.action.clone())
     };
-    let name = principal.map(str::to_owned);
+    let denied = |denied: Denied| Failure::Refused(denied.to_string());
     let change = match (action, item.item.strip_prefix(FRAMEWORK_ITEM)) {
         (Some(Action::Kill(kill)), _) => {
-            let record = audit_record(principal, std::slice::from_ref(item), discard);
-            return outcome(master.driver.kill_task(name, kill, record).await);
+            let record = audit_record(caller.principal(), std::slice::from_ref(item), discard);
+            let kill = caller.approve_held(kill).map_err(denied)?;
+            return outcome(master.driver.kill_task(kill, record).await);
         }
         (Some(Action::Drain(drain)), _) if discard => {
             let agent_id = drain.agent_id.as_str().into();
@@ -161,7 +159,8 @@ async fn call_leader(
         // An earlier item has made this one unnecessary.
         (None, None) => return Ok(()),
     };
-    outcome(master.driver.operator(name, None, Box::new(change)).await)
+    let change = caller.approve_held(Box::new(change)).map_err(denied)?;
+    outcome(master.driver.operator(change, None).await)
 }
 
 fn outcome(answer: Answer) -> Result<(), Failure> {
@@ -198,15 +197,16 @@ async fn drop_actions(
 
 async fn resolve_jobs(
     master: &JobContext,
-    principal: Option<&str>,
+    caller: &Caller,
     items: Vec<Item>,
     discard: bool,
 ) -> Result<(), Failure> {
     let groups = items.chunks(ITEMS_PER_RECORD);
     let audit = groups
-        .map(|it| audit_record(principal, it, discard))
+        .map(|it| audit_record(caller.principal(), it, discard))
         .collect();
-    let resolved = master.jobs.ask(
+    let resolved = master.jobs.ask_as(
+        caller,
         move |jobs, now| jobs.resolve_held(now, &items, discard),
         |result| {
             let receipt = None;

@@ -4,81 +4,75 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_auth::acl::Action;
-use caprock_auth::policy::Denied;
 use caprock_gateway::relay;
 use caprock_http::{Reply, reply};
-use caprock_jobs::view::{LogFile, LogName, LogPiece, LogSource};
+use caprock_jobs::Index;
+use caprock_jobs::view::{LogFile, LogName, LogPiece, LogSource, Stream};
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_RANGE, RANGE};
-use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
-use super::parameters::{Parameters, word};
-use super::{Answered, Request, job_of};
-use crate::admission::Permit;
+use super::{JobName, Request};
+use crate::admission::{Admission, Kind};
 use crate::agent_proxy;
-use crate::jobs::JobContext;
+use crate::api::{Answer, Json, Path, Query, State};
 
 const PIECE_BYTES: usize = 256 << 10;
 /// How long an agent may take to send the bytes of a piece.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the job whose log a request names, or `None` for any other request.
-pub fn job_in(parts: &Parts) -> Option<String> {
-    Some(job_of(parts.uri.path())?.strip_suffix("/logs")?.to_owned())
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct LogQuery {
+    /// The index of a run, whose latest attempt is read. By default, the first.
+    index: Option<Index>,
+    /// The task ID of an attempt, instead of `index`.
+    task: Option<String>,
+    /// The name of a sidecar, whose output is read instead.
+    sidecar: Option<String>,
+    /// The default is `stdout`.
+    stream: Stream,
+    /// The `next_offset` of the previous piece.
+    offset: u64,
 }
 
-/// Answers a request for a log. The permit is released before the agent is asked, so that a slow
-/// agent does not delay other requests.
-pub async fn handle(
-    master: &Arc<JobContext>,
-    principal: Option<String>,
-    parts: &Parts,
-    job: String,
-    permit: Permit,
-) -> Answered {
-    let request = Request::new(master, principal, parts)?;
-    let parameters = Parameters::of(parts, &["index", "task", "sidecar", "stream", "offset"])?;
-    let stream = parameters.text("stream")?.map(|it| word("stream", &it));
-    let stream = stream.transpose()?.unwrap_or_default();
-    let name = LogName {
-        index: parameters.number("index")?,
-        task: parameters.text("task")?,
-        sidecar: parameters.text("sidecar")?,
-        stream,
-    };
-    let offset = parameters.number("offset")?.unwrap_or_default();
-    let (source, spec) = request
-        .view(job, move |jobs, id| {
-            (jobs.log_source(id, &name), jobs.spec(id).cloned())
-        })
-        .await?;
-    drop(permit);
-    // The proxy checks the owner of a sandbox. Until there is one, the job's owner decides.
-    if let Some(spec) = spec.filter(|_| !matches!(source, Ok(LogSource::File(_)))) {
-        let (action, principal) = (Action::AccessSandboxes, request.principal.as_deref());
-        if !master
-            .acls
-            .common()
-            .allows_in(action, principal, spec.team(), Some(&spec.user))
-        {
-            return Err(Denied::in_team(principal, action, spec.team()).into());
-        }
-    }
-    let piece =
-        match source.map_err(|error| reply::text(StatusCode::NOT_FOUND, error.to_string()))? {
-            LogSource::None { is_finished } => LogPiece {
-                complete: is_finished,
-                ..LogPiece::default()
-            },
-            LogSource::File(file) => request.read_piece(&file, offset).await?,
+impl Request {
+    /// Reads a piece of a log. The slot is released before the agent is asked, so that a slow agent
+    /// does not delay other requests.
+    pub async fn read_log(
+        self,
+        State(admission): State<Arc<Admission>>,
+        Path(JobName { job }): Path<JobName>,
+        Query(query): Query<LogQuery>,
+    ) -> Answer<Json<LogPiece>> {
+        let permit = admission
+            .request(Kind::JobRead, self.caller.principal(), 0)
+            .await?;
+        let name = LogName {
+            index: query.index,
+            task: query.task,
+            sidecar: query.sidecar,
+            stream: query.stream,
         };
-    Ok(request.json(&piece))
-}
+        let job = self.qualify(job);
+        let source = self
+            .ask(move |jobs, _| Ok(jobs.find(&job)?.log_source(&name)?))
+            .await?;
+        drop(permit);
+        let piece =
+            match source.map_err(|error| reply::text(StatusCode::NOT_FOUND, error.to_string()))? {
+                LogSource::None { is_finished } => LogPiece {
+                    complete: is_finished,
+                    ..LogPiece::default()
+                },
+                LogSource::File(file) => self.read_piece(&file, query.offset).await?,
+            };
+        Ok(Json::of(&piece))
+    }
 
-impl Request<'_> {
     /// Reads until the piece is full or the log ends. An agent sends one rotated file at a time.
     async fn read_piece(&self, file: &LogFile, mut offset: u64) -> Result<LogPiece, Box<Reply>> {
         let mut bytes = Vec::new();
@@ -126,9 +120,9 @@ impl Request<'_> {
         parts
             .headers
             .extend(relay::only(&self.parts.headers, &[AUTHORIZATION]));
-        let (proxy, principal) = (&self.master.agent_proxy, self.principal.as_deref());
+        let (proxy, caller) = (&self.master.agent_proxy, &self.caller);
         let body = http_body_util::Empty::<bytes::Bytes>::new();
-        let response = agent_proxy::handle(proxy, principal, &parts, body).await;
+        let response = agent_proxy::handle(proxy, caller, &parts, body).await;
         let start = match response.status() {
             StatusCode::PARTIAL_CONTENT => first_position(&response),
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(None),

@@ -24,6 +24,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
     let probe = match key {
         Key::Route("GET /events") => return events(aim),
         Key::Route("GET /services") => return services(aim),
+        Key::Route("GET /services/{name}") => return instances(aim),
         Key::Route("GET /explain") => return explanations(aim),
         Key::Route("GET /usage") => {
             let paths = [
@@ -108,6 +109,11 @@ fn services(aim: &Aim<'_>) -> Vec<Probe> {
             probes.push(Probe::list(Request::get(path)));
         }
     }
+    probes
+}
+
+fn instances(aim: &Aim<'_>) -> Vec<Probe> {
+    let mut probes = Vec::new();
     for (name, query) in aim.names(SERVICE) {
         let get = |format: &str| {
             let query = query.replace('?', "&");

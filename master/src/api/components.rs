@@ -15,6 +15,25 @@ pub(super) struct Components {
     responses: SchemaGenerator,
 }
 
+/// A field of a struct that holds parameters.
+pub(super) struct Field {
+    pub name: String,
+    pub schema: Value,
+    pub description: String,
+    pub is_required: bool,
+}
+
+impl Field {
+    pub fn optional(name: &str, schema: Value, description: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            schema,
+            description: description.to_owned(),
+            is_required: false,
+        }
+    }
+}
+
 impl Components {
     pub fn new() -> Self {
         let at = |path: &'static str| {
@@ -32,6 +51,10 @@ impl Components {
 
     pub fn of_response<T: JsonSchema>(&mut self) -> Value {
         adjusted(self.responses.subschema_for::<T>().to_value(), in_response)
+    }
+
+    pub fn fields_of<T: JsonSchema>(&mut self) -> Vec<Field> {
+        fields(&T::json_schema(&mut self.requests).to_value())
     }
 
     /// Returns all schemas. That of a request gets the suffix `Input` if responses have another.
@@ -54,6 +77,25 @@ impl Components {
         }
         all.into()
     }
+}
+
+/// Splits the schema of a struct. A parameter that is absent has no value, so it is never null.
+fn fields(object: &Value) -> Vec<Field> {
+    let required = object["required"].as_array().cloned().unwrap_or_default();
+    let field = |(name, schema): (&String, &Value)| {
+        let mut schema = adjusted(schema.clone(), |it| drop(it.remove("default")));
+        remove_null(&mut schema);
+        let text = schema
+            .as_object_mut()
+            .and_then(|it| it.remove("description"));
+        let text = text.as_ref().and_then(Value::as_str).unwrap_or_default();
+        Field {
+            is_required: required.iter().any(|it| it == name.as_str()),
+            ..Field::optional(name, schema, text)
+        }
+    };
+    let properties = object["properties"].as_object().into_iter().flatten();
+    properties.map(field).collect()
 }
 
 fn relink(value: &mut Value, rename: &impl Fn(&str) -> String) {

@@ -1,0 +1,39 @@
+//! `GET /ready`, `GET /metrics` and `GET /clients`: what a master reports about itself.
+
+use std::sync::Arc;
+
+use caprock_http::{prometheus, reply};
+use http::StatusCode;
+
+use super::OperatorApi;
+use crate::access::Caller;
+use crate::admission::{Admission, ClientLoad};
+use crate::api::{Answer, Head, Json, State, Text};
+use crate::metrics;
+use crate::published::Published;
+
+/// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
+/// otherwise with 503 and the reason.
+pub(super) async fn ready(State(api): State<Arc<OperatorApi>>) -> Answer<Text> {
+    Ok(Text(match api.store.why_not_ready() {
+        None => reply::text(StatusCode::OK, "ready\n"),
+        Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }))
+}
+
+pub(super) async fn metrics(
+    State(api): State<Arc<OperatorApi>>,
+    caller: Caller,
+    head: Head,
+) -> Answer<Text> {
+    let collected = tokio::task::spawn_blocking(move || metrics::by_kind(&api.metrics, &caller));
+    let metrics = collected.await.map_err(|it| reply::unfinished(&it))?;
+    Ok(Text(prometheus::answer(&head.headers, &metrics)))
+}
+
+pub(super) async fn clients(
+    State(admission): State<Arc<Admission>>,
+    State(published): State<Arc<Published>>,
+) -> Answer<Json<Vec<ClientLoad>>> {
+    Ok(Json::of(&admission.clients(&published.registry())))
+}
