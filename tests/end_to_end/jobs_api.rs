@@ -1,6 +1,8 @@
 //! The jobs API as a program uses it: exit codes, logs, lists, conditional changes, blocking
 //! queries and errors as JSON.
 
+mod conditions;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

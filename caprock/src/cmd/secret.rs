@@ -29,6 +29,9 @@ struct SecretRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     team: Option<String>,
     version: u64,
+    /// The value of `If-Match` for a change. Older masters do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
     updated_at: i64,
     principal: String,
     /// Whether the masters have its key. Older masters do not report that.

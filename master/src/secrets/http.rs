@@ -1,28 +1,29 @@
 //! `GET /secrets`, `PUT /secrets/NAME` and `DELETE /secrets/NAME`. No route returns a value.
 
-use caprock_auth::acl::Action;
-use caprock_auth::policy::Denied;
-use caprock_http::{Reply, path, query, reply};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use caprock_http::{Reply, reply};
 use caprock_master_api::headers::idempotency_key;
 use caprock_model::account::{self, Share, Work};
-use caprock_model::secrets::check_name;
 use caprock_model::team;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret};
+use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
 use caprock_registry::{RECEIPTS_REVISION, Registry, SECRETS_REVISION};
 use caprock_tls::Mode;
-use http::request::Parts;
-use http::{Method, StatusCode};
-use percent_encoding::percent_decode_str;
+use http::StatusCode;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{SecretError, SecretStore, cipher, propose};
-use crate::access::Selection;
-use crate::access::selection::check_exists;
-use crate::audit::Requester;
+use super::{SecretError, SecretStore, cipher};
+use crate::access::{self, Approved, Caller, Selection};
+use crate::api::{
+    self, Condition, FromRef, Head, Input, Json, LooseQuery, MayCreate, Operation, Path,
+};
+use crate::audit::{self, Requester};
 use crate::keys::KeyError;
+use crate::machine::Leading;
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
@@ -41,6 +42,8 @@ pub(crate) struct Secret<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     team: Option<&'a str>,
     version: u64,
+    /// The value of `If-Match` for a change of this version.
+    revision: String,
     updated_at: i64,
     /// The principal that set the value.
     principal: &'a str,
@@ -53,6 +56,8 @@ pub(crate) struct StoredSecret<'a> {
     name: &'a str,
     /// It is null if the secret has been deleted in the meantime.
     version: Option<u64>,
+    /// The value of `If-Match` for a change of the version that the request has stored.
+    revision: String,
     /// Why the secret is not safe in this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
@@ -63,28 +68,40 @@ pub(crate) struct DeletedSecret<'a> {
     name: &'a str,
 }
 
-pub(crate) async fn handle(
-    secrets: &SecretStore,
-    principal: Option<&str>,
-    parts: &Parts,
-    body: &[u8],
-) -> Answered<Reply> {
-    let request = Request {
-        secrets,
-        principal,
-        parts,
-        selection: secrets.acls.selected_team(principal, parts)?,
-    };
-    let answer = match parts.method {
-        Method::PUT => Box::pin(request.set(&request.name()?, body)).await?,
-        Method::DELETE => Box::pin(request.delete(&request.name()?)).await?,
-        _ => Box::pin(request.list()).await,
-    };
-    Ok(reply::json(&parts.headers, None, answer))
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct SecretName {
+    /// The name of the secret.
+    name: String,
 }
 
-fn encode(answer: &impl Serialize) -> String {
-    serde_json::to_string(answer).expect("the answers are plain data")
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Deletion {
+    /// Deletes the secret although a job uses it.
+    #[schemars(with = "Option<bool>")]
+    force: Option<String>,
+}
+
+/// The body of a request that sets a secret.
+pub(crate) struct Value(Bytes);
+
+impl<S> Input<S> for Value {
+    fn extract(_: &S, request: &Arc<api::Request>) -> Answered<Self> {
+        Ok(Self(request.body.clone()))
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.binary_body("The value, of up to 64 KB.")
+    }
+}
+
+/// Identifies a value. Versions start again after a deletion, so the time is a part of it.
+fn revision(version: u64, updated_ms: i64) -> String {
+    format!("{version}-{updated_ms:x}")
+}
+
+fn check(condition: &Condition, name: &str, stored: Option<&SecretRecord>) -> Answered<()> {
+    let revision = stored.map(|it| revision(it.version, it.updated_ms));
+    condition.check(&format!("the secret '{name}'"), revision.as_deref())
 }
 
 fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
@@ -126,29 +143,49 @@ fn failed(name: &str, error: &SecretError) -> Box<Reply> {
     )
 }
 
-struct Request<'a> {
-    secrets: &'a SecretStore,
-    principal: Option<&'a str>,
-    parts: &'a Parts,
+/// A request about secrets. Its public methods are the handlers.
+pub(crate) struct Request {
+    secrets: Arc<SecretStore>,
+    caller: Caller,
+    parts: Head,
     selection: Selection,
+    /// A change is proposed only in this term, in which its checks were made.
+    term: u64,
 }
 
-impl Request<'_> {
-    async fn list(&self) -> String {
-        let (registry, acls) = (
-            self.secrets.published.registry_to_keep(),
-            &self.secrets.acls,
-        );
+impl<S> Input<S> for Request
+where
+    Arc<SecretStore>: FromRef<S>,
+{
+    const HAS_CALLER: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Answered<Self> {
+        let secrets: Arc<SecretStore> = FromRef::from_ref(state);
+        let term = secrets.store.current_leadership().leading_term();
+        Ok(Self {
+            secrets,
+            caller: Caller::extract(state, request)?,
+            parts: Head::extract(state, request)?,
+            selection: Selection::extract(state, request)?,
+            term: term.unwrap_or_default(),
+        })
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.in_team()
+    }
+}
+
+impl Request {
+    pub async fn list(self) -> Answered<Json<Vec<Secret<'static>>>> {
+        let registry = self.secrets.published.registry_to_keep();
         let mut readable = Vec::new();
         for id in registry.secret_key_ids() {
-            if cipher::key(self.secrets, &id).await.is_ok() {
+            if cipher::key(&self.secrets, &id).await.is_ok() {
                 readable.push(id);
             }
         }
-        let visible = super::named(&registry).filter(|secret| {
-            acls.may_use_secret(self.principal, &secret.name)
-                || acls.may_manage_secret(self.principal, &secret.name)
-        });
+        let visible = self.caller.secrets(&registry);
         let listed = visible.filter(|it| self.selection.lists(team::split(&it.name).1));
         let rows = listed.map(|it| {
             let (name, team) = team::split(&it.name);
@@ -156,32 +193,23 @@ impl Request<'_> {
                 name,
                 team,
                 version: it.version,
+                revision: revision(it.version, it.updated_ms),
                 updated_at: it.updated_ms,
                 principal: &it.principal,
                 readable: readable.contains(&it.key_id),
             }
         });
-        encode(&rows.collect::<Vec<_>>())
+        Ok(Json::of(&rows.collect::<Vec<_>>()))
     }
 
-    /// Returns the qualified name in the path, if the caller may manage that secret.
-    fn name(&self) -> Answered<String> {
-        let normal = path::normalize(self.parts.uri.path(), "master").unwrap_or_default();
-        let name = normal.strip_prefix("/secrets/").unwrap_or_default();
-        let name = (self.selection).resolve(&percent_decode_str(name).decode_utf8_lossy());
-        let team = team::split(&name).1;
-        check_name(&name).map_err(|error| refuse(StatusCode::BAD_REQUEST, error.to_string()))?;
-        if !self.secrets.acls.may_manage_secret(self.principal, &name) {
-            let denied = Denied::in_team(self.principal, Action::ManageSecrets, team);
-            let text = format!("Not authorized to change the secret '{name}': {denied}");
-            return Err(refuse(StatusCode::FORBIDDEN, text));
-        }
-        check_exists(self.secrets.acls.common().teams(), team)?;
-        Ok(name)
-    }
-
-    async fn set(&self, name: &str, value: &[u8]) -> Answered<String> {
-        let secrets = self.secrets;
+    pub async fn set(
+        self,
+        Path(path): Path<SecretName>,
+        MayCreate(condition): MayCreate,
+        Value(value): Value,
+    ) -> Answered<Json<StoredSecret<'static>>> {
+        let approved = self.caller.approve_secret(&path.name)?;
+        let (secrets, name, value) = (&*self.secrets, approved.0.as_str(), &*value);
         if !(1..=VALUE_BYTES_MAX).contains(&value.len()) {
             let size = value.len();
             let text = format!("The value has {size} bytes: a secret needs 1 to {VALUE_BYTES_MAX}");
@@ -194,6 +222,7 @@ impl Request<'_> {
         }
         let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
+        check(&condition, name, registry.secret(name))?;
         if registry.secret(name).is_none() {
             self.admit(&registry, name, value.len())?;
         }
@@ -201,35 +230,39 @@ impl Request<'_> {
         let key = key.map_err(|error| failed(name, &error))?;
         let mut secret = cipher::seal(&key, name, value).map_err(|error| failed(name, &error))?;
         secret.updated_ms = clock::wall().0;
-        self.principal
+        self.caller
+            .principal()
             .unwrap_or_default()
             .clone_into(&mut secret.principal);
+        let version = |registry: &Registry| registry.secret(name).map(|it| it.version);
+        // The lock keeps other changes out, so the next version is known.
+        let (next, updated_ms) = (version(&registry).unwrap_or(0) + 1, secret.updated_ms);
         let answer = |version: Option<u64>| {
             let warning = (secrets.tls.mode() != Mode::Require).then_some(NO_TLS);
-            encode(&StoredSecret {
+            Json::of(&StoredSecret {
                 name,
                 version,
+                revision: revision(next, updated_ms),
                 warning,
             })
         };
-        let version = |registry: &Registry| registry.secret(name).map(|it| it.version);
-        // The lock keeps other changes out, so the next version is known.
-        let expected = answer(Some(version(&registry).unwrap_or(0) + 1));
-        let secret = Some(secret);
-        let mut entry = self.entry(name, Command::PutSecret(PutSecret { secret }), &expected)?;
+        let (secret, expected) = (Some(secret), answer(Some(next)));
+        let mut entry = self.entry(
+            name,
+            Command::PutSecret(PutSecret { secret }),
+            expected.text(),
+        )?;
         for receipt in &mut entry.receipts {
             receipt.request_digest = cipher::fingerprint(&key, value);
         }
-        propose(secrets, entry)
-            .await
-            .map_err(|error| failed(name, &error))?;
+        self.propose(&approved, entry).await?;
         Ok(answer(version(&secrets.published.registry())))
     }
 
     /// Checks that the owner of a new secret has space for it.
     fn admit(&self, registry: &Registry, name: &str, size: usize) -> Answered<()> {
-        let secrets = self.secrets;
-        let owner = account::of_secret(name, self.principal.unwrap_or_default());
+        let secrets = &*self.secrets;
+        let owner = account::of_secret(name, self.caller.principal().unwrap_or_default());
         let owners = super::named(registry).map(|it| account::of_secret(&it.name, &it.principal));
         let (used, limit) = (super::named(registry).count(), SECRETS_MAX);
         let own = owners.filter(|other| *other == owner).count();
@@ -243,39 +276,49 @@ impl Request<'_> {
         admit_size(secrets, registry, &owner, size)
     }
 
-    async fn delete(&self, name: &str) -> Answered<String> {
-        let secrets = self.secrets;
+    pub async fn delete(
+        self,
+        Path(path): Path<SecretName>,
+        LooseQuery(Deletion { force }): LooseQuery<Deletion>,
+        condition: Condition,
+    ) -> Answered<Json<DeletedSecret<'static>>> {
+        let approved = self.caller.approve_secret(&path.name)?;
+        let (secrets, name) = (&*self.secrets, approved.0.as_str());
         let delete = DeleteSecret {
             name: name.to_owned(),
         };
-        let answer = encode(&DeletedSecret { name });
-        let entry = self.entry(name, Command::DeleteSecret(delete), &answer)?;
+        let answer = Json::of(&DeletedSecret { name });
+        let entry = self.entry(name, Command::DeleteSecret(delete), answer.text())?;
         let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
         // A retry gets here only while an older master prevents receipts.
         let is_retry =
             entry.receipts.is_empty() && registry.remembered(&entry.idempotency_key).is_some();
+        if !is_retry {
+            check(&condition, name, registry.secret(name))?;
+        }
         if registry.secret(name).is_none() && !is_retry {
             let text = format!("There is no secret '{name}': see 'caprock secret list'");
             return Err(refuse(StatusCode::NOT_FOUND, text));
         }
-        let parameters = query::parse(self.parts.uri.query().unwrap_or_default());
-        let is_forced = parameters.get("force").is_some_and(|it| it != "false");
+        let is_forced = force.is_some_and(|it| it != "false");
         if !is_forced && !is_retry {
-            self.check_unused(name).await?;
+            self.check_unused(&approved).await?;
         }
-        propose(secrets, entry)
-            .await
-            .map_err(|error| failed(name, &error))?;
+        self.propose(&approved, entry).await?;
         Ok(answer)
     }
 
-    async fn check_unused(&self, name: &str) -> Answered<()> {
-        let secret = name.to_owned();
-        let users = self
-            .secrets
-            .jobs
-            .ask(move |jobs, _| jobs.users_of_secret(&secret), |_| None);
+    async fn propose(&self, secret: &Approved<access::SecretName>, entry: Entry) -> Answered<()> {
+        let (store, name) = (&self.secrets.store, &secret.0);
+        let proposed = store.propose_in_term(self.term, audit::encode(store, entry));
+        let applied = proposed.await.map_err(|it| failed(name, &it.into()))?;
+        let rejection = applied.outcome.rejection().map(SecretError::Rejected);
+        rejection.map_or(Ok(()), |error| Err(failed(name, &error)))
+    }
+
+    async fn check_unused(&self, secret: &Approved<access::SecretName>) -> Answered<()> {
+        let (name, users) = (&secret.0, self.secrets.jobs.users_of_secret(secret));
         let users = users.await.ok_or_else(|| {
             refuse(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -293,7 +336,8 @@ impl Request<'_> {
 
     fn entry(&self, name: &str, command: Command, answer: &str) -> Answered<Entry> {
         let mut entry = caprock_registry::entry(clock::now(), command);
-        self.principal
+        self.caller
+            .principal()
             .unwrap_or_default()
             .clone_into(&mut entry.principal);
         let requester = Requester::current();
