@@ -44,7 +44,7 @@ impl Row for JobRow {
     }
 }
 
-/// Says when a job starts and why it waits. What is in its way replaces the longer explanation.
+/// Says when a job starts and why it waits. The obstacle suffices if the start is known.
 fn reason(job: &Summary) -> String {
     let next = job
         .next_start
@@ -53,11 +53,10 @@ fn reason(job: &Summary) -> String {
         Some(at) => format!("position {position}, starts {}", time_until(at)),
         None => format!("position {position}"),
     });
-    let cause = match &job.obstacle {
-        Some(obstacle) if job.kind == "batch" => format!("waits for {obstacle}"),
-        _ => first_paragraph(&job.reason).to_owned(),
-    };
-    let parts = next.into_iter().chain(position).chain([cause]);
+    let obstacle = job.obstacle.as_ref().map(|it| format!("waits for {it}"));
+    let is_planned = job.kind == "batch" && job.expected_start.is_some() && obstacle.is_some();
+    let cause = (!is_planned).then(|| first_paragraph(&job.reason).to_owned());
+    let parts = [next, position, obstacle, cause].into_iter().flatten();
     Vec::from_iter(parts.filter(|part| !part.is_empty())).join("; ")
 }
 
