@@ -17,9 +17,10 @@ pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
 }
 
 /// Works like [`stop_signal`] for a master or a gateway, which SIGHUP stops only if its terminal
-/// was closed. Any other SIGHUP calls `on_reload`.
+/// was closed. Any other SIGHUP calls `on_reload`. From then on, the server counts as started.
 pub fn server_stop_signal(on_reload: fn()) -> std::io::Result<impl Future<Output = ()>> {
     let (stop, mut hangups) = (stop_signal()?, Hangups::listen()?);
+    crate::systemd::report_start();
     let terminal_closed = async move {
         while hangups.next().await == Hangup::Reload {
             on_reload();

@@ -29,7 +29,11 @@ fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     }
     crate::logging::start(&flags.log)?;
     let runtime = caprock_process::threads::runtime()?;
-    let agent = Box::pin(async { caprock_agent::run(config, Signals::listen()?).await });
+    let agent = Box::pin(async {
+        let signals = Signals::listen()?;
+        crate::systemd::report_start();
+        caprock_agent::run(config, signals).await
+    });
     runtime.block_on(release_after_start(agent))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,5 +1,7 @@
 //! SIGHUP reloads the files that govern access, and stops a server only if its terminal is closed.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{Signal, signal_process};
 use caprock_tests::cluster::{free_ports, test_dir};
@@ -110,6 +112,36 @@ async fn inline_values_and_pipes_stay_and_a_gateway_keeps_running() -> Result<()
     logged(master, "needs a restart").await;
     logged(&gateway, "received SIGHUP").await;
     denied().await
+}
+
+#[tokio::test]
+async fn servers_survive_a_reload_as_soon_as_they_have_notified_systemd() -> Result<()> {
+    let dir = test_dir()?;
+    let masters = format!("--masters=127.0.0.1:{}", free_ports(1)?[0]);
+    for (role, flags) in [
+        ("master", vec!["--data-dir=master"]),
+        (
+            "agent",
+            vec!["--work-dir=agent", "--launcher=posix", &masters],
+        ),
+        ("gateway", vec![&masters]),
+    ] {
+        let address = format!("127.0.0.1:{}", free_ports(1)?[0]);
+        let path = dir.path().join(format!("{role}.socket"));
+        let systemd = tokio::net::UnixDatagram::bind(&path)?;
+        let mut command = tokio::process::Command::new(std::path::absolute(binary())?);
+        command.args([role, "--listen", &address]).args(flags);
+        command.env("NOTIFY_SOCKET", path).current_dir(dir.path());
+        let mut server = command.kill_on_drop(true).spawn()?;
+        let mut message = [0; 64];
+        let received = tokio::time::timeout(Duration::from_secs(60), systemd.recv(&mut message));
+        let length = received.await.context("no notification")??;
+        assert_eq!(&message[..length], b"READY=1");
+        signal_process(server.id().context("no PID")?, Signal::HUP)?;
+        eventually(role, async || wire::get(&address, "/version").await).await;
+        server.kill().await?;
+    }
+    Ok(())
 }
 
 /// Kills a process that its terminal has left behind.
