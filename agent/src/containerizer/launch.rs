@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
-use super::launchers::Launcher;
+use super::launchers::{Launcher, Request};
 use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
@@ -198,7 +198,7 @@ impl Containerizer {
         if signals.borrow().is_some() {
             return Err(Error::Killed);
         }
-        self.spawn(prepared, provided).await
+        self.spawn(prepared, provided, signals).await
     }
 
     /// Reports a slow pull to the state machine, which pauses the registration timeout.
@@ -217,6 +217,7 @@ impl Containerizer {
         &self,
         prepared: Prepared,
         provided: Option<Provided>,
+        signals: Signals,
     ) -> Result<Started, Error> {
         let networks = provided.as_ref().map(Provided::networks);
         let subject = provided
@@ -229,14 +230,17 @@ impl Containerizer {
             this.create(&prepared.run, prepared.launch_info, prepared.group, root)
         };
         let created = tokio::task::spawn_blocking(create).await;
-        let spec_path = created??;
+        let request = Request {
+            run: RunDir::of_spec(&created??),
+            stdout: prepared.stdout,
+            stderr: prepared.stderr,
+        };
         let start = async {
-            let (server, logs) = (&self.shared.fork_server, (prepared.stdout, prepared.stderr));
-            let ordered = server.order(spec_path, logs, || self.fork_server_command());
-            let failed = |error| Error::io("start the launcher", error);
-            let mut launcher = ordered.await.map_err(failed)?;
+            let server = &self.shared.fork_server;
+            let launched = server.launch(&request, signals, || self.fork_server_command());
+            let (launcher, processes) = launched.await?;
             Ok(Started {
-                processes: launcher.started().await?,
+                processes,
                 launcher,
                 networks: networks.unwrap_or_default(),
             })

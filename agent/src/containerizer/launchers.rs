@@ -4,22 +4,31 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::net;
-use std::path::PathBuf;
+use std::pin::pin;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use caprock_process::pauses;
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Interest};
 use tokio::net::UnixStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc, watch};
 
 use super::error::Error;
 use crate::container::order::Order;
-use crate::container::run_dir::Processes;
+use crate::container::run_dir::{Found, Processes, RunDir};
 
 /// A buffer size that fits a typical reply from a launcher. It is small because every running
 /// container has such a buffer.
 const ANSWER_BYTES: usize = 64;
+
+/// A fork server that takes longer to fork a launcher is replaced. The time doubles with each
+/// attempt, so that launches also succeed on a machine that is merely slow.
+const FORK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a container is ordered before its launch fails.
+const ATTEMPTS: u32 = 5;
 
 /// A launcher that this agent has ordered. Its socket closes when it exits.
 #[derive(Debug)]
@@ -28,7 +37,7 @@ pub(super) struct Launcher(BufReader<UnixStream>);
 impl Launcher {
     /// Waits until the command has started. If it has not, the launcher has exited when this
     /// returns, so that its files can be removed.
-    pub async fn started(&mut self) -> Result<Processes, Error> {
+    async fn started(&mut self) -> Result<Processes, Error> {
         let mut line = String::new();
         let read = self.0.read_line(&mut line).await;
         if let Some(processes) = line.strip_prefix("started ").and_then(Processes::parse) {
@@ -57,47 +66,158 @@ impl Launcher {
     }
 }
 
-/// The socket of the fork server. The server starts with the first container, and again if it has
-/// been idle or was killed. Its death does not affect the running launchers.
+/// The fork server. It starts with the first container, and again if it has been idle, was killed
+/// or hangs. Its death does not affect the running launchers.
 #[derive(Debug, Default)]
-pub(super) struct ForkServer(Mutex<Option<UnixStream>>);
+pub(super) struct ForkServer(Mutex<Option<Server>>);
+
+/// What a launcher needs to run a container.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub run: RunDir,
+    pub stdout: File,
+    pub stderr: File,
+}
 
 impl ForkServer {
-    /// Orders a launcher for a container. `command` starts the server if necessary.
-    pub async fn order(
+    /// Starts a container, unless it is signalled before a launcher has taken it. `command` starts
+    /// the server if necessary.
+    pub async fn launch(
         &self,
-        spec_path: PathBuf,
-        (stdout, stderr): (File, File),
-        command: impl FnOnce() -> Command,
-    ) -> io::Result<Launcher> {
-        let mut server = self.0.lock().await;
+        request: &Request,
+        mut signals: watch::Receiver<Option<Signal>>,
+        command: impl Fn() -> Command,
+    ) -> Result<(Launcher, Processes), Error> {
+        for number in 0..ATTEMPTS {
+            let timeout = FORK_TIMEOUT * (1 << number);
+            let mut attempt = pin!(self.attempt(request, timeout, &command));
+            let signalled = async { drop(signals.wait_for(Option::is_some).await) };
+            let outcome = tokio::select! {
+                biased;
+                () = signalled => match withdraw(&request.run) {
+                    true => Err(Error::Killed),
+                    false => attempt.await,
+                },
+                outcome = &mut attempt => outcome,
+            };
+            match outcome {
+                // All copies of the order are closed, so it cannot start the container later.
+                Err(Error::LauncherSilent) if !request.run.has_begun() => {
+                    tracing::warn!("the fork server exited before it had started a container");
+                }
+                outcome => return outcome,
+            }
+        }
+        Err(Error::LauncherSilent)
+    }
+
+    async fn attempt(
+        &self,
+        request: &Request,
+        timeout: Duration,
+        command: &impl Fn() -> Command,
+    ) -> Result<(Launcher, Processes), Error> {
+        let ordered = self.order(request, timeout, command).await;
+        let (mut launcher, server) = ordered.map_err(|error| match is_closed(&error) {
+            true => Error::LauncherSilent,
+            false => Error::io("start the launcher", error),
+        })?;
+        let processes = {
+            let mut started = pin!(launcher.started());
+            match pauses::timeout(timeout, started.as_mut()).await {
+                Ok(started) => started?,
+                Err(_) => {
+                    if !request.run.has_begun() {
+                        server.kill();
+                    }
+                    started.await?
+                }
+            }
+        };
+        Ok((launcher, processes))
+    }
+
+    /// Sends an order. Returns the future launcher, and the server that has the order.
+    async fn order(
+        &self,
+        request: &Request,
+        timeout: Duration,
+        command: &impl Fn() -> Command,
+    ) -> io::Result<(Launcher, ServerProcess)> {
+        let mut current = self.0.lock().await;
         let (ours, theirs) = net::UnixStream::pair()?;
         let launcher = Launcher(BufReader::with_capacity(ANSWER_BYTES, register(ours)?));
         let order = Order {
-            spec_path,
+            spec_path: request.run.spec_path(),
             reply: theirs.into(),
-            stdout: stdout.into(),
-            stderr: stderr.into(),
+            stdout: request.stdout.try_clone()?.into(),
+            stderr: request.stderr.try_clone()?.into(),
         };
-        if let Some(socket) = &*server {
-            match send(&order, socket).await {
-                Err(error) if is_closed(&error) => {
+        if let Some(server) = current.as_ref().filter(|it| !it.process.has_ended()) {
+            match pauses::timeout(timeout, send(&order, &server.socket)).await {
+                Err(_) => server.process.kill(),
+                Ok(Err(error)) if is_closed(&error) => {
                     tracing::debug!("the fork server has exited; starting another one");
                 }
-                sent => return sent.map(|()| launcher),
+                Ok(sent) => return sent.map(|()| (launcher, server.process.clone())),
             }
         }
-        send(&order, server.insert(start(command())?)).await?;
-        Ok(launcher)
+        let server = current.insert(Server::start(command())?);
+        send(&order, &server.socket).await?;
+        Ok((launcher, server.process.clone()))
     }
 }
 
-fn start(mut command: Command) -> io::Result<UnixStream> {
-    let (ours, theirs) = Order::channel()?;
-    command.stdin(theirs).stdout(Stdio::null());
-    // Tokio reaps the process if it exits before the agent.
-    tokio::process::Command::from(command).spawn()?;
-    register(ours)
+/// Keeps any launcher from starting a container. Returns false if one has already taken it.
+fn withdraw(run: &RunDir) -> bool {
+    !run.has_begun() && run.probe() == Found::Unknown
+}
+
+#[derive(Debug)]
+struct Server {
+    socket: UnixStream,
+    process: ServerProcess,
+}
+
+impl Server {
+    fn start(mut command: Command) -> io::Result<Self> {
+        let (ours, theirs) = Order::channel()?;
+        command.stdin(theirs).stdout(Stdio::null());
+        let mut child = tokio::process::Command::from(command).spawn()?;
+        let (kill, mut killed) = mpsc::channel(1);
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = child.wait() => {}
+                Some(()) = killed.recv() => {
+                    drop(killed);
+                    tracing::warn!(pid = child.id(), "the fork server hangs; replacing it");
+                    if let Err(error) = child.kill().await {
+                        tracing::warn!(%error, "cannot kill the fork server");
+                    }
+                }
+            }
+        });
+        Ok(Self {
+            socket: register(ours)?,
+            process: ServerProcess(kill),
+        })
+    }
+}
+
+/// A handle to the task that reaps a fork server.
+#[derive(Debug, Clone)]
+struct ServerProcess(mpsc::Sender<()>);
+
+impl ServerProcess {
+    /// Kills the server, which closes the orders in its queue.
+    fn kill(&self) {
+        // This fails only if the server has exited or is being killed.
+        let _ = self.0.try_send(());
+    }
+
+    fn has_ended(&self) -> bool {
+        self.0.is_closed()
+    }
 }
 
 fn register(socket: impl Into<OwnedFd>) -> io::Result<UnixStream> {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
 use procfs::process::Process;
@@ -111,4 +112,67 @@ async fn idle_fork_server_exits_and_the_next_task_starts_another() {
         !Path::new("/proc").join(&server).exists()
     });
     finish(&mut world, "t2", "true").await;
+}
+
+/// Counts the containers that run or that a launcher could start.
+fn count_specs(world: &World) -> usize {
+    let runs = fs::read_dir(world.work.path().join("containers")).unwrap();
+    runs.filter(|run| run.as_ref().unwrap().path().join("spec.json").exists())
+        .count()
+}
+
+/// Stops the fork server, and launches a task `t2` that it cannot start. Returns the server's PID.
+async fn launch_behind_a_stopped_server(world: &mut World) -> Pid {
+    let server = parent_of(&start(world, "t1", WAITS).await);
+    let server = Pid::from_raw(server.parse().unwrap()).unwrap();
+    kill_process(server, Signal::STOP).unwrap();
+    world.master.launch(command_task("t2", "echo ran >> ran"));
+    until("the agent has prepared both containers", || {
+        count_specs(world) == 2
+    });
+    server
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn launch_is_retried_if_the_fork_server_is_killed_or_hangs() {
+    for is_killed in [true, false] {
+        let mut world = world().await;
+        let server = launch_behind_a_stopped_server(&mut world).await;
+        if is_killed {
+            kill_process(server, Signal::KILL).unwrap();
+        }
+        world
+            .master
+            .receive_state("t2", TaskState::TaskFinished)
+            .await;
+        assert!(has_exited(&server.as_raw_pid().to_string()));
+        assert_eq!(
+            text_of(&sandbox(world.work.path(), "t2").join("ran")),
+            "ran"
+        );
+        release(&mut world, "t1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_that_is_killed_while_the_fork_server_hangs_never_runs() {
+    let mut world = world().await;
+    let server = launch_behind_a_stopped_server(&mut world).await;
+    let (framework_id, task_id) = ("F0".into(), "t2".into());
+    world.master.order(order::Order::Kill(Kill {
+        framework_id,
+        task_id,
+        kill_policy: None,
+    }));
+    world
+        .master
+        .receive_state("t2", TaskState::TaskKilled)
+        .await;
+    until("the agent has withdrawn the container", || {
+        count_specs(&world) == 1
+    });
+    // On a slow machine, the agent has already replaced the server.
+    let _ = kill_process(server, Signal::CONT);
+    finish(&mut world, "t3", "true").await;
+    assert!(!sandbox(world.work.path(), "t2").join("ran").exists());
 }
