@@ -12,13 +12,13 @@ use std::path::Path;
 use fork::Fork;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::net::{Shutdown, shutdown};
+use rustix::net::Shutdown;
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
 use super::children::has_children;
 use super::error::Error;
-use super::group;
 use super::supervision::{self, Agent};
+use super::{group, shutdown};
 use crate::container::order::Order;
 
 /// How long an exited launcher may remain a zombie. The agent does not wait for this.
@@ -36,6 +36,7 @@ const IDLE_TIMEOUT: Timespec = Timespec {
 /// Forks a launcher for each order on stdin, until the agent closes the socket or exits.
 /// `launchers` is the cgroup for this process and its launchers.
 pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
+    shutdown::survive().map_err(|error| Error::io("install signal handlers", error))?;
     let server = rustix::process::getpid();
     while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
         let agent = Agent::new(&order.reply, server);
@@ -62,7 +63,7 @@ fn next_order() -> io::Result<Option<Order>> {
         match poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&timeout)) {
             // An order that is already queued is still received. For a later one, the agent's call
             // fails, and it starts another server.
-            Ok(0) if is_idle => shutdown(&socket, Shutdown::Read)?,
+            Ok(0) if is_idle => rustix::net::shutdown(&socket, Shutdown::Read)?,
             Ok(0) | Err(Errno::INTR) => {}
             Ok(_) => return Order::receive(&socket),
             Err(error) => return Err(error.into()),
@@ -73,6 +74,7 @@ fn next_order() -> io::Result<Option<Order>> {
 /// Runs the container and exits. The exit closes the reply socket, which is how the agent learns of
 /// it.
 fn launch(order: &Order, agent: &Agent<'_>) -> ! {
+    shutdown::forget_signal();
     let outcome = set_streams(order)
         .map_err(|error| Error::io("redirect the output", error))
         .inspect_err(|error| agent.report_failure(error))

@@ -36,6 +36,8 @@ pub struct ContainerProbe {
     pub pid: Option<u32>,
     /// The raw wait(2) status of an exited container, if its launcher recorded one.
     pub wait_status: Option<i32>,
+    /// Whether the launcher received SIGTERM before the container exited.
+    pub was_signalled: bool,
     /// The resource limit for which an exited container was killed, if known.
     pub limitation: Option<Limitation>,
     /// What an exited container has used.

@@ -41,6 +41,7 @@ impl World {
                     State::Ended(status) => Some(status),
                     _ => None,
                 },
+                was_signalled: false,
                 limitation: None,
                 used: Default::default(),
                 networks: Vec::new(),

@@ -32,6 +32,11 @@ impl Probes {
         for mut probe in containers {
             // After a reboot, the old process IDs belong to unrelated processes.
             probe.alive &= !rebooted;
+            // A command that the shutdown has interrupted has neither finished nor failed,
+            // whatever its signal handler has exited with.
+            if rebooted && probe.was_signalled {
+                probe.wait_status = None;
+            }
             by_container.insert(probe.container.clone(), probe);
         }
         Self {
@@ -49,7 +54,7 @@ impl Probes {
         let probe = self.get(container);
         let wait_status = probe.and_then(|probe| probe.wait_status);
         let limited = probe.and_then(|probe| probe.limitation.clone());
-        // An orderly shutdown signals the processes, and their launchers may still record that.
+        // A shutdown may signal a command before its launcher.
         let is_by_reboot = self.rebooted && wait_status.is_none_or(exit_status::is_by_shutdown);
         let cause = limited.map(Termination::limited);
         (

@@ -224,6 +224,27 @@ fn tasks_are_lost_in_a_reboot_unless_they_had_exited() {
 }
 
 #[test]
+fn exit_status_after_sigterm_counts_only_without_a_reboot() {
+    for (wait_status, rebooted, state) in [
+        (0, true, TaskState::TaskLost),
+        (1 << 8, true, TaskState::TaskLost),
+        (0, false, TaskState::TaskFinished),
+    ] {
+        let mut rig = AgentRig::attached();
+        rig.run(task("t"));
+        let exited = |stored| ContainerProbe {
+            alive: false,
+            wait_status: Some(wait_status),
+            was_signalled: true,
+            ..alive(stored)
+        };
+        let containers = rig.stored().iter().map(exited).collect();
+        rig.restart_with(containers, rebooted);
+        assert_eq!(states(&statuses(&rig.attach())), [state]);
+    }
+}
+
+#[test]
 fn changed_agent_info_is_fatal_except_after_a_reboot() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
