@@ -9,16 +9,19 @@
 //! other modes of `caprock launch` are the agent's helper processes.
 
 mod bundle;
+mod charge;
 mod children;
 mod command;
 mod error;
 mod fetch;
 mod fork_server;
 mod group;
+mod holder;
 mod inside;
 mod meter;
 mod output;
 mod pod_init;
+mod shutdown;
 mod signals;
 mod supervision;
 mod terminal;
@@ -29,7 +32,6 @@ use std::process::ExitCode;
 
 use caprock_process::open_files;
 
-use command::BECOME;
 use error::Error;
 use pod_init::POD_INIT;
 
@@ -60,6 +62,19 @@ pub(crate) const POD_NAMESPACES: &str = "--pod-namespaces";
 /// files. The agent raises its own limit, but containers get the original one.
 pub(crate) const OPEN_FILES: &str = "--open-files";
 
+/// Resets the process attributes that commands would otherwise inherit from the agent.
+fn reset_inherited_state() {
+    for (attribute, outcome) in [
+        ("signals", signals::reset()),
+        ("CPU affinity", crate::scheduling::unpin()),
+        ("priority", crate::scheduling::drop_priority()),
+    ] {
+        if let Err(error) = outcome {
+            eprintln!("caprock launch: cannot reset the inherited {attribute}: {error}");
+        }
+    }
+}
+
 /// Runs the launcher with the arguments that follow `launch`.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
@@ -74,10 +89,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     // All other processes that run a user's command descend from these.
     let starts_commands = |word: &OsString| word == FORK_SERVER || word == CHECK || word == SESSION;
-    if arguments.first().is_some_and(starts_commands)
-        && let Err(error) = signals::catch_ignored()
-    {
-        eprintln!("caprock launch: cannot reset the ignored signals: {error}");
+    if arguments.first().is_some_and(starts_commands) {
+        reset_inherited_state();
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),
@@ -89,7 +102,6 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         [word, spec] if word == POD_NAMESPACES => pod_init::start(Path::new(spec)),
         [word, _] if word == POD_INIT => pod_init::run(),
-        [word, spec] if word == BECOME => Err(command::become_command(Path::new(spec))),
         [word, spec] if word == SESSION => {
             return command::begin_session(Path::new(spec)).report_to_session();
         }

@@ -48,6 +48,7 @@ mod monitor;
 mod mounts;
 pub mod node;
 mod processes;
+mod scheduling;
 mod secrets;
 pub mod signals;
 pub mod timers;

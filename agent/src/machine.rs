@@ -10,13 +10,13 @@ const GIB: u64 = 1 << 30;
 
 /// Returns the configured resources. Any of cpus, mem, disk and ports that are not configured are
 /// detected (Mesos: src/slave/containerizer/containerizer.cpp `Containerizer::resources`).
-/// `before` is the memory in MB that the agent had at its last start since the machine booted.
+/// `before` is what the agent had at its last start since the machine booted.
 pub fn resources(
     given: Option<&str>,
     default_role: &str,
     work_dir: &Path,
     gpus: usize,
-    before: Option<f64>,
+    before: Option<&Resources>,
 ) -> Result<Resources, ResourceError> {
     let mut total = Resources::parse(given.unwrap_or_default(), default_role)?;
     let names: Vec<String> = total
@@ -26,13 +26,15 @@ pub fn resources(
         .collect();
     let is_given = |name: &str| names.iter().any(|known| known == name);
     let detected = [
-        ("cpus", format!("cpus:{}", cpus())),
         ("disk", format!("disk:{}", disk_mib(work_dir))),
         ("ports", "ports:[31000-32000]".to_string()),
     ];
     let gpus = (gpus > 0).then(|| ("gpus", format!("gpus:{gpus}")));
-    let mem = (!is_given("mem")).then(|| ("mem", format!("mem:{}", mem_mib(before))));
-    let [cpus, disk, ports] = detected.map(Some);
+    let cpus_before = before.map(|it| it.cpus().to_f64());
+    let mem_before = before.map(|it| it.mem().to_f64());
+    let cpus = (!is_given("cpus")).then(|| ("cpus", format!("cpus:{}", cpus(cpus_before))));
+    let mem = (!is_given("mem")).then(|| ("mem", format!("mem:{}", mem_mib(mem_before))));
+    let [disk, ports] = detected.map(Some);
     for (name, text) in [cpus, mem, disk, ports, gpus].into_iter().flatten() {
         if !is_given(name) {
             total += &Resources::parse(&text, default_role)?;
@@ -41,8 +43,18 @@ pub fn resources(
     Ok(total)
 }
 
-fn cpus() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+/// Returns the CPUs of the machine or of the agent's cgroup. The agent's affinity does not count,
+/// because tasks do not inherit it.
+fn cpus(before: Option<f64>) -> usize {
+    let count = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let own = count();
+    // Earlier versions counted the affinity, and an agent refuses to start with other resources.
+    if before == Some(own as f64) {
+        return own;
+    }
+    let unpinned = std::thread::spawn(move || crate::scheduling::unpin().map(|()| count()));
+    // If the affinity cannot be changed, tasks keep it too.
+    unpinned.join().ok().and_then(Result::ok).unwrap_or(own)
 }
 
 /// Returns the memory of the machine or of the agent's cgroup, minus the host's share: 1 GiB, or
@@ -124,6 +136,17 @@ mod tests {
         assert!(total.cpus().to_f64() >= 1.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(31000, 32000)]);
         assert!(resources(Some("cpus"), "*", Path::new("/"), 0, None).is_err());
+    }
+
+    #[test]
+    fn affinity_of_the_agent_limits_its_cpus_only_until_a_reboot() {
+        use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+        crate::scheduling::unpin().unwrap();
+        let all = std::thread::available_parallelism().unwrap().get();
+        let mut one = CpuSet::new();
+        one.set(sched_getcpu());
+        sched_setaffinity(None, &one).unwrap();
+        assert_eq!((cpus(None), cpus(Some(1.0))), (all, 1));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use anyhow::{Context, anyhow, bail};
 use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
 use caprock_http::server;
+use caprock_model::Confinement;
 use caprock_pki::keeper::Start;
 use caprock_pki::{IdentityError, Keeper, MasterList};
 use caprock_process::{hangup, open_files, supervise};
@@ -50,6 +51,9 @@ pub fn run(config: AgentConfig, signals: Signals) -> BoxFuture<'static, anyhow::
 async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<()> {
     config.validate()?;
     open_files::raise()?;
+    // Tasks inherit the umask, and must be able to reach the files that the agent creates for them.
+    // Private files get an explicit mode.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     // Inherited file descriptors, such as a caller's lock, must not leak to tasks, which may
     // outlive this process.
     close_fds::set_fds_cloexec(3, &[]);
@@ -171,7 +175,9 @@ fn start_links(
 ) -> oneshot::Receiver<IdentityError> {
     let (config, tls, inbox) = (&http.config, http.tls.clone(), http.inbox.clone());
     let (connector, masters) = tls.link(Role::Master).with_addresses(&config.masters);
-    let user_agent = master_link::user_agent(config.containers.isolation.memory);
+    let protections = &http.containerizer.settings().tools.protections;
+    let provided = protections.of(Confinement::FULL);
+    let user_agent = master_link::user_agent(config.containers.isolation.memory, provided);
     let links = master_link::run_all(user_agent, masters, connector, followed, inbox);
     let (refused, refusal) = oneshot::channel();
     tasks.spawn(supervise::essential("links and certificate", async move {

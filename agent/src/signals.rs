@@ -29,12 +29,16 @@ impl Signals {
     /// directly.
     pub fn listen() -> anyhow::Result<Self> {
         let listen = |kind| signal(kind).context("cannot install signal handlers");
-        Ok(Self {
+        let signals = Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
             retire: listen(SignalKind::user_defined1())?,
             hangups: Hangups::listen().context("cannot install signal handlers")?,
-        })
+        };
+        // A supervisor may have started the agent with blocked signals.
+        let unblocked = nix::sys::signal::SigSet::empty().thread_set_mask();
+        unblocked.context("cannot unblock signals")?;
+        Ok(signals)
     }
 
     /// Waits for [`Signal::Stop`], before the agent has read the files that it can reload. SIGUSR1

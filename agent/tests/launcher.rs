@@ -14,6 +14,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use caprock_agent::launcher::{CHECK, FORK_SERVER, Order, SESSION};
+use procfs::FromRead;
+use procfs::process::{Stat, Status};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process};
 use serde_json::json;
 use tempfile::TempDir;
@@ -340,4 +342,66 @@ fn checks_and_sessions_do_not_inherit_ignored_signals() {
     let session = launch(SESSION).arg(&spec).stdin(Stdio::null()).status();
     let signals = [check, session].map(|status| status.unwrap().signal());
     assert_eq!(signals, [Some(Signal::HUP.as_raw()); 2]);
+}
+
+/// Returns the signal mask, the ignored signals, the number of CPUs and the priority from the
+/// output of `cat /proc/self/stat /proc/self/status`.
+fn attributes(output: &str) -> (u64, u64, u32, i64) {
+    let (stat, status) = output.split_once('\n').unwrap();
+    let stat = Stat::from_read(stat.as_bytes()).unwrap();
+    let status = Status::from_read(status.as_bytes()).unwrap();
+    let cpus = status
+        .cpus_allowed
+        .unwrap()
+        .into_iter()
+        .map(u32::count_ones);
+    // glibc leaves its two internal signals ignored.
+    let ignored = status.sigign & !(0b11 << 31);
+    (status.sigblk, ignored, cpus.sum(), stat.nice)
+}
+
+#[test]
+fn commands_inherit_no_signal_mask_affinity_or_raised_priority() {
+    let mut done = run_spec(
+        &json!(["cat", "/proc/self/stat", "/proc/self/status"]),
+        "cat",
+    );
+    assert_eq!(done.status(), 0);
+    let (.., cpus, nice) = attributes(&done.text("stdout"));
+    assert!(cpus >= rustix::thread::sched_getaffinity(None).unwrap().count());
+    let spec = done.path("spec.json");
+    for mode in [CHECK, SESSION] {
+        let mut command = Command::new("taskset");
+        command.args(["--cpu-list", &rustix::thread::sched_getcpu().to_string()]);
+        // Without root, this only prints a warning.
+        command.args(["nice", &format!("--adjustment={}", -1 - nice)]);
+        command.args(["env", "--block-signal=TERM,USR1", "--ignore-signal=RTMAX"]);
+        command.args([env!("CARGO_BIN_EXE_agent-under-test"), "launch", mode]);
+        command.args((mode == SESSION).then_some(&spec));
+        let output = command
+            .stdin(fs::File::open(&spec).unwrap())
+            .output()
+            .unwrap();
+        let found = attributes(&String::from_utf8(output.stdout).unwrap());
+        assert_eq!((found.0, found.1, found.2), (0, 0, cpus), "{mode}");
+        assert!(found.3 >= 0, "{mode}: {found:?}");
+    }
+}
+
+#[test]
+fn server_of_a_shell_may_save_its_data_when_all_processes_get_sigterm() {
+    let script = "sh -c 'trap \"until test -e go; do sleep 0.01; done; echo saved; exit\" TERM; \
+                  echo $$ > server; while :; do sleep 0.01; done' 2>/dev/null; true";
+    let mut running = run(script);
+    pid_in(&running.path("server"));
+    let launcher = running.answer.split(' ').nth(1).unwrap().parse().unwrap();
+    rustix::process::kill_process(Pid::from_raw(launcher).unwrap(), Signal::TERM).unwrap();
+    kill_process_group(running.command_pid(), Signal::TERM).unwrap();
+    until("the shell's exit starts a grace period", || {
+        running.path("grace").exists()
+    });
+    fs::write(running.path("go"), "").unwrap();
+    running.wait();
+    assert_eq!(running.text("stdout"), "saved\n");
+    assert_eq!(running.text("status").trim(), "15 sigterm");
 }

@@ -33,12 +33,15 @@ impl Containerizer {
                 alive,
                 pid,
                 wait_status,
+                was_signalled: run.was_signalled(),
                 limitation: launch::limitation_of(&run),
                 used: run.consumption(),
                 networks: self.networks_of(known),
             };
             match Watch::open(&run).await {
                 Ok(watch) => {
+                    let attached = known.parent.as_ref().unwrap_or(&container);
+                    self.reopen_network(attached.as_str(), watch.processes.command);
                     probes.push(probe(true, Some(watch.processes.command), None));
                     survivors.0.push((container.clone(), watch));
                 }
@@ -76,6 +79,15 @@ impl Containerizer {
         attached.map(|found| found.networks).unwrap_or_default()
     }
 
+    /// Finds the network namespace of a running container again, through one of its processes.
+    fn reopen_network(&self, container: &str, pid: u32) {
+        if let Ok(networks) = &self.settings().tools.networks
+            && let Err(error) = networks.reopen(container, pid)
+        {
+            tracing::warn!(%container, %error, "cannot recover the network of a container");
+        }
+    }
+
     /// Releases the addresses and ports of containers that did not survive, before any new
     /// container is launched.
     async fn leave_networks(&self, stored: &[StoredContainer], probes: &[ContainerProbe]) {
@@ -87,7 +99,11 @@ impl Containerizer {
             .flat_map(|(known, _)| std::iter::once(&known.container).chain(&known.parent))
             .map(ToString::to_string)
             .collect();
-        alive.extend(self.nested_containers().iter().map(|(id, _)| id.join(".")));
+        for (id, processes) in self.nested_containers() {
+            let id = id.join(".");
+            self.reopen_network(&id, processes.command);
+            alive.insert(id);
+        }
         networks.collect(&alive).await;
     }
 

@@ -36,7 +36,7 @@ pub fn core(
         false => recovery::info_in(&store.records()?),
     };
     let before = before.and_then(|info| Resources::from_protos(&info.resources).ok());
-    let before = before.map(|resources| resources.mem().to_f64());
+    let before = before.as_ref();
     let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus, before)
         .context("bad --resources")?;
     let attributes = attribute::parse(config.attributes.as_deref().unwrap_or_default())

@@ -17,7 +17,7 @@ use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo, TaskInfo, TaskState, TaskStatus};
 use caprock_runtime::docker::options::{Handling, OPTIONS};
 
-use super::fake::command_task;
+use super::fake::{AgentProcess, command_task};
 use super::pods::pod_of;
 use super::{World, command, container, sandbox, text_of, until, world_with};
 use own_host::{on_own_host, run};
@@ -109,6 +109,51 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
             .await;
         let message = update.status.unwrap().message().to_string();
         assert!(message.contains("Port [31081] not included"), "{message}");
+    });
+}
+
+#[test]
+fn network_is_recovered_in_a_new_mount_namespace() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let name = "networks::network_is_recovered_in_a_new_mount_namespace";
+    on_own_host(name, async {
+        let (mut world, _images) = world().await;
+        world
+            .master
+            .launch(task("t1", "exec sleep 1000", r#""network":"BRIDGE""#));
+        let update = world
+            .master
+            .receive_state("t1", TaskState::TaskRunning)
+            .await;
+        let address = networks(update.status)[0].ip_addresses[0]
+            .ip_address()
+            .to_owned();
+        let has_rules = || run("iptables", &["-t", "nat", "-S"]).contains(&format!("{address}/32"));
+        assert!(has_rules());
+
+        world.agent.signal(rustix::process::Signal::KILL);
+        world.agent.child.wait().unwrap();
+        let mut attached = fs::read_dir(world.work.path().join("networks")).unwrap();
+        let file = attached.next().unwrap().unwrap().path().join("ns");
+        run("umount", &["--lazy", file.to_str().unwrap()]);
+        let port = world.agent.port;
+        world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
+        world.master.receive_attach().await;
+
+        let entered = format!("--net={}", file.display());
+        assert!(run("nsenter", &[&entered, "ip", "address"]).contains(&address));
+        world.master.order(order::Order::Kill(Kill {
+            framework_id: "F0".into(),
+            task_id: "t1".into(),
+            kill_policy: None,
+        }));
+        world
+            .master
+            .receive_state("t1", TaskState::TaskKilled)
+            .await;
+        assert!(!has_rules());
     });
 }
 

@@ -4,6 +4,8 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -98,6 +100,18 @@ pub(crate) async fn create_in_child(command: &[OsString], file: &Path) -> Result
         "" => Err(failed(&output.status.to_string())),
         text => Err(failed(text)),
     }
+}
+
+/// Mounts the network namespace of a container's process on a file.
+pub(crate) fn mount_from(pid: u32, file: &Path) -> io::Result<()> {
+    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
+    // Plugins would later delete the host's interface in place of the container's.
+    if namespace.metadata()?.ino() == fs::metadata("/proc/thread-self/ns/net")?.ino() {
+        let cause = format!("process {pid} is in the host's network");
+        return Err(io::Error::other(cause));
+    }
+    let source = format!("/proc/self/fd/{}", namespace.as_raw_fd());
+    Ok(mount_bind(source, file)?)
 }
 
 /// Returns whether a namespace is mounted on the file. After a reboot, none is.
