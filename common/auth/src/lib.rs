@@ -13,8 +13,9 @@ pub mod acl;
 pub mod containers;
 pub mod credentials;
 pub mod jwt;
-pub mod names;
 pub mod policy;
 pub mod proxied;
 pub mod standing;
 pub mod token;
+
+pub use caprock_access::names;

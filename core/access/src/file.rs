@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::Action;
-use super::groups::Subject;
+use super::groups::{Reach, Subject};
 use super::roles::Binding;
 
 /// Mesos' lists for features that Caprock does not have. They are accepted without a warning.
@@ -147,6 +147,9 @@ impl File {
     /// Returns whether a principal may perform an action on an object. `None` is the anonymous
     /// principal, or an object that only the types `ANY` and `NONE` match.
     pub fn allows(&self, action: Action, principal: Subject<'_>, object: Option<&str>) -> bool {
+        if principal.reach == Reach::Nothing {
+            return false;
+        }
         let mut bindings = self.bindings.iter();
         if bindings.any(|binding| binding.allows(action, principal, object)) {
             return true;
@@ -165,7 +168,7 @@ impl File {
             }
             // Priorities are older than this action, and files without it must keep working.
             None if action == Action::UsePriorities && !self.has_list(action) => true,
-            None if action.objects().is_some() => self.is_permissive(),
+            None if action.objects().is_some() => self.is_permissive_for(principal),
             None => self.allows_unlisted_administration(action, principal),
         }
     }
@@ -181,7 +184,7 @@ impl File {
         let is_harmless = match action {
             Action::ManageTokens | Action::ManageTeams => false,
             Action::SaveSnapshots => self.may_view_everything(principal),
-            _ => self.is_permissive(),
+            _ => self.is_permissive_for(principal),
         };
         is_harmless || self.is_unrestricted(principal)
     }
@@ -232,6 +235,21 @@ impl File {
 
     fn list(&self, action: Action) -> &[Entry] {
         self.lists.get(&action).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether a role or an entry that allows something lists the principal or its group.
+    pub fn names(&self, principal: Subject<'_>) -> bool {
+        let lists = |entry: &Entry| {
+            entry.objects.r#type != EntityType::None
+                && entry.principals.r#type == EntityType::Some
+                && entry.principals.names(principal)
+        };
+        self.bindings.iter().any(|it| it.names(principal))
+            || self.lists.values().flatten().any(lists)
+    }
+
+    fn is_permissive_for(&self, principal: Subject<'_>) -> bool {
+        principal.reach == Reach::Default && self.is_permissive()
     }
 
     fn is_permissive(&self) -> bool {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use caprock_model::team::{Permissions, Team};
 
-use super::Common;
+use super::{Common, names};
 
 /// The prefix of a group at the provider, as a member of a team or in the ACL file.
 pub const GROUP: &str = "group:";
@@ -15,11 +15,24 @@ pub const GROUP: &str = "group:";
 /// The groups of each principal, without their prefix.
 pub type Groups = BTreeMap<String, Arc<BTreeSet<String>>>;
 
+/// How much of the ACL file can give a principal rights.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// A job has only the rights that its team gives it.
+    Nothing,
+    /// A person needs an entry or a role. An administrator hands out each password and certificate,
+    /// but does not control who has an account at the provider.
+    Entries,
+    /// What no entry matches is allowed too, if the file is permissive.
+    Default,
+}
+
 /// A principal with its groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Subject<'a> {
     /// `None` is the anonymous principal.
     pub name: Option<&'a str>,
+    pub reach: Reach,
     groups: Option<&'a BTreeSet<String>>,
 }
 
@@ -27,7 +40,7 @@ impl Subject<'_> {
     /// Returns whether a list of principals names this one, or one of its groups.
     pub fn is_in(self, listed: &[String]) -> bool {
         let mut listed = listed.iter();
-        listed.any(|it| self.name == Some(it.as_str()) || self.has_group(it))
+        listed.any(|it| self.name.is_some_and(|name| names::same(name, it)) || self.has_group(it))
     }
 
     fn has_group(self, listed: &str) -> bool {
@@ -43,26 +56,57 @@ impl Common {
         Self { groups, ..self }
     }
 
+    /// Returns the rules for an agent, which people and jobs reach only through a master that has
+    /// applied its own. The agent's file treats them like any other principal.
+    #[must_use]
+    pub fn behind_masters(self) -> Self {
+        Self {
+            is_behind_masters: true,
+            ..self
+        }
+    }
+
+    /// Returns whether a team or the file gives something to this principal or to its groups by
+    /// name.
+    pub fn knows(&self, principal: &str) -> bool {
+        self.file.names(self.subject(Some(principal)))
+            || self.teams_of(Some(principal)).next().is_some()
+    }
+
     pub fn groups_of(&self, principal: Option<&str>) -> Option<&BTreeSet<String>> {
         self.groups.get(principal?).map(Arc::as_ref)
     }
 
     pub(super) fn subject<'a>(&'a self, name: Option<&'a str>) -> Subject<'a> {
         let groups = self.groups_of(name);
-        Subject { name, groups }
+        let reach = match name.filter(|_| !self.is_behind_masters) {
+            Some(name) if name.starts_with(names::JOB) => Reach::Nothing,
+            Some(name) if name.starts_with(names::PERSON) => Reach::Entries,
+            _ => Reach::Default,
+        };
+        Subject {
+            name,
+            reach,
+            groups,
+        }
     }
 
     /// Returns the highest permissions that a principal has in a team, itself or through a group.
     pub fn permissions_in(&self, team: &Team, principal: Option<&str>) -> Option<Permissions> {
-        let (own, subject) = (team.members.get(principal?), self.subject(principal));
-        if subject.groups.is_none() {
-            return own.copied();
+        let (name, subject) = (principal?, self.subject(principal));
+        if name.starts_with(names::JOB) {
+            let is_own = names::team_of_job(name) == Some(&team.name);
+            return (is_own && team.policy.jobs_submit_jobs).then_some(Permissions::Submitter);
         }
-        let from_first_group = (Bound::Included(GROUP), Bound::Unbounded);
-        let groups = team.members.range::<str, _>(from_first_group);
-        let groups = groups.take_while(|(name, _)| name.starts_with(GROUP));
-        let groups = groups.filter(|(name, _)| subject.has_group(name));
-        groups.map(|(_, it)| it).chain(own).copied().max()
+        // Earlier releases stored addresses as they were typed.
+        let own = match names::is_address(name) {
+            true => highest(team, names::PERSON, |member| names::same(member, name)),
+            false => team.members.get(name).copied(),
+        };
+        if subject.groups.is_none() {
+            return own;
+        }
+        own.max(highest(team, GROUP, |member| subject.has_group(member)))
     }
 
     /// Returns a principal's permissions in the team with this name. `None` is the default team.
@@ -75,6 +119,15 @@ impl Common {
         let teams = self.teams.iter();
         teams.filter(move |team| self.permissions_in(team, principal).is_some())
     }
+}
+
+/// Returns the highest permissions of the members with this prefix that apply.
+fn highest(team: &Team, prefix: &str, applies: impl Fn(&str) -> bool) -> Option<Permissions> {
+    let from_first = (Bound::Included(prefix), Bound::Unbounded);
+    let members = team.members.range::<str, _>(from_first);
+    let members = members.take_while(|(name, _)| name.starts_with(prefix));
+    let members = members.filter(|(name, _)| applies(name));
+    members.map(|(_, permissions)| *permissions).max()
 }
 
 #[cfg(test)]
@@ -117,6 +170,70 @@ mod tests {
         assert_eq!(member.usual_team(ANN), Some("shop"));
         assert!(!member.allows(Action::ManageTeams, ANN, None));
         assert!(acls(&["platform"]).allows(Action::ManageTeams, ANN, None));
+    }
+
+    fn with_team(file: serde_json::Value, team: &Team) -> Common {
+        let mut teams = Teams::default();
+        teams.insert(&team.to_record());
+        let file: Common = serde_json::from_value(file).unwrap();
+        file.with_teams(Arc::new(teams))
+    }
+
+    #[test]
+    fn permissive_file_gives_a_person_nothing_but_its_entries() {
+        let ops = json!({"principals": {"values": ["ops"]}, "agents": {"type": "ANY"}});
+        let everyone = json!({"principals": {"type": "ANY"}, "flags": {"type": "ANY"}});
+        let lists = json!({"permissive": true, "drain_agents": [ops], "view_flags": [everyone]});
+        for (file, expected) in [
+            (json!({}), vec![Action::UsePriorities]),
+            (lists, vec![Action::UsePriorities, Action::ViewFlags]),
+        ] {
+            let acls: Common = serde_json::from_value(file).unwrap();
+            let allowed = |who| {
+                let actions = Action::ALL.iter().copied();
+                Vec::from_iter(actions.filter(|it| acls.allows(*it, who, Some("root"))))
+            };
+            assert_eq!(allowed(ANN), expected);
+            assert_eq!(allowed(Some("job:web@shop")), []);
+            assert_eq!(allowed(Some("ci:deploy")), Action::ALL);
+            assert!(!acls.knows("oidc:ann") && !acls.hides_nothing_from(ANN));
+            assert!(acls.behind_masters().allows(Action::RunTasks, ANN, None));
+        }
+    }
+
+    #[test]
+    fn address_matches_in_any_case() {
+        let team = Team {
+            name: "shop".to_owned(),
+            members: [("oidc:Dora@Example.com".to_owned(), Permissions::Admin)].into(),
+            ..Team::default()
+        };
+        let binding = json!({"role": "admin", "principals": ["oidc:PAT@example.com"]});
+        let acls = with_team(json!({"role_bindings": [binding]}), &team);
+        let dora = acls.permissions(Some("shop"), Some("oidc:dora@example.com"));
+        assert_eq!(dora, Some(Permissions::Admin));
+        assert!(acls.allows(Action::ManageTeams, Some("oidc:pat@example.com"), None));
+        let known = ["dora", "pat", "eve"].map(|it| acls.knows(&format!("oidc:{it}@example.com")));
+        assert_eq!(known, [true, true, false]);
+    }
+
+    #[test]
+    fn job_is_a_submitter_only_of_its_own_team_and_only_if_that_allows_it() {
+        for (name, is_allowed, job, expected) in [
+            ("shop", true, "job:a@shop", Some(Permissions::Submitter)),
+            ("shop", false, "job:a@shop", None),
+            ("shop", true, "job:a@blog", None),
+            ("default", true, "job:a", None),
+        ] {
+            let mut team = Team {
+                name: name.to_owned(),
+                members: [(job.to_owned(), Permissions::Admin)].into(),
+                ..Team::default()
+            };
+            team.policy.jobs_submit_jobs = is_allowed;
+            let acls = with_team(json!({}), &team);
+            assert_eq!(acls.permissions(Some(name), Some(job)), expected, "{job}");
+        }
     }
 
     #[test]

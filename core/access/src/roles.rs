@@ -45,6 +45,10 @@ impl Binding {
         self.users.as_deref().unwrap_or_default()
     }
 
+    pub(super) fn names(&self, subject: Subject<'_>) -> bool {
+        subject.is_in(&self.principals)
+    }
+
     /// Returns whether this binding allows the action.
     pub(super) fn allows(
         &self,
