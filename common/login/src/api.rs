@@ -11,6 +11,9 @@ pub struct LoginStatus {
     /// Why the request's token proves no principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// Why a person whose token is valid may lack rights, such as a missing claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The principal's groups at the provider.
     pub groups: Vec<String>,
     /// Whether people can log in through an OpenID Connect provider.
@@ -24,7 +27,13 @@ pub struct LoginStatus {
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum LoginStep {
     /// Starts a login in a browser.
-    Browser { redirect_uri: String },
+    Browser {
+        redirect_uri: String,
+        /// Whether the provider asks for consent. Without the field, it does if an earlier login
+        /// has needed that.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        consent: Option<bool>,
+    },
     /// Redeems the code with which the browser has returned.
     Code {
         redirect_uri: String,
@@ -36,7 +45,13 @@ pub enum LoginStep {
     /// Asks whether that login is complete.
     Poll { device: String },
     /// Replaces a token before it expires.
-    Refresh { refresh_token: String },
+    Refresh {
+        refresh_token: String,
+        /// How long to wait for the provider, after which the result is `wait`. Without the field,
+        /// it is the status 503. Either way, repeating the step is safe.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        wait_seconds: Option<u64>,
+    },
 }
 
 /// The result of a step.
@@ -57,20 +72,23 @@ pub enum LoginProgress {
         interval_seconds: u64,
         expires_in_seconds: u64,
     },
-    /// Poll again, and from now on wait this much longer between polls.
+    /// Repeat the step, and from now on wait this much longer between polls.
     Wait { slower_by_seconds: u64 },
     /// The user is logged in.
     Done(LoginTokens),
 }
 
 /// The result of a login.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LoginTokens {
     pub principal: String,
-    /// The ID token, for the header `Authorization: Bearer`.
+    /// The token for the header `Authorization: Bearer`.
     pub token: String,
     /// Absent if the provider issued none, or if the previous one stays valid.
     pub refresh_token: Option<String>,
+    /// Whether the provider has withheld a refresh token, which a login with `consent` may get.
+    #[serde(default)]
+    pub needs_consent: bool,
     /// How long the masters accept the token.
     pub expires_in_seconds: u64,
     /// When the client should replace it.

@@ -20,6 +20,10 @@ pub struct Caller {
     pub groups: Arc<BTreeSet<String>>,
     pub issued: u64,
     pub expires: u64,
+    /// The name of the claim with the groups, if a person's token lacks it.
+    pub missing_claim: Option<String>,
+    /// Describes the run of a pipeline, for the audit trail.
+    pub run: Option<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
@@ -47,7 +51,7 @@ impl Callers {
         self.changes.load(Ordering::SeqCst)
     }
 
-    /// Returns whether this is a person or a pipeline whose last token has expired.
+    /// Returns whether this is a person, a pipeline or a job whose last token has expired.
     pub fn has_expired(&self, principal: &str, now: u64) -> bool {
         let is_valid = |latest: &Latest| now < latest.expires;
         names::is_external(principal) && !self.lock().get(principal).is_some_and(is_valid)
@@ -67,6 +71,13 @@ impl Callers {
             });
         }
         *latest != before
+    }
+
+    /// Notes the verified token of a task, which has no groups.
+    pub fn note_task(&self, principal: &str, expires: u64) {
+        let mut all = self.lock();
+        let latest = all.entry(principal.to_owned()).or_default();
+        latest.expires = latest.expires.max(expires);
     }
 
     /// Ends the streams of some principals.

@@ -1,4 +1,4 @@
-//! The file of `--oidc`, and the rules by which the claims of a token become a caller.
+//! The file of `--oidc`, and the rules by which the claims of a token become a pipeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use caprock_auth::jwt::Rejected;
-use caprock_auth::names::{PERSON, PIPELINE};
+use caprock_auth::names::PIPELINE;
 use caprock_process::source;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -14,11 +14,14 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use crate::claims::{claim, is_name, text_of, texts_of, time};
 use crate::{Caller, Refusal, fetch};
 
-const MAX_AGE_SECONDS: u64 = 15 * 60;
-/// With its prefix, a name must fit into the members of a team.
-const NAME_BYTES_MAX: usize = 250;
+/// The claims in which GitHub, GitLab and Buildkite name a run, and the user who started it.
+const RUN_CLAIMS: [(&str, &[&str]); 2] = [
+    ("run", &["run_id", "pipeline_id", "build_number"]),
+    ("by", &["actor", "user_login"]),
+];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -32,7 +35,7 @@ pub(crate) struct Config {
 }
 
 /// The provider through which people log in.
-#[derive(Debug, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Provider {
     pub issuer: String,
@@ -40,18 +43,24 @@ pub(crate) struct Provider {
     client_secret_file: Option<PathBuf>,
     #[serde(skip)]
     pub client_secret: Option<Secret>,
-    name_claim: Option<String>,
-    groups_claim: Option<String>,
+    pub name_claim: Option<String>,
+    pub groups_claim: Option<String>,
+    /// A person needs an e-mail address in one of these domains.
+    #[serde(default, deserialize_with = "required")]
+    pub required_domains: Option<BTreeSet<String>>,
+    /// A person needs one of these groups.
+    #[serde(default, deserialize_with = "required")]
+    pub required_groups: Option<BTreeSet<String>>,
     pub scopes: Option<Vec<String>>,
     /// Further parameters of the authorization request.
     pub parameters: Option<BTreeMap<String, String>>,
     #[serde(default)]
     pub redirect_port: u16,
     #[serde(default, deserialize_with = "seconds")]
-    max_age: Option<u64>,
+    pub max_age: Option<u64>,
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Secret(pub String);
 
 impl std::fmt::Debug for Secret {
@@ -79,6 +88,20 @@ fn patterns<'de, D: Deserializer<'de>>(
         let advice = "a claim takes one value; repeat the pipeline for another";
         D::Error::custom(format!("{advice}: {error}"))
     })
+}
+
+/// An empty list could mean everybody or nobody, so it is refused.
+fn required<'de, D>(deserializer: D) -> Result<Option<BTreeSet<String>>, D::Error>
+where
+    D: Deserializer<'de>,
+{
+    let names = BTreeSet::<String>::deserialize(deserializer)?;
+    match names.is_empty() || !names.iter().all(|it| is_name(it)) {
+        true => Err(D::Error::custom(
+            "required_domains and required_groups take a list of names: add one, or remove the key",
+        )),
+        false => Ok(Some(names)),
+    }
 }
 
 fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
@@ -115,6 +138,13 @@ impl Config {
     fn validate(&self) -> anyhow::Result<()> {
         for issuer in self.issuers() {
             fetch::secure_url(issuer)?;
+        }
+        let domains = self.provider.iter().flat_map(|it| &it.required_domains);
+        for domain in domains.flatten() {
+            ensure!(
+                !domain.contains(['@', '*', ' ', ',']),
+                "invalid required domain {domain:?}: write each one like example.com"
+            );
         }
         for pipeline in &self.pipelines {
             let name = &pipeline.name;
@@ -177,46 +207,14 @@ impl<'a> Entry<'a> {
         }
     }
 
-    pub fn caller(self, claims: &Value) -> Result<Caller, Refusal> {
+    pub fn caller(self, token: &str, claims: &Value) -> Result<Caller, Refusal> {
         match self {
-            Self::Person(provider) => provider.caller(claims),
+            Self::Person(provider) => {
+                provider.check_id_token(token, claims)?;
+                provider.caller(claims)
+            }
             Self::Pipeline(pipeline) => pipeline.caller(claims),
         }
-    }
-}
-
-impl Provider {
-    fn caller(&self, claims: &Value) -> Result<Caller, Refusal> {
-        let name_claim = self.name_claim.as_deref().unwrap_or("email");
-        let name = claim(claims, name_claim).and_then(text_of);
-        let name = name.filter(|name| is_name(name)).ok_or_else(|| {
-            Refusal::Invalid(format!(
-                "the token has no usable claim '{name_claim}': make the provider add it to ID \
-                 tokens, or change name_claim in the masters' --oidc"
-            ))
-        })?;
-        let is_verified = text_of(&claims["email_verified"]).is_none_or(|it| it == "true");
-        if name_claim == "email" && !is_verified {
-            let text = format!("the provider has not verified the address {name}");
-            return Err(Refusal::Invalid(text));
-        }
-        let groups_claim = self.groups_claim.as_deref().unwrap_or("groups");
-        // Entra ID sends a link instead of more than 200 groups.
-        if !claims["_claim_names"][groups_claim].is_null() {
-            return Err(Refusal::Invalid(format!(
-                "the provider left the claim '{groups_claim}' out of the token because of its \
-                 size: make it send only the groups that are assigned to Caprock"
-            )));
-        }
-        let groups = claim(claims, groups_claim).map(texts_of);
-        let issued = time(claims, "iat")?;
-        let oldest = issued.saturating_add(self.max_age.unwrap_or(MAX_AGE_SECONDS));
-        Ok(Caller {
-            principal: format!("{PERSON}{name}"),
-            groups: Arc::new(groups.unwrap_or_default()),
-            issued,
-            expires: time(claims, "exp")?.min(oldest),
-        })
     }
 }
 
@@ -234,6 +232,8 @@ impl Pipeline {
             groups: Arc::default(),
             issued: time(claims, "iat").unwrap_or_default(),
             expires: time(claims, "exp")?,
+            missing_claim: None,
+            run: run_of(claims),
         })
     }
 
@@ -250,35 +250,12 @@ impl Pipeline {
     }
 }
 
-/// Finds a claim by its name, or by a JSON pointer such as `/realm_access/roles`.
-fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    claims.get(name).or_else(|| claims.pointer(name))
-}
-
-fn time(claims: &Value, name: &str) -> Result<u64, Refusal> {
-    let seconds = claims[name].as_f64().map(|seconds| seconds as u64);
-    seconds.ok_or_else(|| Refusal::Invalid(format!("the token has no claim '{name}'")))
-}
-
-/// Issuers differ in whether they quote numbers and booleans.
-fn text_of(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        _ => None,
-    }
-}
-
-/// Reads a claim that is a list, or its only element.
-fn texts_of(value: &Value) -> BTreeSet<String> {
-    match value {
-        Value::Array(values) => values.iter().filter_map(text_of).collect(),
-        single => text_of(single).into_iter().collect(),
-    }
-}
-
-fn is_name(name: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.trim() == name
-        && !name.chars().any(char::is_control)
+/// Describes the run that a pipeline's token was issued to.
+fn run_of(claims: &Value) -> Option<String> {
+    let details = RUN_CLAIMS.iter().filter_map(|(word, names)| {
+        let value = names.iter().find_map(|name| text_of(&claims[*name]))?;
+        Some(format!("{word} {value}"))
+    });
+    let parts = Vec::from_iter(text_of(&claims["sub"]).into_iter().chain(details));
+    (!parts.is_empty()).then(|| parts.join(", "))
 }

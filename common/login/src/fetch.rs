@@ -5,16 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use caprock_auth::jwt;
 use oauth2::{HttpRequest, HttpResponse};
 use reqwest::Url;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::Refusal;
 
-/// It is shorter than the timeout of the CLI, which would otherwise repeat the request.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// The provider may have used up a refresh token, so its answer is worth a long wait. Callers give
+/// up sooner, and the request continues without them.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Parses a URL that keys or tokens may travel to.
@@ -48,7 +52,7 @@ impl Client {
             .with_no_client_auth();
         let mut client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
-            .timeout(TIMEOUT)
+            .timeout(READ_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("caprock/", env!("CARGO_PKG_VERSION")));
         if is_loopback(&secure_url(issuer)?) {
@@ -65,13 +69,30 @@ impl Client {
         serde_json::from_slice(response.body()).with_context(|| format!("invalid JSON at {url}"))
     }
 
+    /// Reads the claims at a userinfo endpoint. There are none if it refuses the token.
+    pub async fn userinfo(&self, url: &str, access_token: &str) -> anyhow::Result<Option<Value>> {
+        let request = self.0.get(secure_url(url)?).bearer_auth(access_token);
+        let response = self.exchange(request).await?;
+        let text = String::from_utf8_lossy(response.body());
+        // The connection already authenticates a signed response.
+        let claims = serde_json::from_str(&text).ok();
+        let claims = claims.or_else(|| jwt::unverified(text.trim()));
+        let claims = claims.filter(|it: &Value| it.is_object() && response.status().is_success());
+        if claims.is_none() {
+            let status = response.status().as_u16();
+            tracing::warn!(url, status, "the userinfo endpoint returned no claims");
+        }
+        Ok(claims)
+    }
+
     /// Sends a request of OAuth 2.
     pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Refusal> {
         let (parts, body) = request.into_parts();
         let sent = async {
             let url = secure_url(&parts.uri.to_string())?;
             let request = self.0.request(parts.method, url).headers(parts.headers);
-            self.exchange(request.body(body)).await
+            self.exchange(request.body(body).timeout(EXCHANGE_TIMEOUT))
+                .await
         };
         sent.await.map_err(|error| {
             Refusal::Unavailable(format!("cannot reach the login provider: {error:#}"))

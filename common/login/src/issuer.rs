@@ -16,7 +16,11 @@ use crate::{Refusal, fetch};
 
 /// The minimum time between two fetches. Anybody can cause one, with a token of an unknown key.
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
+/// How long a request waits for a fetch, which continues without it.
+const FETCH_WAIT: Duration = Duration::from_secs(5);
 const FETCH_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// Another master may perform the next login, so this one would never learn of a repair.
+const REFUSAL_REPORTED: Duration = Duration::from_secs(15 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The discovery document. Issuers of CI tokens have no endpoints.
@@ -27,6 +31,8 @@ pub(crate) struct Metadata {
     pub authorization_endpoint: Option<String>,
     pub token_endpoint: Option<String>,
     pub device_authorization_endpoint: Option<String>,
+    pub userinfo_endpoint: Option<String>,
+    pub code_challenge_methods_supported: Option<Vec<String>>,
     pub scopes_supported: Option<Vec<String>>,
     pub token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
@@ -51,6 +57,10 @@ pub(crate) struct Issuer {
     /// The result of the last successful fetch. It stays in use during an outage.
     published: ArcSwapOption<Published>,
     last: Mutex<Option<Attempt>>,
+    /// Why the last fetch has failed, if it has.
+    failure: ArcSwapOption<String>,
+    /// When the issuer last refused the client with this ID, unless it has accepted it since.
+    refused_client: ArcSwapOption<(Instant, String)>,
 }
 
 impl Issuer {
@@ -60,6 +70,8 @@ impl Issuer {
             client: fetch::Client::new(url, authorities)?,
             published: ArcSwapOption::empty(),
             last: Mutex::new(None),
+            failure: ArcSwapOption::empty(),
+            refused_client: ArcSwapOption::empty(),
         })
     }
 
@@ -86,14 +98,32 @@ impl Issuer {
         }
     }
 
+    /// Returns why this master cannot use the issuer.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.load().as_deref().cloned().or_else(|| {
+            let refused = self.refused_client.load_full()?;
+            let (url, (at, client)) = (&self.url, &*refused);
+            (at.elapsed() < REFUSAL_REPORTED)
+                .then(|| format!("{url} does not accept the client '{client}' or its secret"))
+        })
+    }
+
+    /// Notes that the issuer has refused this client, or with `None` that it has accepted one.
+    pub fn note_client(&self, refused: Option<&str>) {
+        let refused = refused.map(|client| Arc::new((Instant::now(), client.to_owned())));
+        self.refused_client.store(refused);
+    }
+
     pub async fn fetch_if_due(self: &Arc<Self>) {
-        let is_due = self.last.lock().await.as_ref().is_none_or(|last| {
+        let is_old = |last: &Attempt| {
             let interval = match last.result {
                 Ok(_) => FETCH_INTERVAL,
                 Err(_) => RETRY_INTERVAL,
             };
             last.ended.elapsed() >= interval
-        });
+        };
+        // The lock is taken while a fetch is in flight.
+        let is_due = (self.last.try_lock()).is_ok_and(|last| last.as_ref().is_none_or(is_old));
         if is_due {
             // A failure has been logged.
             self.fetch().await.ok();
@@ -105,7 +135,14 @@ impl Issuer {
     async fn fetch(self: &Arc<Self>) -> Result<Arc<Published>, Refusal> {
         // A caller that disconnects must not cancel the request that others wait for.
         let this = Arc::clone(self);
-        let fetched = tokio::spawn(async move { this.fetch_in_turn().await }).await;
+        let fetching = tokio::spawn(async move { this.fetch_in_turn().await });
+        let Ok(fetched) = tokio::time::timeout(FETCH_WAIT, fetching).await else {
+            let text = format!(
+                "cannot fetch the keys of {}: it has not answered yet",
+                self.url
+            );
+            return Err(Refusal::Unavailable(text));
+        };
         fetched.map_err(|error| Refusal::Unavailable(error.to_string()))?
     }
 
@@ -128,6 +165,9 @@ impl Issuer {
             ended: Instant::now(),
             result,
         });
+        let failure = attempt.result.as_ref().err();
+        self.failure
+            .store(failure.map(|it| Arc::new(it.to_string())));
         match &attempt.result {
             Ok(published) => self.published.store(Some(Arc::clone(published))),
             Err(_) if had_failed => {}

@@ -5,39 +5,48 @@
 //!   CLI, console, pipeline ── Bearer token ──► every master on the way      (Logins::verify)
 //! ```
 //!
-//! Nothing is stored in the log. Every master verifies tokens itself, and remembers the groups and
+//! No token is stored in the log. Every master verifies tokens itself, and remembers the groups and
 //! the expiry of each principal's newest one.
 //!
-//! Reading order: `config`, this file, `issuer` (keys), [`Callers`], [`api`], `flow`.
+//! Reading order: `config`, `person`, this file, `issuer` (keys), [`Callers`]. For the steps of a
+//! login: [`api`], `flow`, `oauth`, `exchanges`, `cluster_token`.
 
 pub mod api;
 mod callers;
+mod claims;
+mod cluster_token;
 mod config;
+mod exchanges;
 mod fetch;
 mod flow;
 mod issuer;
+mod oauth;
+mod person;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use caprock_auth::jwt::{self, Rejected};
-use caprock_auth::names::{PERSON, PIPELINE};
+use caprock_auth::names::{GROUP, PERSON, PIPELINE};
 use caprock_process::clock;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 pub use callers::{Caller, Callers};
+pub use cluster_token::{ClusterKey, KeySource, is_cluster_token};
 use config::Config;
+use exchanges::Exchanges;
 use issuer::Issuer;
 
 /// How often a master checks whether keys are due to be fetched.
 const TICK: Duration = Duration::from_secs(1);
 /// The maximum number of logins for which one master waits for the provider at a time.
-const EXCHANGES_MAX: usize = 32;
+const EXCHANGES_MAX: usize = 128;
 
 /// Why a token or a step of a login is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +54,9 @@ pub enum Refusal {
     /// Repeating the request does not help.
     #[error("{0}")]
     Invalid(String),
+    /// The token is valid, but its holder has no access.
+    #[error("{0}")]
+    Forbidden(String),
     /// The issuer has not answered.
     #[error("{0}")]
     Unavailable(String),
@@ -67,7 +79,10 @@ struct Settings {
 #[derive(Debug)]
 pub struct Logins {
     settings: ArcSwap<Settings>,
-    exchanges: Semaphore,
+    exchanges: Exchanges,
+    turns: Arc<Semaphore>,
+    /// Whether the provider has withheld a refresh token from a login without consent.
+    needs_consent: AtomicBool,
     pub callers: Arc<Callers>,
 }
 
@@ -75,7 +90,9 @@ impl Default for Logins {
     fn default() -> Self {
         Self {
             settings: ArcSwap::default(),
-            exchanges: Semaphore::new(EXCHANGES_MAX),
+            exchanges: Exchanges::default(),
+            turns: Arc::new(Semaphore::new(EXCHANGES_MAX)),
+            needs_consent: AtomicBool::new(false),
             callers: Arc::default(),
         }
     }
@@ -92,7 +109,10 @@ impl Logins {
         for url in config.issuers() {
             // Known keys are kept, because the issuer may be down.
             let issuer = match before.issuers.get(url).filter(|_| has_same_trust) {
-                Some(known) => Arc::clone(known),
+                Some(known) => {
+                    known.note_client(None);
+                    Arc::clone(known)
+                }
                 None => Arc::new(Issuer::new(url, &config.authorities)?),
             };
             issuers.insert(url.to_owned(), issuer);
@@ -102,7 +122,7 @@ impl Logins {
         let (before, now) = (&before.config, &now.config);
         self.callers.end(|name| match name.strip_prefix(PIPELINE) {
             Some(name) => !before.rules_of(name).eq(now.rules_of(name)),
-            None => before.provider != now.provider,
+            None => name.starts_with(PERSON) && before.provider != now.provider,
         });
         Ok(())
     }
@@ -110,6 +130,34 @@ impl Logins {
     /// Returns whether people can log in.
     pub fn has_provider(&self) -> bool {
         self.settings.load().config.provider.is_some()
+    }
+
+    /// Returns whether the file says which of the provider's accounts may log in.
+    pub fn selects_people(&self) -> bool {
+        let settings = self.settings.load();
+        let provider = settings.config.provider.as_ref();
+        provider.is_some_and(|it| it.required_domains.is_some() || it.required_groups.is_some())
+    }
+
+    /// Returns why no token can match a name that has the prefix of a person, group or pipeline.
+    pub fn why_no_token_matches(&self, name: &str) -> Option<&'static str> {
+        let settings = self.settings.load();
+        if let Some(pipeline) = name.strip_prefix(PIPELINE) {
+            let is_unknown = settings.config.rules_of(pipeline).next().is_none();
+            return is_unknown.then_some("the masters' --oidc has no pipeline with this name");
+        }
+        match &settings.config.provider {
+            Some(provider) => provider.why_nobody_has(name.strip_prefix(PERSON)?),
+            None => (name.starts_with(PERSON) || name.starts_with(GROUP))
+                .then_some("the masters have no login provider in --oidc"),
+        }
+    }
+
+    /// Returns why this master cannot use some of the issuers.
+    pub fn failures(&self) -> Vec<String> {
+        let settings = self.settings.load();
+        let issuers = settings.issuers.values();
+        issuers.filter_map(|issuer| issuer.failure()).collect()
     }
 
     /// Returns the port on which the provider expects the CLI, or 0 for any.
@@ -127,6 +175,7 @@ impl Logins {
             let fetches = settings.issuers.values().map(|it| it.fetch_if_due());
             futures::future::join_all(fetches).await;
             self.callers.forget_old(now());
+            self.exchanges.forget_old();
             tokio::time::sleep(TICK).await;
         }
     }
@@ -145,12 +194,15 @@ impl Logins {
         // Unverified claims only select the entry, which then checks the verified ones.
         let entry = settings.config.entry_for(url, &claimed)?;
         let claims = issuer.verify(token, entry.audience()).await?;
-        let caller = entry.caller(&claims)?;
+        self.accept(entry.caller(token, &claims)?)
+    }
+
+    fn accept(&self, caller: Caller) -> Result<Caller, Refusal> {
         if caller.expires <= now() {
             return Err(Rejected::Expired.into());
         }
         if self.callers.note(&caller) && !caller.principal.starts_with(PERSON) {
-            let (principal, subject) = (&caller.principal, claims["sub"].as_str());
+            let (principal, subject) = (&caller.principal, caller.run.as_deref());
             tracing::info!(principal, subject, "accepted a new token of a pipeline");
         }
         Ok(caller)

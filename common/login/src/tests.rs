@@ -1,5 +1,7 @@
 //! Logins against an issuer on the loopback interface.
 
+mod flows;
+
 use std::sync::Mutex;
 
 use caprock_auth::jwt::{KeySet, SigningKey};
@@ -93,6 +95,24 @@ async fn claims_decide_the_principal_or_the_refusal() {
         (json!({}), ANN),
         (json!({"email": "ops"}), "oidc:ops"),
         (json!({"email": "ci:deploy"}), "oidc:ci:deploy"),
+        (json!({"email": "Ann@Example.COM"}), ANN),
+        (
+            json!({"aud": ["wiki", "caprock"], "azp": "caprock", "typ": "ID"}),
+            ANN,
+        ),
+        (json!({"aud": ["wiki", "caprock"]}), "the token has several"),
+        (json!({"azp": "wiki"}), "the token was issued to another"),
+        (
+            json!({"client_id": "wiki"}),
+            "the token was issued to another",
+        ),
+        (
+            json!({"azp": "caprock", "typ": "Bearer"}),
+            "the token has the type",
+        ),
+        (json!({"token_use": "access"}), "the token has the type"),
+        (json!({"events": {}}), "the token has the type"),
+        (json!({"aud": "ci", "azp": "runner"}), "ci:deploy"),
         (json!({"email": "a\nb"}), "the token has no usable claim"),
         (json!({"email_verified": "false"}), "the provider has not"),
         (
@@ -113,6 +133,51 @@ async fn claims_decide_the_principal_or_the_refusal() {
         assert!(text.starts_with(expected), "{changes}: {text}");
     }
     assert_eq!(*fake.fetches.lock().unwrap(), 1);
+}
+
+#[tokio::test]
+async fn person_needs_a_required_domain_and_a_required_group() {
+    let (fake, logins) = (Fake::start().await, Logins::default());
+    let load = |domains: Value| {
+        let provider = json!({"issuer": fake.url, "client_id": "caprock", "name_claim": "ref",
+            "required_domains": domains, "required_groups": ["shop", "blog"]});
+        logins.load(Some(&json!({ "provider": provider }).to_string()))
+    };
+    for invalid in [json!([]), json!(["@example.com"]), json!([""])] {
+        assert!(load(invalid).is_err());
+    }
+    load(json!(["Example.com"])).unwrap();
+    for (changes, is_accepted) in [
+        (json!({}), true),
+        (json!({"email": "ann@notexample.com"}), false),
+        (json!({"email": "ann@example.com@other.example"}), false),
+        (json!({"email": null}), false),
+        (json!({"email_verified": false}), false),
+        (json!({"groups": ["choir"]}), false),
+        (json!({"groups": null}), false),
+    ] {
+        let verified = logins.verify(&fake.token(&changes)).await;
+        assert_eq!(verified.is_ok(), is_accepted, "{changes}: {verified:?}");
+    }
+}
+
+#[tokio::test]
+async fn names_that_no_token_can_match_are_recognized() {
+    let logins = Fake::start().await.logins();
+    for (name, can_match) in [
+        (ANN, true),
+        ("group:shop", true),
+        ("ci:deploy", true),
+        ("oidc:ann", false),
+        ("ci:deplyo", false),
+    ] {
+        assert_eq!(
+            logins.why_no_token_matches(name).is_none(),
+            can_match,
+            "{name}"
+        );
+        assert!(Logins::default().why_no_token_matches(name).is_some());
+    }
 }
 
 #[tokio::test]
@@ -180,8 +245,10 @@ async fn known_keys_outlast_an_outage_and_a_reload() {
     logins.verify(&pipeline).await.unwrap();
     *fake.key.lock().unwrap() = None;
     logins.verify(&person).await.unwrap();
-    let restarted = fake.logins().verify(&person).await;
-    assert!(matches!(restarted, Err(Refusal::Unavailable(_))));
+    let restarted = fake.logins();
+    let verified = restarted.verify(&person).await;
+    assert!(matches!(verified, Err(Refusal::Unavailable(_))));
+    assert_eq!([&logins, &restarted].map(|it| it.failures().len()), [0, 1]);
 
     logins.load(Some(&fake.file("refs/heads/main"))).unwrap();
     let has_expired = |name| logins.callers.has_expired(name, now());
