@@ -9,7 +9,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
-use ring::signature::KeyPair;
+use ring::rsa::PublicKeyComponents;
+use ring::signature::{KeyPair, RsaKeyPair};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -51,6 +52,11 @@ pub struct Expected<'a> {
 /// Returns the claims of a token without verifying it.
 pub fn unverified<C: DeserializeOwned>(token: &str) -> Option<C> {
     jsonwebtoken::dangerous::insecure_decode_claims(token).ok()
+}
+
+/// Returns the `typ` in the header of a token, which says what kind of token it is.
+pub fn header_type(token: &str) -> Option<String> {
+    jsonwebtoken::decode_header(token).ok()?.typ
 }
 
 /// Returns the issuer that a token claims, to select the keys that verify it.
@@ -163,32 +169,51 @@ fn check_times(claims: &Value, now: f64) -> Result<(), Rejected> {
 #[error("cannot use the key that signs tokens: {0}")]
 pub struct BadKey(String);
 
-/// A private key that signs tokens with ES256.
+/// A private key that signs tokens with ES256 or RS256.
 #[derive(Debug, Clone)]
 pub struct SigningKey {
+    algorithm: Algorithm,
     private: EncodingKey,
     public: Jwk,
 }
 
 impl SigningKey {
-    /// Creates a random key.
+    /// Creates a random key for ES256.
     pub fn generate() -> Result<Self, BadKey> {
         Self::from_pkcs8(crypto::generate()?.as_ref())
     }
 
-    /// Reads a P-256 key in PKCS #8 DER. Its ID is its thumbprint (RFC 7638).
+    /// Creates a random key for RS256. This can compute for seconds.
+    pub fn generate_rsa() -> Result<Self, BadKey> {
+        Self::from_pkcs8(crypto::generate_rsa()?.as_bytes())
+    }
+
+    /// Reads a P-256 or an RSA key in PKCS #8 DER. Its ID is its thumbprint (RFC 7638).
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, BadKey> {
-        let pair = crypto::key_pair(der)?;
-        let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-        let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
-        let canonical = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
-        let id = URL_SAFE_NO_PAD.encode(Sha256::digest(canonical));
-        let public = serde_json::json!({
-            "kty": "EC", "crv": "P-256", "use": "sig", "alg": "ES256", "kid": id, "x": x, "y": y,
-        });
+        let (algorithm, private, canonical) = match RsaKeyPair::from_pkcs8(der) {
+            Ok(pair) => {
+                let PublicKeyComponents::<Vec<u8>> { n, e } = pair.public().into();
+                let [n, e] = [n, e].map(|number| URL_SAFE_NO_PAD.encode(number));
+                let canonical = format!(r#"{{"e":"{e}","kty":"RSA","n":"{n}"}}"#);
+                (Algorithm::RS256, EncodingKey::from_rsa_der(der), canonical)
+            }
+            Err(_) => {
+                let pair = crypto::key_pair(der)?;
+                let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
+                let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
+                let canonical = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
+                (Algorithm::ES256, EncodingKey::from_ec_der(der), canonical)
+            }
+        };
+        let bad_key = |error: serde_json::Error| BadKey(error.to_string());
+        let mut public: Value = serde_json::from_str(&canonical).map_err(bad_key)?;
+        public["use"] = "sig".into();
+        public["alg"] = serde_json::json!(algorithm);
+        public["kid"] = URL_SAFE_NO_PAD.encode(Sha256::digest(canonical)).into();
         Ok(Self {
-            private: EncodingKey::from_ec_der(der),
-            public: serde_json::from_value(public).map_err(|error| BadKey(error.to_string()))?,
+            algorithm,
+            private,
+            public: serde_json::from_value(public).map_err(bad_key)?,
         })
     }
 
@@ -205,7 +230,7 @@ impl SigningKey {
     /// Signs a token with these claims.
     pub fn sign(&self, claims: &impl Serialize) -> Result<String, BadKey> {
         crypto::install();
-        let mut header = Header::new(Algorithm::ES256);
+        let mut header = Header::new(self.algorithm);
         header.kid = Some(self.id().to_owned());
         let signed = jsonwebtoken::encode(&header, claims, &self.private);
         signed.map_err(|error| BadKey(error.to_string()))

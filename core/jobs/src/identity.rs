@@ -37,6 +37,20 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schemars(transform = Since(7))]
     pub all_teams: bool,
+    /// The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(transform = Since(8))]
+    pub algorithm: Option<Algorithm>,
+}
+
+/// How a token is signed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+#[schemars(rename = "TokenAlgorithm")]
+pub enum Algorithm {
+    #[default]
+    Es256,
+    Rs256,
 }
 
 impl Identity {
@@ -59,6 +73,8 @@ pub struct Grant {
     pub all_teams: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub audiences: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub algorithm: Option<Algorithm>,
 }
 
 impl Grant {
@@ -79,6 +95,7 @@ pub(crate) fn reference(spec: &Spec, job: JobId) -> Option<Secret> {
         ttl_ms: identity.ttl.unwrap_or(Identity::TTL).0.0,
         all_teams: identity.all_teams,
         audiences: identity.audiences.clone(),
+        algorithm: identity.algorithm,
     };
     let name = format!("{IDENTITY_PREFIX}{}", serde_json::json!(grant));
     Some(Secret {
@@ -104,6 +121,10 @@ pub(crate) fn check(spec: &Spec) -> Result<(), Problem> {
     if containers.any(|(env, secrets)| env.contains_key(name) || secrets.contains_key(name)) {
         let text = format!("it sets the variable {name}: remove that from 'env' or 'secrets'");
         return problem("identity", text);
+    }
+    if identity.algorithm.is_some() && identity.audiences.is_empty() {
+        let text = "it applies only to the tokens for 'audiences': add one, or remove it";
+        return problem("identity.algorithm", text.to_owned());
     }
     if identity.audiences.len() > AUDIENCES_MAX {
         let text = format!("a job can have up to {AUDIENCES_MAX}");
@@ -164,6 +185,8 @@ mod tests {
         for ttl in ["9s", "61m"] {
             assert_eq!(field(json!({"identity": {"ttl": ttl}})), "identity.ttl");
         }
+        let fields = json!({"identity": {"algorithm": "RS256"}});
+        assert_eq!(field(fields), "identity.algorithm");
         for audiences in [
             json!({"../a": "b"}),
             json!({"a": ""}),

@@ -5,10 +5,14 @@ use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
 use jsonwebtoken::signature::{Error, Signer, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey};
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, RsaPublicKeyComponents, UnparsedPublicKey};
+use ring::rand::{SecureRandom, SystemRandom};
+use ring::signature::{self, EcdsaKeyPair, RsaKeyPair, RsaPublicKeyComponents, UnparsedPublicKey};
+use rsa::pkcs8::{EncodePrivateKey, SecretDocument};
+use rsa::rand_core::{TryCryptoRng, TryRng};
 
 use super::BadKey;
+
+const RSA_BITS: usize = 2048;
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: signer,
@@ -23,9 +27,42 @@ pub(super) fn install() {
 
 pub(super) fn generate() -> std::result::Result<ring::pkcs8::Document, BadKey> {
     let algorithm = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
-    EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new())
-        .map_err(|_| BadKey("the system provides no random numbers".to_owned()))
+    EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new()).map_err(|_| no_randomness())
 }
+
+fn no_randomness() -> BadKey {
+    BadKey("the system provides no random numbers".to_owned())
+}
+
+/// `ring` cannot generate RSA keys. The crate `rsa` does only that, and never signs.
+pub(super) fn generate_rsa() -> std::result::Result<SecretDocument, BadKey> {
+    let key = rsa::PrivateKey::new(&mut Random(SystemRandom::new()), RSA_BITS);
+    let key = key.map_err(|error| BadKey(error.to_string()))?;
+    key.to_pkcs8_der()
+        .map_err(|error| BadKey(error.to_string()))
+}
+
+struct Random(SystemRandom);
+
+impl TryRng for Random {
+    type Error = BadKey;
+
+    fn try_next_u32(&mut self) -> std::result::Result<u32, BadKey> {
+        Ok(self.try_next_u64()? as u32)
+    }
+
+    fn try_next_u64(&mut self) -> std::result::Result<u64, BadKey> {
+        let mut bytes = [0; 8];
+        self.try_fill_bytes(&mut bytes)?;
+        Ok(u64::from_le_bytes(bytes))
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> std::result::Result<(), BadKey> {
+        self.0.fill(bytes).map_err(|_| no_randomness())
+    }
+}
+
+impl TryCryptoRng for Random {}
 
 pub(super) fn key_pair(pkcs8: &[u8]) -> std::result::Result<EcdsaKeyPair, BadKey> {
     let algorithm = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
@@ -34,13 +71,37 @@ pub(super) fn key_pair(pkcs8: &[u8]) -> std::result::Result<EcdsaKeyPair, BadKey
 }
 
 struct Es256(EcdsaKeyPair);
+struct Rs256(RsaKeyPair);
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>> {
-    if *algorithm != Algorithm::ES256 {
-        return Err(ErrorKind::InvalidAlgorithm.into());
+    match algorithm {
+        Algorithm::ES256 => {
+            let pair = key_pair(key.as_bytes()).map_err(|_| ErrorKind::InvalidEcdsaKey)?;
+            Ok(Box::new(Es256(pair)))
+        }
+        Algorithm::RS256 => {
+            let pair = RsaKeyPair::from_pkcs8(key.as_bytes());
+            Ok(Box::new(Rs256(
+                pair.map_err(|_| ErrorKind::InvalidKeyFormat)?,
+            )))
+        }
+        _ => Err(ErrorKind::InvalidAlgorithm.into()),
     }
-    let pair = key_pair(key.as_bytes()).map_err(|_| ErrorKind::InvalidEcdsaKey)?;
-    Ok(Box::new(Es256(pair)))
+}
+
+impl Signer<Vec<u8>> for Rs256 {
+    fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, Error> {
+        let (padding, random) = (&signature::RSA_PKCS1_SHA256, SystemRandom::new());
+        let mut signed = vec![0; self.0.public().modulus_len()];
+        let result = self.0.sign(padding, &random, message, &mut signed);
+        result.map(|()| signed).map_err(|_| Error::new())
+    }
+}
+
+impl JwtSigner for Rs256 {
+    fn algorithm(&self) -> Algorithm {
+        Algorithm::RS256
+    }
 }
 
 impl Signer<Vec<u8>> for Es256 {

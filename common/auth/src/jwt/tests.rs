@@ -1,5 +1,7 @@
 //! Tokens are accepted only with a known key and the expected claims.
 
+use std::collections::BTreeSet;
+
 use hmac::{Hmac, Mac};
 use serde_json::json;
 
@@ -36,6 +38,25 @@ fn every_standard_claim_is_checked() {
     ] {
         assert_eq!(verify(name, value), Some(rejected), "{name}");
     }
+}
+
+#[test]
+fn rsa_key_survives_storage_and_signs_with_rs256() {
+    let key = SigningKey::generate_rsa().unwrap();
+    let restored = SigningKey::from_pkcs8(key.pkcs8()).unwrap();
+    let token = restored.sign(&claims()).unwrap();
+    assert_eq!(
+        jsonwebtoken::decode_header(&token).unwrap().alg,
+        Algorithm::RS256
+    );
+    let published = serde_json::to_value(KeySet::of([&key])).unwrap();
+    let fields = BTreeSet::from_iter(published["keys"][0].as_object().unwrap().keys());
+    assert_eq!(
+        Vec::from_iter(fields),
+        ["alg", "e", "kid", "kty", "n", "use"]
+    );
+    let keys: KeySet = serde_json::from_value(published).unwrap();
+    assert_eq!(keys.verify::<Value>(&token, EXPECTED), Ok(claims()));
 }
 
 #[test]

@@ -1,16 +1,19 @@
 //! Publishes the keys that verify the tokens of tasks (OpenID Connect Discovery 1.0, RFC 7517).
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use caprock_http::{Reply, reply};
-use caprock_master_api::route::Endpoint;
+use caprock_jobs::identity::Algorithm;
 use caprock_tls::Mode;
-use http::header::CACHE_CONTROL;
-use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::keys::CACHE_SECONDS;
-use super::{SecretError, SecretStore, load, now, tokens};
+use super::{ALGORITHMS, SecretError, SecretStore, published_keys, tokens};
+use crate::api::{Answer, Json, State};
 
 /// The OpenID discovery document of the issuer of the tokens of tasks.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -21,36 +24,40 @@ pub(crate) struct OpenIdConfiguration {
     jwks_uri: String,
     response_types_supported: [&'static str; 1],
     subject_types_supported: [&'static str; 1],
-    id_token_signing_alg_values_supported: [&'static str; 1],
+    id_token_signing_alg_values_supported: Vec<Algorithm>,
+    claims_supported: &'static [&'static str],
 }
 
-/// Answers from this member's own state.
-pub(crate) async fn handle(
-    secrets: &SecretStore,
-    endpoint: Endpoint,
-    parts: &Parts,
-) -> Result<Reply, Box<Reply>> {
+/// RFC 7517 defines the fields of a key.
+type KeySet = BTreeMap<String, Vec<Map<String, Value>>>;
+
+pub(crate) async fn discovery_document(
+    State(secrets): State<Arc<SecretStore>>,
+) -> Answer<Json<OpenIdConfiguration>> {
+    check_joined(&secrets)?;
+    Ok(cached(Json::of(&configuration(&secrets)), true))
+}
+
+pub(crate) async fn key_set(State(secrets): State<Arc<SecretStore>>) -> Answer<Json<KeySet>> {
+    check_joined(&secrets)?;
+    let keys = published_keys(&secrets).await.map_err(|it| unreadable(&it))?;
+    // The first key signs immediately, and a master that is not ready may lack a key.
+    let is_complete = !keys.is_empty() && secrets.store.readiness().is_ok();
+    Ok(cached(Json::of(&keys), is_complete).described_as())
+}
+
+fn check_joined(secrets: &SecretStore) -> Answer<()> {
     if secrets.published.registry().cluster_id().is_none() {
         let text = "This master has not joined the cluster yet: ask another master\n";
         return Err(Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text)));
     }
-    let mut max_age = CACHE_SECONDS;
-    let text = match endpoint {
-        Endpoint::KeySet => {
-            let keys = load(secrets).await.map_err(|it| unreadable(&it))?;
-            // The first key signs immediately, and a master that is not ready may lack a key.
-            if keys.is_empty() || secrets.store.readiness().is_err() {
-                max_age = 0;
-            }
-            serde_json::to_string(&keys.published(now()))
-        }
-        _ => serde_json::to_string(&configuration(secrets)),
-    };
-    let mut answer = reply::json(&parts.headers, None, text.expect("all keys are strings"));
+    Ok(())
+}
+
+fn cached<T>(json: Json<T>, may_be_kept: bool) -> Json<T> {
+    let max_age = if may_be_kept { CACHE_SECONDS } else { 0 };
     let caching = HeaderValue::try_from(format!("max-age={max_age}"));
-    let caching = caching.expect("the text is ASCII");
-    answer.headers_mut().insert(CACHE_CONTROL, caching);
-    Ok(answer)
+    json.cache_control(caching.expect("the text is ASCII"))
 }
 
 fn configuration(secrets: &SecretStore) -> OpenIdConfiguration {
@@ -70,12 +77,13 @@ fn configuration(secrets: &SecretStore) -> OpenIdConfiguration {
         jwks_uri: format!("{}/.well-known/jwks.json", url.trim_end_matches('/')),
         response_types_supported: ["id_token"],
         subject_types_supported: ["public"],
-        id_token_signing_alg_values_supported: ["ES256"],
+        id_token_signing_alg_values_supported: ALGORITHMS.into(),
+        claims_supported: &tokens::CLAIMS,
     }
 }
 
 /// Builds the response of a master that cannot decrypt the signing keys.
-pub(super) fn unreadable(error: &SecretError) -> Box<Reply> {
+fn unreadable(error: &SecretError) -> Box<Reply> {
     let text = format!("Cannot read the keys that sign the tokens of tasks: {error}\n");
     Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use caprock_auth::jwt::{BadKey, KeySet, SigningKey};
+use caprock_auth::jwt::{KeySet, SigningKey};
 use caprock_jobs::identity::Identity;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ struct Record {
 }
 
 /// The signing keys, oldest first.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct SigningKeys(Vec<(SigningKey, Times)>);
 
 impl SigningKeys {
@@ -69,9 +69,14 @@ impl SigningKeys {
         started.or(self.0.last()).map(|(key, _)| key)
     }
 
+    /// Returns the keys whose tokens are accepted.
+    pub fn valid_keys(&self, now: u64) -> impl Iterator<Item = &SigningKey> {
+        self.valid(now).map(|(key, _)| key)
+    }
+
     /// Returns the keys that verify tokens.
     pub fn published(&self, now: u64) -> KeySet {
-        KeySet::of(self.valid(now).map(|(key, _)| key))
+        KeySet::of(self.valid_keys(now))
     }
 
     /// Returns whether the newest key is old enough to be replaced.
@@ -81,7 +86,7 @@ impl SigningKeys {
     }
 
     /// Adds a key. The others stay valid while tokens need them, but for at most `keep_old`.
-    pub fn rotate(&mut self, now: u64, keep_old: u64) -> Result<(), BadKey> {
+    pub fn rotate(&mut self, new: SigningKey, now: u64, keep_old: u64) {
         let end = now + keep_old.min(OLD_KEY_NEEDED_FOR);
         self.0.retain_mut(|(_, times)| {
             let until = times.valid_until.map_or(end, |until| until.min(end));
@@ -93,8 +98,7 @@ impl SigningKeys {
             signs_from: now + ANNOUNCED_FOR.min(keep_old / 4),
             valid_until: None,
         };
-        self.0.push((SigningKey::generate()?, times));
-        Ok(())
+        self.0.push((new, times));
     }
 }
 
@@ -104,12 +108,16 @@ mod tests {
 
     const START: u64 = 1_000_000;
 
+    fn key() -> SigningKey {
+        SigningKey::generate().unwrap()
+    }
+
     /// Returns keys that were rotated at `START`, and the ID of the first one.
     fn rotated(keep_old: u64) -> (SigningKeys, String) {
         let mut keys = SigningKeys::default();
-        keys.rotate(START - 100, 0).unwrap();
+        keys.rotate(key(), START - 100, 0);
         let first = keys.signing(0).unwrap().id().to_owned();
-        keys.rotate(START, keep_old).unwrap();
+        keys.rotate(key(), START, keep_old);
         (SigningKeys::decode(&keys.encode()).unwrap(), first)
     }
 
@@ -129,7 +137,7 @@ mod tests {
                 assert!(is_published(&keys, id, START) && is_published(&keys, id, now + 3600));
             }
             assert!(!is_published(&keys, &first, START + OLD_KEY_NEEDED_FOR));
-            keys.rotate(START, u64::MAX).unwrap();
+            keys.rotate(key(), START, u64::MAX);
         }
     }
 
@@ -148,7 +156,7 @@ mod tests {
         let (mut keys, _) = rotated(u64::MAX);
         let later = START + ROTATED_AFTER + 1;
         assert!(keys.is_due(later) && !keys.is_due(later - 1));
-        keys.rotate(later, u64::MAX).unwrap();
+        keys.rotate(key(), later, u64::MAX);
         assert!(keys.0.len() == 2 && !keys.is_due(later));
         assert!(!SigningKeys::default().is_due(later));
     }

@@ -6,10 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use caprock_auth::acl::{Common, Owner};
-use caprock_auth::credentials;
-use caprock_auth::jwt::{self, Expected, KeySet, Rejected};
+use caprock_auth::jwt::{self, Expected, KeySet, Rejected, SigningKey};
+use caprock_auth::{credentials, names};
 use caprock_http::{Reply, reply};
-use caprock_jobs::identity::{Grant, OWN_AUDIENCE};
+use caprock_jobs::identity::{Algorithm, Grant, OWN_AUDIENCE};
+use caprock_login::Refusal;
 use caprock_model::secrets::{IDENTITY_VARIABLE, TOKEN_FILE};
 use caprock_model::{AgentId, team};
 use caprock_proto::caprock::secrets::{IdentityFiles, IdentityRequest};
@@ -19,12 +20,19 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use super::{SecretStore, load, load_or_create, now};
+use super::{SecretStore, load_or_create, now, own_keys};
 
 /// Tokens are backdated by this many seconds, because verifiers reject one from the future.
 const BACKDATED_BY: u64 = 60;
 /// For how many seconds after its expiry a token proves the grant of a task that the log has lost.
 const PROVES_GRANT_FOR: u64 = 24 * 60 * 60;
+
+/// The claims of a token for an outside service.
+#[rustfmt::skip]
+pub(super) const CLAIMS: [&str; 13] = [
+    "iss", "sub", "aud", "iat", "nbf", "exp", "jti", "team", "job", "job_id", "user", "task_id",
+    "agent_id",
+];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Claims {
@@ -46,7 +54,7 @@ struct Claims {
     caprock: Option<Grant>,
 }
 
-fn own_audience(registry: &Registry) -> String {
+pub(super) fn own_audience(registry: &Registry) -> String {
     let cluster = registry.cluster_id().unwrap_or_default();
     format!("{OWN_AUDIENCE}{cluster}")
 }
@@ -112,9 +120,10 @@ pub(in crate::secrets) async fn issue(
     let denied = |text: &str| Status::permission_denied(format!("the task '{task}' {text}"));
     let logged = logged(&registry, agent, task);
     let logged = logged.ok_or_else(|| denied("does not run on this agent with an identity"))?;
-    let keys = load_or_create(secrets).await.map_err(|error| {
+    let no_keys = |error| {
         Status::failed_precondition(format!("cannot get the key that signs tokens: {error}"))
-    })?;
+    };
+    let keys = (load_or_create(secrets, Algorithm::Es256).await).map_err(no_keys)?;
     let (now, audience) = (now(), own_audience(&registry));
     let grant = match logged {
         Logged::Grant(grant) => grant,
@@ -127,10 +136,15 @@ pub(in crate::secrets) async fn issue(
                 .ok_or_else(|| denied("has neither a launch in the log nor a token: restart it"))?
         }
     };
-    let key = keys.signing(now);
-    let key = key.ok_or_else(|| Status::unavailable("the leader has to create a signing key"))?;
+    let outside_keys = load_or_create(secrets, grant.algorithm.unwrap_or_default()).await;
+    let outside_keys = outside_keys.map_err(no_keys)?;
+    let Some((own_key, outside_key)) = keys.signing(now).zip(outside_keys.signing(now)) else {
+        return Err(Status::unavailable(
+            "the leader has to create a signing key",
+        ));
+    };
     let ttl_ms = grant.ttl_ms.unsigned_abs();
-    let sign = |audience: &str, caprock| {
+    let sign = |key: &SigningKey, audience: &str, caprock| {
         let signed = key.sign(&Claims {
             iss: issuer(secrets),
             sub: format!("{}:{}:{}", grant.team, grant.job, grant.user),
@@ -149,7 +163,7 @@ pub(in crate::secrets) async fn issue(
         });
         signed.map_err(|error| Status::internal(error.to_string()))
     };
-    let token = sign(&audience, Some(grant.clone()))?;
+    let token = sign(own_key, &audience, Some(grant.clone()))?;
     let header = format!("Authorization: Bearer {token}\n");
     let files = [
         (TOKEN_FILE, token),
@@ -159,7 +173,10 @@ pub(in crate::secrets) async fn issue(
     let files = files.map(|(name, text)| (name.to_owned(), Bytes::from(text)));
     let mut files = BTreeMap::from(files);
     for (name, audience) in &grant.audiences {
-        files.insert(format!("{name}.jwt"), sign(audience, None)?.into());
+        files.insert(
+            format!("{name}.jwt"),
+            sign(outside_key, audience, None)?.into(),
+        );
     }
     Ok(IdentityFiles {
         files,
@@ -178,8 +195,7 @@ fn authorities(secrets: &SecretStore) -> String {
     authorities.iter().map(|der| block(der)).collect()
 }
 
-/// A task that has presented its token. It is no principal, so ACLs and memberships give it
-/// nothing.
+/// A task that has presented its token. The ACLs give it nothing.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskCaller(Grant);
 
@@ -189,9 +205,9 @@ impl TaskCaller {
         team::stored(&self.0.team)
     }
 
-    /// Returns the name under which the requests of its job are queued and limited.
+    /// Returns the principal of its job, under which its requests are queued and limited.
     pub fn client_name(&self) -> String {
-        format!("job:{}", team::qualify(&self.0.job, self.team()))
+        format!("{}{}", names::JOB, team::qualify(&self.0.job, self.team()))
     }
 
     /// Returns whether the task may discover the services of an owner. The users of the default
@@ -218,27 +234,52 @@ pub(crate) async fn authenticate(
     let Some(token) = credentials::token(headers, "bearer").filter(|it| is_task_token(it)) else {
         return Ok(None);
     };
-    let keys = load(secrets)
-        .await
-        .map_err(|it| super::http::unreadable(&it))?;
+    match verify_task(secrets, token).await {
+        Ok(verified) => Ok(Some(verified.caller)),
+        Err(Refusal::Unavailable(text)) => {
+            Err(Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text)))
+        }
+        Err(refusal) => Err(unauthorized(&refusal)),
+    }
+}
+
+/// A valid token of a running task.
+#[derive(Debug)]
+pub(crate) struct VerifiedTask {
+    pub caller: TaskCaller,
+    pub task_id: String,
+    pub expires: u64,
+}
+
+/// Verifies a token for Caprock's API, and checks that its task still runs.
+pub(crate) async fn verify_task(
+    secrets: &SecretStore,
+    token: &str,
+) -> Result<VerifiedTask, Refusal> {
+    let invalid = |reason: &str| {
+        Refusal::Invalid(format!(
+            "Cannot accept the task's token: {reason}. Read the token from its file for each request"
+        ))
+    };
+    let keys = own_keys(secrets).await?;
     let registry = secrets.published.registry_to_keep();
-    let claims = verify(&keys.published(now()), &own_audience(&registry), token, 0);
-    let claims = claims.map_err(|rejected| unauthorized(&rejected.to_string()))?;
+    let claims = verify(&keys, &own_audience(&registry), token, 0);
+    let claims = claims.map_err(|rejected| invalid(&rejected.to_string()))?;
     let logged = logged(&registry, &claims.agent_id, &claims.task_id);
     let grant = claims.caprock.filter(|grant| match &logged {
         Some(Logged::Grant(current)) => current == grant,
         Some(Logged::Adopted) => true,
         None => false,
     });
-    let grant = grant.ok_or_else(|| unauthorized("its task is not running"))?;
-    Ok(Some(TaskCaller(grant)))
+    Ok(VerifiedTask {
+        caller: TaskCaller(grant.ok_or_else(|| invalid("its task is not running"))?),
+        task_id: claims.task_id,
+        expires: claims.exp,
+    })
 }
 
-fn unauthorized(reason: &str) -> Box<Reply> {
-    let text = format!(
-        "Cannot accept the task's token: {reason}. Read the token from its file for each request\n"
-    );
-    let mut answer = reply::text(StatusCode::UNAUTHORIZED, text);
+fn unauthorized(refusal: &Refusal) -> Box<Reply> {
+    let mut answer = reply::text(StatusCode::UNAUTHORIZED, format!("{refusal}\n"));
     let challenge = HeaderValue::from_static("Bearer error=\"invalid_token\"");
     answer.headers_mut().insert(WWW_AUTHENTICATE, challenge);
     Box::new(answer)
@@ -246,7 +287,6 @@ fn unauthorized(reason: &str) -> Box<Reply> {
 
 #[cfg(test)]
 mod tests {
-    use caprock_auth::jwt::SigningKey;
     use serde_json::json;
 
     use super::*;
