@@ -147,6 +147,49 @@ async fn token_allows_only_discovery_in_its_team_and_only_while_its_task_runs() 
 }
 
 #[tokio::test]
+async fn job_submits_jobs_only_if_its_team_allows_it_and_gets_rs256_tokens() -> Result<()> {
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &[ACLS]).await?;
+    cluster.start_agent("node-a", &[])?;
+    let teams = "caprock team create blog --users $ME && \
+                 caprock team create shop --users $ME --relax all";
+    cluster.output(teams).await?;
+    let binary = std::path::absolute(caprock_tests::process::binary())?;
+    let driver = |arguments: &str| {
+        let command = format!(
+            "unset XDG_CONFIG_HOME; HOME=$PWD {} job submit --name step --command true {arguments} 2>&1; \
+             cut -d. -f1 $CAPROCK_TOKENS/vault.jwt | base64 -d; true",
+            binary.display()
+        );
+        let identity = json!({"audiences": {"vault": VAULT}, "algorithm": "RS256"});
+        json!({"name": "driver", "team": "shop", "identity": identity, "command": command})
+    };
+    let output_of = async |arguments: &str| {
+        submit(&cluster, &driver(arguments).to_string(), "").await?;
+        cluster.output("caprock job logs driver@shop").await
+    };
+    let refused = output_of("").await?;
+    ensure!(
+        refused.contains("--jobs-submit-jobs") && refused.contains("RS256"),
+        refused
+    );
+    cluster
+        .output("caprock team update shop --jobs-submit-jobs")
+        .await?;
+    let foreign = output_of("--team blog").await?;
+    ensure!(
+        foreign.contains("permission denied for 'job:driver@shop'"),
+        foreign
+    );
+    output_of("--wait").await?;
+    cluster
+        .prints("caprock job status step@shop", "succeeded")
+        .await?;
+    let keys = format!("{CURL} https://$GATEWAY/.well-known/jwks.json");
+    cluster.prints(&keys, "RS256").await?;
+    cluster.prints("caprock secret list -o json", "[]").await
+}
+
+#[tokio::test]
 async fn tokens_are_renewed_and_verified_across_failures_and_a_rotation() -> Result<()> {
     if std::env::var("CAPROCK_TEST_PYTHON").is_err() {
         caprock_prerequisites::skip("CAPROCK_TEST_PYTHON names no Python (see script/test)");

@@ -69,6 +69,7 @@ impl Registry {
         compare("role", both, Self::role_map, Clone::clone, &mut lines);
         compare("secret", both, Self::secret_map, Clone::clone, &mut lines);
         compare("team", both, Self::team_map, Clone::clone, &mut lines);
+        compare("user", both, Self::revoked_map, Clone::clone, &mut lines);
         compare("job record", both, Self::job_map, Clone::clone, &mut lines);
         compare(
             "identity",
@@ -108,6 +109,12 @@ impl Registry {
     fn team_map(&self) -> BTreeMap<String, Arc<Fields>> {
         let teams = self.teams.iter();
         let fields = teams.map(|it| (it.name.clone(), Arc::new(vec![text("record", it)])));
+        fields.collect()
+    }
+
+    fn revoked_map(&self) -> BTreeMap<String, Arc<Fields>> {
+        let users = self.revoked_users();
+        let fields = users.map(|it| (it.principal.clone(), Arc::new(vec![text("record", it)])));
         fields.collect()
     }
 

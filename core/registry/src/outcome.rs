@@ -206,6 +206,9 @@ pub enum Rejection {
     /// A change of a team conflicts with the teams or their objects.
     #[error("{0}")]
     Team(String),
+    /// A user cannot be revoked or restored.
+    #[error("{0}")]
+    User(String),
 
     /// The log refused the entry. Unlike other refusals by the log, this one is permanent.
     #[error(

@@ -1,6 +1,8 @@
 //! Authenticates the callers of a master by password, token or certificate (Mesos:
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
+use std::sync::Arc;
+
 use anyhow::{Context, ensure};
 use caprock_auth::credentials::{self, Passwords};
 use caprock_auth::names;
@@ -14,15 +16,9 @@ use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 
+use super::bearer::Bearer;
 use crate::config::MasterConfig;
-use crate::secrets::identity::is_task_token;
-
-const ONLY_DISCOVERY: &str = "the token of a task is accepted only for service discovery: use a \
-                              password or a certificate for other requests";
-
-/// The principal that the bearer token of a request proves, or why it proves none.
-#[derive(Debug, Clone)]
-struct Bearer(Result<String, Refusal>);
+use crate::published::Published;
 
 /// Finds the principal of a request.
 #[derive(Debug, Default)]
@@ -32,6 +28,7 @@ pub struct Authenticator {
     enabled: Vec<Flag>,
     authenticates_agents: bool,
     requires_tls: bool,
+    published: Option<Arc<Published>>,
 }
 
 impl Authenticator {
@@ -57,6 +54,7 @@ impl Authenticator {
             enabled: enabled.collect(),
             authenticates_agents: config.authenticate_agents,
             requires_tls,
+            published: None,
         };
         ensure!(
             config.oidc.is_none() || this.requires(Realm::Identity),
@@ -67,30 +65,42 @@ impl Authenticator {
         Ok(this)
     }
 
-    /// Verifies the bearer token of a request, if it has one, and notes the result in the request.
-    /// This is the only place where a token becomes a principal.
-    pub async fn admit(&self, parts: &mut Parts) {
-        let Some(token) = credentials::token(&parts.headers, "bearer") else {
-            return;
-        };
-        let caller = match is_task_token(token) {
-            true => Err(Refusal::Invalid(ONLY_DISCOVERY.to_owned())),
-            false => Box::pin(self.logins.verify(token)).await,
-        };
-        parts
-            .extensions
-            .insert(Bearer(caller.map(|caller| caller.principal)));
+    /// Takes the revoked users from this registry.
+    #[must_use]
+    pub fn with_revocations_of(self, published: &Arc<Published>) -> Self {
+        let published = Some(Arc::clone(published));
+        Self { published, ..self }
     }
 
     /// Returns why the bearer token of a request was not accepted.
     pub fn refusal(parts: &Parts) -> Option<&Refusal> {
-        parts.extensions.get::<Bearer>()?.0.as_ref().err()
+        parts.extensions.get::<Bearer>()?.principal.as_ref().err()
     }
 
-    /// Returns whether this is a person or a pipeline whose last token has expired.
+    /// Returns why the holder of a request's valid token may lack rights.
+    pub fn warning(parts: &Parts) -> Option<&str> {
+        parts.extensions.get::<Bearer>()?.warning.as_deref()
+    }
+
+    /// Checks that no administrator has ended the access of this principal.
+    ///
+    /// # Errors
+    /// Fails if the principal is revoked.
+    pub fn check_not_revoked(&self, principal: &str) -> Result<(), Refusal> {
+        match (self.published.as_ref()).is_some_and(|it| it.registry().is_revoked(principal)) {
+            true => Err(Refusal::Invalid(format!(
+                "an administrator has revoked the access of '{principal}'"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether this principal depends on tokens, and its last one has expired or is revoked.
     pub fn has_expired(&self, principal: Option<&str>) -> bool {
-        let callers = &self.logins.callers;
-        principal.is_some_and(|name| callers.has_expired(name, caprock_login::now()))
+        principal.is_some_and(|name| {
+            self.logins.callers.has_expired(name, caprock_login::now())
+                || self.check_not_revoked(name).is_err()
+        })
     }
 
     /// Warns if anonymous callers can launch tasks. ACLs do not prevent that, because a framework
@@ -101,6 +111,12 @@ impl Authenticator {
                 config.listen,
                 config.root_submissions,
                 caprock_master_api::AUTHENTICATION_FIX,
+            );
+        }
+        if self.logins.has_provider() && config.acls.is_none() {
+            tracing::warn!(
+                "--oidc without --acls: people have only the rights of their teams, but every \
+                 certificate, password and pipeline is an administrator's"
             );
         }
     }
@@ -128,7 +144,7 @@ impl Authenticator {
 
     /// Returns the principal that a token, a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
-        if let Some(Bearer(Ok(principal))) = parts.extensions.get() {
+        if let Some(Ok(principal)) = parts.extensions.get::<Bearer>().map(|it| &it.principal) {
             return Some(principal.clone());
         }
         let by_password = self.passwords.current().principal(&parts.headers);
@@ -194,6 +210,7 @@ impl Authenticator {
 fn refused(refusal: &Refusal) -> Box<Reply> {
     Box::new(match refusal {
         Refusal::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
+        Refusal::Forbidden(text) => reply::text(StatusCode::FORBIDDEN, text),
         Refusal::Invalid(text) => {
             let mut reply = reply::text(StatusCode::UNAUTHORIZED, text);
             let challenge = HeaderValue::from_static("Bearer error=\"invalid_token\"");

@@ -136,6 +136,7 @@ impl Restorer {
             Chunk::Audit(record) => self.registry.put_audit_record(record.clone()),
             Chunk::Secret(record) => self.registry.put_secret(record),
             Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
+            Chunk::RevokedUser(record) => self.registry.put_revoked_user(record),
             Chunk::Job(record) => self.registry.put_job_record(record),
             Chunk::Authorities(_) | Chunk::JoinToken(_) | Chunk::Certificate(_) => {
                 Arc::make_mut(&mut self.registry.pki).add_record(chunk);
