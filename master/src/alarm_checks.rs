@@ -36,6 +36,7 @@ pub(crate) async fn run(checks: Arc<HealthSources>) {
         tokio::select! {
             () = lead(&checks, own.0) => {}
             () = checks.keep_sampling() => {}
+            () = checks.keep_asking_followers() => {}
             _ = deposed => {}
         }
     }

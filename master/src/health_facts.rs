@@ -10,17 +10,20 @@ use caprock_health::{
     Agents, Backup, Certificates, Facts, Migration, Quorum, StateSize, Work, is_troubled,
 };
 use caprock_jobs::view::Summary;
-use caprock_model::Millis;
+use caprock_model::{Confinement, Millis, team};
 use caprock_process::clock;
 use caprock_process::metrics::Values;
+use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::{Finding, NotReady};
 
+use crate::agent_versions::AgentVersions;
 use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::consistency::{self, Verdicts};
 use crate::events::alarms::differing_states;
 use crate::grpc::AdminService;
 use crate::jobs::JobsHandle;
+use crate::leader_health;
 use crate::machine::RegistryStore;
 use crate::mesos_agents::takeover::{self, Takeover};
 use crate::published::Published;
@@ -30,6 +33,8 @@ use crate::reads::Snapshot;
 const DAMAGE_REPORTED: Duration = Duration::from_secs(3_600);
 /// The interval between samples of the facts that are too costly to collect for every check.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
+/// The interval at which the leader asks the other members about their settings.
+const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The parts whose health is judged.
 #[derive(Debug)]
@@ -39,11 +44,13 @@ pub(crate) struct HealthSources {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub admin: Arc<AdminService>,
+    pub agent_versions: Arc<AgentVersions>,
     pub jobs: JobsHandle,
     pub backups: Arc<Backups>,
     pub takeover: Arc<Takeover>,
     pub verdicts: Arc<Verdicts>,
     pub sample: ArcSwap<Sample>,
+    pub followers: ArcSwap<Vec<QuorumStatusResponse>>,
 }
 
 /// The facts that the leader collects periodically.
@@ -94,6 +101,7 @@ impl HealthSources {
             takeover::rivals(&self.takeover, &self.published),
         );
         let is_runner_down = config.job_runner && value("caprock/jobs/runner_disabled") > 0.0;
+        facts.followers = Vec::clone(&self.followers.load());
         facts.quorum.differing = self.differing_members(term);
         facts.work = Some(Work {
             jobs: sample.troubled_jobs.clone(),
@@ -141,6 +149,28 @@ impl HealthSources {
         Certificates::of(all.map(|it| &**it), clock::wall().0)
     }
 
+    /// Asks the other members about themselves until it is dropped. Only the leader runs it.
+    pub async fn keep_asking_followers(&self) {
+        self.followers.store(Arc::default());
+        loop {
+            let members = self.store.status().members;
+            let others = members.iter().filter(|it| it.id != self.config.id);
+            let asked = others.map(async |member| {
+                let asking = async {
+                    let mut client =
+                        leader_health::connect(&self.admin.tls, &member.address).await?;
+                    client.quorum_status(QuorumStatusRequest {}).await.ok()
+                };
+                // The check of the quorum reports a member that does not answer.
+                let answer = tokio::time::timeout(FOLLOWERS_INTERVAL / 2, asking).await;
+                Some(answer.ok()??.into_inner())
+            });
+            let answers = futures::future::join_all(asked).await;
+            (self.followers).store(Arc::new(answers.into_iter().flatten().collect()));
+            tokio::time::sleep(FOLLOWERS_INTERVAL).await;
+        }
+    }
+
     /// Keeps the sample current until it is dropped. Only the leader runs it.
     pub async fn keep_sampling(&self) {
         let mut troubled_jobs = None;
@@ -154,7 +184,7 @@ impl HealthSources {
                 }));
             };
             store(troubled_jobs);
-            let listed = (self.jobs).ask(|jobs, _| jobs.services_and_failures(), |_| None);
+            let listed = self.jobs.services_and_failures();
             let listed = tokio::time::timeout(SAMPLE_INTERVAL, listed).await;
             troubled_jobs = listed.ok().flatten().map(|mut jobs| {
                 jobs.retain(|job| is_troubled(job, clock::wall().0));
@@ -167,12 +197,29 @@ impl HealthSources {
 }
 
 /// Counts the agents and their problems, without the volumes of roles that the caller may not see.
-pub(crate) fn agents(snapshot: &Snapshot, sees_role: impl Fn(&str) -> bool) -> Agents {
+pub(crate) fn agents(
+    sources: &HealthSources,
+    snapshot: &Snapshot,
+    sees_role: impl Fn(&str) -> bool,
+) -> Agents {
     let mut facts = Agents {
         mass_loss: snapshot.view.mass_loss,
         ..Agents::default()
     };
+    let teams = snapshot.registry.teams();
+    let wanted = teams
+        .iter()
+        .map(|it| teams.confinement(team::stored(&it.name)));
+    let wanted: Confinement = wanted.flat_map(Confinement::protections).collect();
     for agent in snapshot.registry.agents() {
+        if !wanted.is_none()
+            && agent.is_reachable()
+            && let Some(provided) = sources.agent_versions.confinement(agent)
+        {
+            let missing = wanted.without(provided.protections());
+            let gap = || (agent.info.hostname.clone(), missing);
+            facts.unconfined.extend((!missing.is_none()).then(gap));
+        }
         *facts.states.entry(snapshot.agent_state(agent)).or_default() += 1;
         let Some(health) = snapshot.view.agent_health.get(&agent.id) else {
             continue;

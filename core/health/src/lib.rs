@@ -6,11 +6,14 @@
 mod agents;
 mod held;
 mod quorum;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 mod verdict;
 mod work;
+
+use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 pub use agents::{Agents, Amount, Capacity};
 pub use held::Held;
@@ -25,6 +28,8 @@ pub struct Facts {
     /// The time in milliseconds since 1970.
     pub now_ms: i64,
     pub quorum: Quorum,
+    /// What the other members have recently reported about themselves.
+    pub followers: Vec<QuorumStatusResponse>,
     pub agents: Option<Agents>,
     pub capacity: Option<Capacity>,
     pub work: Option<Work>,
@@ -45,6 +50,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         agents.and_then(Agents::check_of_hidden_volumes),
         facts.work.as_ref().map(|it| it.check(now_ms)),
         facts.backup.as_ref().map(|it| it.check(now_ms)),
+        settings::check([&facts.quorum.own].into_iter().chain(&facts.followers)),
         facts.migration.check(),
         facts.held.check(),
         facts.state.as_ref().map(StateSize::check),

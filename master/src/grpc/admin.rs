@@ -40,6 +40,8 @@ pub(crate) struct AdminService {
     pub health: Arc<Health>,
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
+    /// The flags whose files the last reload has refused.
+    pub refused_files: arc_swap::ArcSwap<Vec<String>>,
 }
 
 impl AdminService {
@@ -75,6 +77,8 @@ impl AdminService {
             not_ready: Some(self.store.why_not_ready().unwrap_or_default()),
             removed_member_ids: self.store.removed_members(),
             failure_tolerance: self.store.failure_tolerance(),
+            refused_files: Vec::clone(&self.refused_files.load()),
+            issuer_failures: self.secrets.access.authenticator.logins.failures(),
         }
     }
 
