@@ -1,5 +1,6 @@
 //! The token that a command sends instead of a password or a certificate: that of a pipeline, from
-//! the environment, or that of `caprock login`. It is replaced while the command runs.
+//! the environment, that of `caprock login`, or that of the task in which the command runs. It is
+//! replaced while the command runs.
 
 pub mod stored;
 
@@ -17,7 +18,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::process::Command;
 
 use crate::connection::Connection;
-use crate::{block_on, operator};
+use crate::{block_on, in_task, operator};
 use stored::Stored;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 static SOURCE: OnceLock<Source> = OnceLock::new();
+static FIRST: OnceLock<Token> = OnceLock::new();
 
 /// Where the token comes from. There are no flags, because other users can read the arguments of a
 /// process.
@@ -33,18 +35,22 @@ enum Source {
     File(PathBuf),
     Command(String),
     Login(PathBuf, Box<Stored>),
+    Task(in_task::Tokens),
 }
 
-struct Token {
-    text: String,
+#[derive(Clone)]
+pub struct Token {
+    pub text: String,
+    /// When the masters stop accepting it, in seconds since the Unix epoch.
+    pub expires_at: Option<u64>,
     /// When to ask the source again, in seconds since the Unix epoch.
     replace_at: u64,
 }
 
 /// Decides whether this command uses a token. A password wins over one from the environment, and a
-/// certificate also wins over a login.
+/// certificate also wins over a login. The token of a task comes last.
 pub fn choose(has_certificate: bool) -> anyhow::Result<()> {
-    let login = &Connection::current().login;
+    let Connection { login, masters, .. } = Connection::current();
     if login.principal.is_some() {
         return Ok(());
     }
@@ -59,7 +65,8 @@ pub fn choose(has_certificate: bool) -> anyhow::Result<()> {
         let stored = Stored::load(directory.path())?.filter(Stored::is_for_these_masters);
         source = stored.map(|it| Source::Login(directory.path().to_owned(), Box::new(it)));
     }
-    if let Some(source) = source {
+    let of_task = || in_task::Tokens::for_masters(masters).filter(|_| may_use_login);
+    if let Some(source) = source.or_else(|| of_task().map(Source::Task)) {
         SOURCE.get_or_init(|| source);
     }
     Ok(())
@@ -74,10 +81,21 @@ pub fn is_of_login() -> bool {
     matches!(SOURCE.get(), Some(Source::Login(..)))
 }
 
-/// Returns the CAs that were trusted at the login.
+/// Returns whether the token is that of the task in which this command runs.
+pub fn is_of_task() -> bool {
+    matches!(SOURCE.get(), Some(Source::Task(_)))
+}
+
+/// Returns the token with which this command has started.
+pub fn first() -> Option<&'static Token> {
+    FIRST.get()
+}
+
+/// Returns the CAs that were trusted at the login, or those of the task.
 pub fn authorities() -> anyhow::Result<Vec<CertificateDer<'static>>> {
     match SOURCE.get() {
         Some(Source::Login(_, stored)) => stored.authorities(),
+        Some(Source::Task(tokens)) => tokens.authorities(),
         _ => Ok(Vec::new()),
     }
 }
@@ -88,9 +106,10 @@ pub fn share() -> anyhow::Result<Option<String>> {
         return Ok(None);
     };
     let token = source.read()?;
+    let token = FIRST.get_or_init(|| token);
     share_token(&token.text)?;
     let renewer = std::thread::Builder::new().name("token".to_owned());
-    renewer.spawn(move || keep_current(source, token))?;
+    renewer.spawn(move || keep_current(source, token.clone()))?;
     if let Source::Login(_, stored) = source {
         return Ok(Some(stored.principal.clone()));
     }
@@ -144,19 +163,30 @@ impl Source {
             Self::Command(command) => {
                 let text = block_on(output_of(command, COMMAND_TIMEOUT))?;
                 let text = text.context("cannot run CAPROCK_TOKEN_COMMAND")?;
-                let claims = caprock_auth::jwt::unverified::<serde_json::Value>(text.trim());
-                let expires = claims.and_then(|claims| claims["exp"].as_u64());
-                let expires = expires.context("CAPROCK_TOKEN_COMMAND did not print a JWT")?;
+                let expires =
+                    expiry_of(&text).context("CAPROCK_TOKEN_COMMAND did not print a JWT")?;
                 (text, now() + expires.saturating_sub(now()) / 2)
             }
             Self::Login(directory, first) => {
                 let stored = first.current(directory, &masters()?)?;
-                (stored.token, stored.refresh_at)
+                return Ok(Token {
+                    text: stored.token,
+                    expires_at: Some(stored.expires_at),
+                    replace_at: stored.refresh_at,
+                });
             }
+            Self::Task(tokens) => (tokens.read()?, 0),
         };
-        let text = text.trim().to_owned();
-        Ok(Token { text, replace_at })
+        Ok(Token {
+            expires_at: expiry_of(&text),
+            text: text.trim().to_owned(),
+            replace_at,
+        })
     }
+}
+
+fn expiry_of(token: &str) -> Option<u64> {
+    caprock_auth::jwt::unverified::<serde_json::Value>(token.trim())?["exp"].as_u64()
 }
 
 async fn output_of(command: &str, limit: Duration) -> anyhow::Result<String> {

@@ -232,7 +232,13 @@ pub fn parse(command: Command, words: &[OsString], matches: &ArgMatches) -> Resu
             context.login.identity = identity.or_else(|| contexts::default_identity(name));
             with_masters(command, &context.masters.join(","), environment)
         }
-        None => command,
+        None => {
+            context.masters = crate::in_task::masters();
+            match context.masters.is_empty() {
+                true => command,
+                false => with_masters(command, &context.masters.join(","), environment),
+            }
+        }
     };
     let matches = command.try_get_matches_from(words);
     let matches = matches.map_err(Failure::Usage)?;
@@ -334,11 +340,20 @@ pub fn advice(problem: AccessProblem) -> String {
         (AccessProblem::Unauthenticated, _) if crate::bearer::is_of_login() => {
             format!("your login is no longer valid; run {login}")
         }
+        (AccessProblem::Unauthenticated, _) if crate::bearer::is_of_task() => {
+            "the masters do not accept the token of this task".to_owned()
+        }
         (AccessProblem::Unauthenticated, _) if crate::bearer::is_used() => {
             "the masters do not accept the token from the environment".to_owned()
         }
         (AccessProblem::TlsRequired, _) if crate::bearer::is_used() => {
             "the cluster requires TLS; name its CA with --ca-file or CAPROCK_CA_FILE".to_owned()
+        }
+        (AccessProblem::TlsRequired | AccessProblem::Certificate, None)
+            if connection.context.is_none() && !crate::in_task::masters().is_empty() =>
+        {
+            "not logged in; to use the cluster from a task, give its job `identity: true`"
+                .to_owned()
         }
         (AccessProblem::TlsRequired, Some(_)) => {
             format!("the cluster requires TLS; pass its CA with --ca-file, or run {login}")

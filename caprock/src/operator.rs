@@ -113,7 +113,7 @@ pub fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     if !sends_certificate() {
         stored.own = None;
     }
-    if bearer::is_of_login() {
+    if bearer::is_of_login() || bearer::is_of_task() {
         stored.authorities = bearer::authorities()?;
     }
     tls.replace(stored)?;

@@ -1,13 +1,15 @@
 //! The tokens that `caprock login` has stored, and their refresh.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use caprock_auth::names;
 use caprock_client::{ClientError, Operator};
 use caprock_login::api::{LoginProgress, LoginStep, LoginTokens};
 use caprock_login::now;
@@ -18,8 +20,12 @@ use crate::connection::Connection;
 use crate::{block_on, output};
 
 const FILE: &str = "login.json";
-/// How long a running command waits before it repeats a refresh that has failed.
-const RETRY_SECONDS: u64 = 15;
+/// How long commands with a valid token wait before they repeat a refresh that has failed.
+const RETRY_SECONDS: u64 = 30;
+/// How long one request waits for the provider. The refresh continues on the masters.
+const WAIT_SECONDS: u64 = 2;
+/// How long a command without a valid token waits for the provider.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A login through the provider. Times are seconds since the Unix epoch, on this machine's clock.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -34,6 +40,8 @@ pub struct Stored {
     authorities: Vec<String>,
     /// Whether they are the cluster's own, which every refresh updates.
     has_own_ca: bool,
+    /// The binary that wrote the file. The Python package runs it to refresh the login.
+    program: Option<PathBuf>,
 }
 
 /// Performs one step of a login.
@@ -68,6 +76,8 @@ impl Stored {
 
     fn update(&mut self, tokens: LoginTokens) {
         (self.principal, self.token) = (tokens.principal, tokens.token);
+        let program = std::env::current_exe().ok();
+        self.program = program.filter(|path| path.to_str().is_some());
         self.refresh_token = tokens.refresh_token.or(self.refresh_token.take());
         self.refresh_at = now().saturating_add(tokens.refresh_in_seconds);
         self.expires_at = now().saturating_add(tokens.expires_in_seconds);
@@ -126,43 +136,97 @@ impl Stored {
         write().with_context(|| format!("cannot write {}", directory.join(FILE).display()))
     }
 
+    /// Returns whether the token will last for the next request.
+    fn is_valid(&self) -> bool {
+        now() + 1 < self.expires_at
+    }
+
     /// Returns the current tokens of this login, and refreshes them if that is due. Commands take
     /// turns, because a provider may end a login whose refresh token is used twice.
     pub fn current(&self, directory: &Path, masters: &Operator) -> anyhow::Result<Self> {
-        let _lock = lock(directory)?;
-        let is_same = |it: &Self| it.principal == self.principal && it.is_for_these_masters();
-        let stored = Self::load(directory)?.filter(is_same);
-        let mut stored = stored.context("the login was deleted or replaced by another")?;
-        if now() < stored.refresh_at {
+        let load = || {
+            let is_same = |it: &Self| {
+                names::same(&it.principal, &self.principal) && it.is_for_these_masters()
+            };
+            let stored = Self::load(directory)?.filter(is_same);
+            stored.context("the login was deleted or replaced by another")
+        };
+        let lock = open(directory)?;
+        let locked = match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => match load()? {
+                stored if stored.is_valid() => return Ok(stored),
+                _ => lock.lock(),
+            },
+            tried => tried.map_err(Into::into),
+        };
+        locked.with_context(|| cannot_lock(directory))?;
+        let mut stored = load()?;
+        if now() < stored.refresh_at && stored.is_valid() {
             return Ok(stored);
         }
         // A failure is only a warning, because the token may still be valid, and because some
         // commands need no cluster.
-        if let Some(refresh_token) = stored.refresh_token.clone() {
-            match block_on(step(masters, &LoginStep::Refresh { refresh_token }))? {
-                Ok(LoginProgress::Done(tokens)) => {
-                    stored.update(tokens);
-                    return stored.write(directory).map(|()| stored);
-                }
-                Ok(_) => bail!("the master's answer to a refresh is invalid"),
-                Err(error) => {
-                    let cause = format!("{error:#}");
-                    eprintln!(
-                        "warning: cannot refresh your login: {}",
-                        output::visible(&cause)
-                    );
-                }
+        match block_on(stored.refresh(masters))? {
+            Ok(Some(tokens)) => {
+                stored.update(tokens);
+                return stored.write(directory).map(|()| stored);
+            }
+            Ok(None) => {}
+            Err(error) => warn(&error.context("cannot refresh your login")),
+        }
+        let pause = match stored.is_valid() {
+            true => stored.expires_at.saturating_sub(now()) / 2,
+            false => RETRY_SECONDS,
+        };
+        stored.refresh_at = now() + pause.clamp(1, RETRY_SECONDS);
+        // Other commands must not wait for the provider again.
+        if stored.can_refresh()
+            && let Err(error) = stored.write(directory)
+        {
+            warn(&error);
+        }
+        Ok(stored)
+    }
+
+    /// Asks for new tokens. While the current one is valid, a slow provider is no error.
+    async fn refresh(&self, masters: &Operator) -> anyhow::Result<Option<LoginTokens>> {
+        let Some(refresh_token) = self.refresh_token.clone() else {
+            return Ok(None);
+        };
+        let refresh = LoginStep::Refresh {
+            refresh_token,
+            wait_seconds: Some(WAIT_SECONDS),
+        };
+        let started = Instant::now();
+        loop {
+            match step(masters, &refresh).await? {
+                LoginProgress::Done(tokens) => return Ok(Some(tokens)),
+                LoginProgress::Wait { .. } if self.is_valid() => return Ok(None),
+                LoginProgress::Wait { .. } if started.elapsed() < REFRESH_TIMEOUT => {}
+                LoginProgress::Wait { .. } => bail!("the login provider does not answer"),
+                _ => bail!("the master's answer to a refresh is invalid"),
             }
         }
-        stored.refresh_at = now() + RETRY_SECONDS;
-        Ok(stored)
     }
 }
 
+fn warn(error: &anyhow::Error) {
+    eprintln!("warning: {}", output::visible(&format!("{error:#}")));
+}
+
 fn lock(directory: &Path) -> anyhow::Result<File> {
+    let file = open(directory)?;
+    file.lock().with_context(|| cannot_lock(directory))?;
+    Ok(file)
+}
+
+fn open(directory: &Path) -> anyhow::Result<File> {
     let mut builder = std::fs::DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(directory);
     let file = created.and_then(|()| File::open(directory));
-    let locked = file.and_then(|file| file.lock().map(|()| file));
-    locked.with_context(|| format!("cannot lock {}", directory.display()))
+    file.with_context(|| cannot_lock(directory))
+}
+
+fn cannot_lock(directory: &Path) -> String {
+    format!("cannot lock {}", directory.display())
 }

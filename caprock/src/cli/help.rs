@@ -7,11 +7,13 @@ use clap::Command;
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     ("Running work", &["job", "task", "service", "secret", "volume", "framework", "usage"]),
     ("Operating the cluster", &[
-        "cluster", "agent", "maintenance", "quorum", "snapshot", "team", "token", "cert", "role",
-        "quota", "weight", "reservation", "offer", "client", "restore", "migrate",
+        "cluster", "agent", "maintenance", "quorum", "snapshot", "team", "user", "token", "cert",
+        "role", "quota", "weight", "reservation", "offer", "client", "restore", "migrate",
     ]),
     (PROCESSES, &["dev", "master", "agent", "gateway", "doctor", "bench"]),
-    ("Connecting and setting up", &["login", "context", "ui", "completions", "man", "version"]),
+    ("Connecting and setting up", &[
+        "login", "whoami", "context", "ui", "completions", "man", "version",
+    ]),
 ];
 const PROCESSES: &str = "Starting processes";
 

@@ -1,4 +1,4 @@
-//! Flags of `caprock token`, `caprock cert` and `caprock login`.
+//! Flags of `caprock token`, `caprock cert`, `caprock login` and `caprock user`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,6 +34,36 @@ pub enum TokenCommand {
         #[arg(value_name = "ID")]
         id: String,
     },
+    /// Print a current bearer token of your login, for curl and other clients
+    ///
+    /// For example: curl -H "Authorization: Bearer $(caprock token print)" URL. The token expires
+    /// within minutes, so run this command again for each use.
+    Print(QueryFlags),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// End the access of a person or a pipeline immediately
+    ///
+    /// The masters refuse all its tokens, whatever its groups are, and close its streams and
+    /// terminals. Its jobs keep running. For example: caprock user revoke oidc:ann@example.com
+    Revoke(UserFlags),
+    /// Accept the tokens of a revoked person or pipeline again
+    ///
+    /// Earlier logins work again too. After the loss of a device, first end the person's sessions
+    /// at the provider.
+    Restore(UserFlags),
+    /// List the revoked people and pipelines
+    Revoked(QueryFlags),
+}
+
+#[derive(Debug, Args)]
+pub struct UserFlags {
+    #[command(flatten)]
+    pub query: QueryFlags,
+    /// Principal of the person or the pipeline: oidc:NAME or ci:NAME
+    #[arg(value_name = "PRINCIPAL")]
+    pub user: String,
 }
 
 #[derive(Debug, Args)]

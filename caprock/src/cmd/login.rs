@@ -15,6 +15,8 @@ use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::LoginFlags;
 use crate::cmd::retry::until_answered;
+use crate::connection::Connection;
+use crate::contexts::Contexts;
 use crate::output::{self, Format};
 use crate::teams::Listing;
 use crate::{block_on, operator};
@@ -70,10 +72,21 @@ fn through_provider(flags: &LoginFlags, is_asked_for: bool) -> anyhow::Result<Ex
         );
     }
     caprock_client::credentials::share_token(&stored.token)?;
-    if let Err(error) = report_rights(flags, name) {
+    if let Err(error) = report_token(flags, name) {
         eprintln!("warning: cannot check your rights: {error:#}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints what the masters hold against a new token, or else its rights.
+fn report_token(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
+    let operator = super::lookup::operator(&flags.target);
+    let status = block_on(super::whoami::status(&operator))??;
+    match status.refusal.or(status.warning) {
+        Some(text) => eprintln!("warning: {}", output::visible(&text)),
+        None => report_rights(flags, name)?,
+    }
+    Ok(())
 }
 
 fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
@@ -112,7 +125,27 @@ fn report_rights(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
         );
     } else if let Some(team) = caprock_model::team::stored(&listing.current) {
         eprintln!("your team is '{}'", output::visible(team));
+        remember_team(team)?;
     }
+    Ok(())
+}
+
+/// Stores the user's team in a context that selects none, so that commands stay in it when the user
+/// is added to a second team.
+fn remember_team(team: &str) -> anyhow::Result<()> {
+    let connection = Connection::current();
+    let (Some(name), None) = (&connection.context, &connection.team) else {
+        return Ok(());
+    };
+    Contexts::update(|all| {
+        if let Some(context) = all.contexts.get_mut(name) {
+            context.team = Some(team.to_owned());
+        }
+        Ok(())
+    })?;
+    eprintln!(
+        "the context '{name}' now selects it; to change that, run 'caprock context set {name} --team'"
+    );
     Ok(())
 }
 

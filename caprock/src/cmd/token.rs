@@ -1,7 +1,8 @@
-//! `caprock token`: creates, lists and revokes join tokens.
+//! `caprock token`: creates, lists and revokes join tokens, and prints the token of a login.
 
 use std::process::ExitCode;
 
+use anyhow::Context;
 use caprock_pki::client::{role_from_proto, role_to_proto};
 use caprock_pki::{AnyToken, NewCluster};
 use caprock_proto::caprock::admin::Member;
@@ -12,7 +13,7 @@ use serde::Serialize;
 use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
 use crate::cmd::quorum::members;
 use crate::output::{self, Format, Row};
-use crate::{block_on, operator};
+use crate::{bearer, block_on, operator};
 
 /// A member that has answered the leader within this time is running.
 const UP_WITHIN_MS: u64 = 2_000;
@@ -69,7 +70,28 @@ pub fn run(flags: &TokenFlags) -> anyhow::Result<ExitCode> {
         TokenCommand::Create(flags) => create(flags),
         TokenCommand::List(query) => list(query),
         TokenCommand::Revoke { query, id } => revoke(query, id),
+        TokenCommand::Print(query) => print_own(query.output),
     }
+}
+
+fn print_own(format: Format) -> anyhow::Result<ExitCode> {
+    let token = bearer::first().context(
+        "there is no token to print: log in through the provider with `caprock login`. A login \
+         with a certificate or a password has none",
+    )?;
+    anyhow::ensure!(
+        token.expires_at.is_none_or(|it| caprock_login::now() < it),
+        "your token has expired: run `caprock login`"
+    );
+    match format {
+        Format::Json => output::print_one(&serde_json::json!({
+            "token": token.text,
+            "principal": operator::principal(),
+            "expires_ms": token.expires_at.map(|it| it.saturating_mul(1000)),
+        }))?,
+        Format::Table => output::write_out(format!("{}\n", token.text).as_bytes())?,
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print(format: Format, created: &Created, hint: &str) -> anyhow::Result<ExitCode> {

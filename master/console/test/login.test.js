@@ -161,6 +161,15 @@ test("people and pipelines log in through a provider", async (context) => {
     });
   });
 
+  await step("a printed token works, and that of a revoked person does not", async () => {
+    const token = (await run("ann", "token print")).trim();
+    assert.match(await inPipeline(token, "whoami"), /oidc:ann.*shop \(submitter\)/s);
+    const eve = provider.token({ aud: "caprock", email: "eve", groups: ["shop"] });
+    await inPipeline(eve, "job list");
+    await cluster.run("user revoke oidc:eve");
+    await assert.rejects(inPipeline(eve, "job list"), /has revoked/);
+  });
+
   await step("a group can administer the cluster", async () => {
     const acls = JSON.parse(readFileSync(join(cluster.directory, "acls.json"), "utf8"));
     acls.role_bindings[0].principals.push("group:platform");

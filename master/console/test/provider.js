@@ -103,13 +103,14 @@ export class Provider {
     this.#handler = async (request, response) => {
       const url = new URL(request.url ?? "", this.issuer);
       if (!url.pathname.startsWith("/interaction/")) return callback(request, response);
-      const accountId = url.searchParams.get("name");
+      const { params, session } = await oidc.interactionDetails(request, response);
+      // A person who has just signed in consents without a page.
+      const accountId = url.searchParams.get("name") ?? session?.accountId;
       if (!accountId) {
         const form =
           '<form><input name="name" aria-label="Account"><button>Sign in</button></form>';
         return response.setHeader("Content-Type", "text/html").end(page(form));
       }
-      const { params } = await oidc.interactionDetails(request, response);
       const grant = new oidc.Grant({ accountId, clientId: "caprock" });
       grant.addOIDCScope(String(params.scope));
       const result = { login: { accountId }, consent: { grantId: await grant.save() } };
@@ -135,7 +136,6 @@ export class Provider {
       jwks: { keys: [{ ...this.#key.export({ format: "jwk" }), kid: this.#keyId }] },
       cookies: { keys: ["key-of-the-test"] },
       claims: { email: ["email"], groups: ["groups"] },
-      conformIdTokenClaims: false,
       pkce: { required: () => true },
       // A refresh token that is used twice ends the login.
       rotateRefreshToken: true,

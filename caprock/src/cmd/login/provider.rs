@@ -10,7 +10,7 @@ use caprock_pki::CertificateDir;
 use caprock_tls::{Material, Tls};
 use rustls::pki_types::CertificateDer;
 
-use super::redirect::Listener;
+use super::redirect::{Browsers, Listener, Visit};
 use crate::bearer::stored::{Stored, step};
 use crate::cli::LoginFlags;
 use crate::cmd::retry::until_answered;
@@ -27,6 +27,14 @@ pub struct Cluster {
     masters: Operator,
     tls: Tls,
     redirect_port: u16,
+}
+
+/// A visit to the provider, and what is needed when the browser returns.
+struct Redirect {
+    url: String,
+    state: String,
+    verifier: String,
+    redirect_uri: String,
 }
 
 impl Cluster {
@@ -90,9 +98,37 @@ impl Cluster {
 
     async fn in_browser(&self) -> anyhow::Result<LoginTokens> {
         let listener = Listener::bind(self.redirect_port)?;
-        let redirect_uri = listener.uri.clone();
+        let uri = listener.uri.clone();
+        let login = async |mut browsers: Browsers| {
+            let first = self.redirect(&uri, false).await?;
+            eprintln!("Log in with a browser on this machine, or use --device:");
+            eprintln!("  {}", output::visible(&first.url));
+            tokio::spawn(ui::open_browser(first.url.clone()));
+            let (tokens, visit) = self.redeem(first, &mut browsers).await?;
+            if !tokens.needs_consent {
+                return Ok(tokens);
+            }
+            eprintln!("To stay logged in, give your consent in the browser.");
+            let with_consent = async {
+                let second = self.redirect(&uri, true).await?;
+                visit.send_to(&second.url)?;
+                self.redeem(second, &mut browsers).await
+            };
+            Ok(match with_consent.await {
+                Ok((lasting, _)) => lasting,
+                Err(error) => {
+                    eprintln!("warning: {error:#}");
+                    tokens
+                }
+            })
+        };
+        listener.serve(login).await
+    }
+
+    async fn redirect(&self, redirect_uri: &str, consent: bool) -> anyhow::Result<Redirect> {
         let start = LoginStep::Browser {
-            redirect_uri: redirect_uri.clone(),
+            redirect_uri: redirect_uri.to_owned(),
+            consent: Some(consent),
         };
         let LoginProgress::Redirect {
             url,
@@ -107,18 +143,29 @@ impl Cluster {
             url.starts_with("https://") || url.starts_with("http://"),
             UNEXPECTED
         );
-        eprintln!("Log in with a browser on this machine, or use --device:");
-        eprintln!("  {}", output::visible(&url));
-        tokio::spawn(ui::open_browser(url));
-        let code = tokio::time::timeout(BROWSER_TIMEOUT, listener.code(state)).await;
-        let code = code.context("no browser has returned in 10 minutes: log in again")??;
-        let redeem = LoginStep::Code {
-            redirect_uri,
-            code,
+        Ok(Redirect {
+            url,
+            state,
             verifier,
+            redirect_uri: redirect_uri.to_owned(),
+        })
+    }
+
+    /// Waits for the browser, and exchanges its code.
+    async fn redeem(
+        &self,
+        sent: Redirect,
+        browsers: &mut Browsers,
+    ) -> anyhow::Result<(LoginTokens, Visit)> {
+        let visit = tokio::time::timeout(BROWSER_TIMEOUT, browsers.next(&sent.state)).await;
+        let visit = visit.context("no browser has returned in 10 minutes: log in again")??;
+        let redeem = LoginStep::Code {
+            redirect_uri: sent.redirect_uri,
+            code: visit.code()?,
+            verifier: sent.verifier,
         };
         match step(&self.masters, &redeem).await? {
-            LoginProgress::Done(tokens) => Ok(tokens),
+            LoginProgress::Done(tokens) => Ok((tokens, visit)),
             _ => bail!(UNEXPECTED),
         }
     }

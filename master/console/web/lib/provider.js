@@ -5,6 +5,7 @@ import { ApiError, send } from "./api.js";
 import { store, stored } from "./storage.js";
 
 const RETRY_MS = 10_000;
+const CODE_ATTEMPTS = 4;
 
 /** @typedef {{token: string, refresh_token: string | null, refresh_in_seconds: number}} Tokens */
 
@@ -18,26 +19,46 @@ function keep(tokens, previous) {
   store("session", tokens.token);
 }
 
-export async function goToProvider() {
+/** @param {boolean} [consent] whether the provider asks for it */
+export async function goToProvider(consent = false) {
+  const step = { step: "browser", redirect_uri: redirectUri(), consent };
   /** @type {{url: string, state: string, verifier: string}} */
-  const started = await send("POST", "login", { step: "browser", redirect_uri: redirectUri() });
-  const { url, state, verifier } = started;
-  store("login", JSON.stringify({ state, verifier, route: location.hash }));
+  const { url, state, verifier } = await send("POST", "login", step);
+  store("login", JSON.stringify({ state, verifier, consent, route: location.hash }));
   location.assign(url);
+}
+
+/**
+ * Exchanges a code. The masters keep waiting for a slow provider, so the step can be repeated.
+ * @param {object} step
+ * @returns {Promise<Tokens & {needs_consent?: boolean}>}
+ */
+async function redeem(step, attempts = CODE_ATTEMPTS) {
+  try {
+    return await send("POST", "login", step);
+  } catch (error) {
+    if (attempts <= 1 || !(error instanceof ApiError && error.isOutage)) throw error;
+    return await redeem(step, attempts - 1);
+  }
 }
 
 /** Completes a login if the provider has sent the browser back. */
 export async function returnFromProvider() {
   const query = new URLSearchParams(location.search);
   if (!query.has("state")) return;
-  const { state, verifier, route = "" } = JSON.parse(stored("login") ?? "{}");
+  const { state, verifier, consent, route = "" } = JSON.parse(stored("login") ?? "{}");
   history.replaceState(null, "", `${location.pathname}${route}`);
   if (state !== query.get("state")) throw new Error("This login was not started here. Try again.");
   store("login", null);
   const code = query.get("code");
   const cause = query.get("error_description") ?? query.get("error");
   if (!code) throw new Error(`The provider refused: ${cause}`);
-  keep(await send("POST", "login", { step: "code", code, verifier, redirect_uri: redirectUri() }));
+  const tokens = await redeem({ step: "code", code, verifier, redirect_uri: redirectUri() });
+  keep(tokens);
+  if (!tokens.needs_consent || consent) return;
+  await goToProvider(true);
+  // The console must not appear while the browser leaves it.
+  await new Promise(() => {});
 }
 
 /** @returns {string | undefined} */
