@@ -1,9 +1,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from cluster import Cluster, running_cluster
+
+
+@pytest.fixture(autouse=True)
+def config(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An empty directory in place of the one with the user's contexts and logins."""
+    base = tmp_path_factory.mktemp("config")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(base))
+    (base / "caprock").mkdir()
+    return base / "caprock"
 
 
 @pytest.fixture(scope="session")

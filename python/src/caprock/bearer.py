@@ -17,9 +17,13 @@ _VARIABLES = ("CAPROCK_TOKEN", "CAPROCK_TOKEN_FILE", "CAPROCK_TOKEN_COMMAND")
 _printed: dict[str, tuple[str, float]] = {}
 
 
+def is_given() -> bool:
+    return any(map(os.getenv, _VARIABLES))
+
+
 def ca_file() -> str | None:
     """Returns the CA of the cluster that the token is for."""
-    return (os.getenv("CAPROCK_CA_FILE") or None) if any(map(os.getenv, _VARIABLES)) else None
+    return (os.getenv("CAPROCK_CA_FILE") or None) if is_given() else None
 
 
 def token() -> str | None:

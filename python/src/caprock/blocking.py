@@ -13,7 +13,7 @@ from typing import Any, Callable, TypeVar
 
 import httpx
 
-from . import transport
+from . import settings, transport
 from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
@@ -54,6 +54,7 @@ class _Closing:
 
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
+        self._tls = tls
         self._client = httpx.Client(**transport.options(transport.ANSWER_SECONDS, tls))
         self._lanes = {lane: threading.Semaphore(width) for lane, width in LANES.items()}
 
@@ -71,7 +72,8 @@ class _Caller(_Closing):
             return self._lanes[step.lane].release
         assert isinstance(step, Send), step
         try:
-            response = self._client.send(transport.request(self._client, step.request))
+            request = transport.request(self._client, step.request, self._tls)
+            response = self._client.send(request)
         except httpx.TransportError as error:
             return transport.lost(error)
         return transport.answer(response, response.content)
@@ -84,6 +86,7 @@ class EventStream(_Closing, Iterator[Message]):
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
     ) -> None:
         self._subscription = subscription
+        self._tls = tls
         self._client = httpx.Client(**transport.options(silence_seconds, tls))
         self._events: queue.Queue[Message | None] = queue.Queue()
         self._error: Exception | None = None
@@ -133,7 +136,7 @@ class EventStream(_Closing, Iterator[Message]):
             return transport.lost(error)
 
     def _open(self, step: Open) -> Any:
-        request = transport.request(self._client, step.request)
+        request = transport.request(self._client, step.request, self._tls)
         response = self._client.send(request, stream=True)
         if response.status_code != 200:
             return transport.answer(response, response.read())
@@ -160,7 +163,7 @@ class Operator(_Closing):
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Addresses | None = None,
         *,
         credentials: tuple[str, str] | None = None,
         ca_file: File | None = None,
@@ -168,9 +171,11 @@ class Operator(_Closing):
         key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
-        self._tls = Tls(ca_file, cert_file, key_file)
-        masters = self._tls.urls(masters)
-        self._session = OperatorSession(masters, credentials, patience_seconds, time.monotonic)
+        found = settings.find(masters, credentials, ca_file, cert_file, key_file)
+        self._tls = found.tls
+        self._session = OperatorSession(
+            found.urls, found.credentials, patience_seconds, time.monotonic
+        )
         self._caller = _Caller(self._tls)
 
     def call(self, message: Message) -> Message:

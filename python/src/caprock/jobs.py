@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
-from . import blocking, nonblocking
-from .errors import BadAddress
+from . import blocking, nonblocking, settings
 from .job_requests import Indexes, JobRef, JobRequests, LogPiece, Revision, Stream
-from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
+from .job_types import Duration, Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses
 from .transport import File, Tls
 
@@ -27,35 +24,24 @@ class _Client:
         patience_seconds: float = 30,
         team: str | None = None,
     ) -> None:
-        """`masters` defaults to $CAPROCK_MASTERS, and in a job's task to its cluster.
+        """Omitted arguments come from the environment, and from the CLI's context and login.
 
-        `team` defaults to $CAPROCK_TEAM, which is set in the tasks of teams. A task with an
-        `identity` trusts its cluster's CA, and discovers services with its token.
+        In a job's task, the default is its cluster and its team. A task with an `identity` trusts
+        that cluster's CA, and sends its token.
         """
-        # The token must not go to any other cluster.
-        is_own_cluster = masters is None and not os.getenv("CAPROCK_MASTERS")
-        tokens = os.getenv("CAPROCK_TOKENS") if is_own_cluster else None
-        if tokens and ca_file is None and os.getenv("CAPROCK_DISCOVERY", "").startswith("https:"):
-            ca_file = Path(tokens, "ca.pem")
-        token_file = Path(tokens, "token") if tokens and not (credentials or cert_file) else None
-        tls = Tls(ca_file, cert_file, key_file)
-        urls = tls.urls(_masters_of_environment() if masters is None else masters)
-        team = team or os.getenv("CAPROCK_TEAM") or None
+        found = settings.find(masters, credentials, ca_file, cert_file, key_file)
         self._requests = JobRequests(
-            urls, credentials, patience_seconds, time.monotonic, team, token_file
+            found.urls,
+            found.credentials,
+            patience_seconds,
+            time.monotonic,
+            team or found.team,
+            found.task_token,
         )
-        self._connect(tls)
+        self._connect(found.tls)
 
     def _connect(self, tls: Tls) -> None:
         raise NotImplementedError
-
-
-def _masters_of_environment() -> Addresses:
-    urls = os.getenv("CAPROCK_DISCOVERY", "").split()
-    masters = os.getenv("CAPROCK_MASTERS") or [url.partition("/services")[0] for url in urls]
-    if not masters:
-        raise BadAddress("no masters given: pass their addresses, or set CAPROCK_MASTERS")
-    return masters
 
 
 class _Blocking(_Client, blocking._Closing):
@@ -171,6 +157,28 @@ class Jobs(_Blocking):
         """Runs the failed tasks of a batch job again, or the given failed or cancelled ones."""
         return self._caller.run(self._requests.retry(job, index, if_revision))
 
+    def hold(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        """Keeps a batch job from starting tasks until `release`. Running tasks continue."""
+        return self._caller.run(self._requests.act(job, "hold", None, if_revision))
+
+    def release(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return self._caller.run(self._requests.act(job, "release", None, if_revision))
+
+    def update(
+        self,
+        job: JobRef,
+        *,
+        priority: int | None = None,
+        time_limit: Duration | None = None,
+        if_revision: Revision = None,
+    ) -> int:
+        """Gives a batch job another priority or time limit.
+
+        Running tasks get a shorter limit, but not a longer one; the `notes` of the status say so.
+        """
+        fields = {"priority": priority, "time_limit": time_limit}
+        return self._caller.run(self._requests.act(job, "update", fields, if_revision))
+
     def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
         return self._caller.run(self._requests.act(job, "scale", {"count": count}, if_revision))
 
@@ -280,6 +288,23 @@ class AsyncJobs(_Async):
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
     ) -> int:
         return await self._caller.run(self._requests.retry(job, index, if_revision))
+
+    async def hold(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "hold", None, if_revision))
+
+    async def release(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "release", None, if_revision))
+
+    async def update(
+        self,
+        job: JobRef,
+        *,
+        priority: int | None = None,
+        time_limit: Duration | None = None,
+        if_revision: Revision = None,
+    ) -> int:
+        fields = {"priority": priority, "time_limit": time_limit}
+        return await self._caller.run(self._requests.act(job, "update", fields, if_revision))
 
     async def scale(self, job: JobRef, count: int, *, if_revision: Revision = None) -> int:
         return await self._caller.run(

@@ -11,7 +11,7 @@ from typing import Any, Callable, TypeVar
 
 import httpx
 
-from . import transport
+from . import settings, transport
 from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
@@ -52,6 +52,7 @@ class _Closing:
 
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
+        self._tls = tls
         self._client = httpx.AsyncClient(**transport.options(transport.ANSWER_SECONDS, tls))
         # Python 3.9 binds a semaphore to the loop in which it is created, so they are created late.
         self._lanes: dict[Lane, asyncio.Semaphore] = {}
@@ -71,7 +72,8 @@ class _Caller(_Closing):
             return lane.release
         assert isinstance(step, Send), step
         try:
-            response = await self._client.send(transport.request(self._client, step.request))
+            request = transport.request(self._client, step.request, self._tls)
+            response = await self._client.send(request)
         except httpx.TransportError as error:
             return transport.lost(error)
         return transport.answer(response, response.content)
@@ -84,6 +86,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
     ) -> None:
         self._subscription = subscription
+        self._tls = tls
         self._client = httpx.AsyncClient(**transport.options(silence_seconds, tls))
         self._events: asyncio.Queue[Message | None] = asyncio.Queue()
         self._error: Exception | None = None
@@ -129,7 +132,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
             return transport.lost(error)
 
     async def _open(self, step: Open) -> Any:
-        request = transport.request(self._client, step.request)
+        request = transport.request(self._client, step.request, self._tls)
         response = await self._client.send(request, stream=True)
         if response.status_code != 200:
             return transport.answer(response, await response.aread())
@@ -152,7 +155,7 @@ class AsyncOperator(_Closing):
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Addresses | None = None,
         *,
         credentials: tuple[str, str] | None = None,
         ca_file: File | None = None,
@@ -160,9 +163,11 @@ class AsyncOperator(_Closing):
         key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
-        self._tls = Tls(ca_file, cert_file, key_file)
-        masters = self._tls.urls(masters)
-        self._session = OperatorSession(masters, credentials, patience_seconds, time.monotonic)
+        found = settings.find(masters, credentials, ca_file, cert_file, key_file)
+        self._tls = found.tls
+        self._session = OperatorSession(
+            found.urls, found.credentials, patience_seconds, time.monotonic
+        )
         self._caller = _Caller(self._tls)
 
     async def call(self, message: Message) -> Message:

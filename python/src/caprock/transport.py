@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from typing import Any, Union
+from typing import Any, Callable, Union
 
 import httpx
 
@@ -23,27 +23,34 @@ NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
 File = Union[str, "os.PathLike[str]"]
+Token = Callable[[], "str | None"]
 
 
 class Tls:
-    """The CA that a client trusts, and its own certificate."""
+    """The CA that a client trusts, and its own certificate or token."""
 
     def __init__(
         self,
         ca_file: File | None = None,
         cert_file: File | None = None,
         key_file: File | None = None,
+        *,
+        ca_data: bytes = b"",
+        token: Token = bearer.token,
     ) -> None:
+        """`ca_data` has CAs in DER, for which `ca_file` takes precedence."""
+        self.token = token
         if key_file is not None and cert_file is None:
             raise CaprockError("key_file needs the certificate that it belongs to in cert_file")
         ca_file = bearer.ca_file() if ca_file is None else ca_file
-        self._has_files = ca_file is not None or cert_file is not None
+        self._has_files = ca_file is not None or cert_file is not None or bool(ca_data)
         # With None, httpx trusts the public CAs of certifi.
         self.context: ssl.SSLContext | None = None
         if not (self._has_files or os.getenv("SSL_CERT_FILE") or os.getenv("SSL_CERT_DIR")):
             return
+        cadata = ca_data if ca_data and ca_file is None else None
         try:
-            self.context = ssl.create_default_context(cafile=ca_file)
+            self.context = ssl.create_default_context(cafile=ca_file, cadata=cadata)
         except OSError as error:
             raise CaprockError(f"cannot load the CA file {ca_file}: {error}") from error
         try:
@@ -70,12 +77,15 @@ def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any
     }
 
 
-def request(client: httpx.Client | httpx.AsyncClient, wanted: Request) -> httpx.Request:
+def request(
+    client: httpx.Client | httpx.AsyncClient, wanted: Request, tls: Tls | None = None
+) -> httpx.Request:
     # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
     # Only masters accept the token, so an executor does not send it to its agent.
     is_for_master = not wanted.url.endswith("/api/v1/executor")
-    if "Authorization" not in headers and is_for_master and (token := bearer.token()):
+    current_token = bearer.token if tls is None else tls.token
+    if "Authorization" not in headers and is_for_master and (token := current_token()):
         headers["Authorization"] = f"Bearer {token}"
     return client.build_request(wanted.method, wanted.url, headers=headers, content=wanted.body)
 
