@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use caprock_model::Confinement;
 use caprock_proto::caprock::session::agent_session_server::{AgentSession, AgentSessionServer};
 use caprock_proto::caprock::session::{
     Acknowledge, Attach, Attached, FromAgent, FromMaster, Launch, Order, Standing, StatusUpdate,
@@ -191,11 +192,16 @@ impl FakeMaster {
     }
 
     pub fn launch(&self, task: TaskInfo) {
+        self.launch_confined(task, Confinement::NONE);
+    }
+
+    pub fn launch_confined(&self, task: TaskInfo, confinement: Confinement) {
         self.order(order::Order::Launch(Launch {
             framework: Some(framework()),
             new_executor: task.executor.is_some(),
             task: Some(task),
             launch_index: 7,
+            confinement: Some(confinement.bits()),
         }));
     }
 }

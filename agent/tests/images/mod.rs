@@ -388,6 +388,7 @@ async fn a_custom_executor_in_a_container_reaches_its_agent() {
         task: Some(task),
         launch_index: 8,
         new_executor: false,
+        confinement: None,
     }));
     until("the container has grown", || limit() == Some(64 << 20));
     until("the executor has got the other one", || is_delivered("t2"));

@@ -31,6 +31,7 @@ pub fn pod_of(container: ContainerInfo, tasks: Vec<TaskInfo>) -> order::Order {
         group: Some(TaskGroupInfo { tasks }),
         launch_index: 7,
         new_executor: true,
+        confinement: None,
     })
 }
 

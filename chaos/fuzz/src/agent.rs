@@ -221,6 +221,7 @@ fn orders() -> Vec<order::Order> {
             task: Some(task),
             launch_index: index as u64,
             new_executor: true,
+            confinement: None,
         }));
     }
     let (executor, group) = examples::pod();
@@ -230,6 +231,7 @@ fn orders() -> Vec<order::Order> {
         group: Some(group),
         launch_index: 99,
         new_executor: true,
+        confinement: None,
     }));
     orders.insert(
         0,

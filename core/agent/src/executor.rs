@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
+use caprock_model::{
+    Confinement, ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId,
+};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::{
     ExecutorInfo, NetworkInfo, Resource, TaskState, task_status::Reason,
@@ -28,6 +30,8 @@ pub(crate) struct Executor {
     /// The agent ID in the sandbox path.
     pub agent_id: String,
     pub launched_at: Millis,
+    /// The protections of all its containers, as decided for its first launch.
+    pub confinement: Confinement,
     /// The number of containers whose images are being pulled.
     pub pulls: usize,
     pub pulled_at: Option<Millis>,
@@ -128,6 +132,7 @@ impl Executor {
             container: ContainerId::default(),
             agent_id: String::new(),
             launched_at: Millis::default(),
+            confinement: Confinement::NONE,
             pulls: 0,
             pulled_at: None,
             pid: None,
@@ -189,6 +194,7 @@ impl Executor {
                     message: termination.message.clone(),
                 }),
             agent_id: self.agent_id.clone(),
+            confinement: self.confinement.bits(),
         }
     }
 
@@ -199,6 +205,7 @@ impl Executor {
         executor.state = state;
         executor.container = record.container_id.into();
         executor.agent_id = record.agent_id;
+        executor.confinement = Confinement::from_bits(record.confinement);
         executor.launched_at = Millis(record.launched_at_ms);
         executor.pid = Some(record.pid).filter(|pid| *pid != 0);
         executor.ever_delivered = record.ever_delivered;

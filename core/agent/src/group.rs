@@ -1,6 +1,7 @@
 //! Task group launches. A group goes to a custom executor as one LAUNCH_GROUP, or is run by the
 //! agent itself in place of the default executor (see `pods`).
 
+use caprock_model::Confinement;
 use caprock_proto::caprock::session;
 
 use crate::agent::Agent;
@@ -25,6 +26,7 @@ impl Agent {
             launch_index: order.launch_index,
             new_executor: order.new_executor,
             group: true,
+            confinement: order.confinement.map(Confinement::from_bits),
         });
     }
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::Confinement;
 use caprock_proto::caprock::session::{
     self, Launch, LaunchGroup, UpdateFramework, from_master, order::Order,
 };
@@ -22,11 +23,13 @@ pub(crate) enum Kind {
         task: PackedTaskInfo,
         launch_index: u64,
         new_executor: bool,
+        confinement: Confinement,
     },
     LaunchGroup {
         tasks: Vec<PackedTaskInfo>,
         launch_index: u64,
         new_executor: bool,
+        confinement: Confinement,
     },
     UpdateFramework,
 }
@@ -54,16 +57,19 @@ impl SharedOrder {
                 task,
                 launch_index,
                 new_executor,
+                confinement,
             } => Order::Launch(Launch {
                 framework: unless_repeated(),
                 task: Some(task.whole()),
                 launch_index: *launch_index,
                 new_executor: *new_executor,
+                confinement: Some(confinement.bits()),
             }),
             Kind::LaunchGroup {
                 tasks,
                 launch_index,
                 new_executor,
+                confinement,
             } => {
                 let tasks: Vec<TaskInfo> = tasks.iter().map(PackedTaskInfo::whole).collect();
                 Order::LaunchGroup(LaunchGroup {
@@ -72,6 +78,7 @@ impl SharedOrder {
                     group: Some(TaskGroupInfo { tasks }),
                     launch_index: *launch_index,
                     new_executor: *new_executor,
+                    confinement: Some(confinement.bits()),
                 })
             }
             Kind::UpdateFramework => Order::UpdateFramework(UpdateFramework {

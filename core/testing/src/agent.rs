@@ -230,6 +230,7 @@ impl AgentRig {
             task: Some(task),
             launch_index,
             new_executor: new,
+            confinement: None,
         }))
     }
 
@@ -246,6 +247,7 @@ impl AgentRig {
             group: Some(TaskGroupInfo { tasks }),
             launch_index,
             new_executor,
+            confinement: None,
         }))
     }
 
@@ -547,6 +549,7 @@ pub fn alive(stored: &StoredContainer) -> ContainerProbe {
         alive: true,
         pid: Some(42),
         wait_status: None,
+        was_signalled: false,
         limitation: None,
         used: Default::default(),
         networks: Vec::new(),

@@ -12,6 +12,7 @@ fn order_in(rig: &mut AgentRig, link: LinkId, term: u64, id: &str) -> caprock_ag
         task: Some(task(id)),
         launch_index: 1,
         new_executor: true,
+        confinement: None,
     };
     let order = Order {
         order: Some(order::Order::Launch(launch)),

@@ -1,5 +1,6 @@
 //! Tests that launches run once, and only if the leader and the agent agree about the executor.
 
+use caprock_model::{Confinement, Protection, team};
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, from_agent, order};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -14,6 +15,7 @@ fn launch_at(rig: &mut AgentRig, info: TaskInfo, launch_index: u64) -> Effects {
         task: Some(info),
         launch_index,
         new_executor: true,
+        confinement: None,
     }))
 }
 
@@ -51,6 +53,30 @@ fn repeated_launch_runs_only_once() {
     rig.restart(dead);
     rig.attach();
     assert!(launches(&launch_at(&mut rig, task("t"), 5)).is_empty());
+}
+
+#[test]
+fn order_decides_the_confinement_and_an_older_leader_leaves_the_default() {
+    let relaxed = Confinement::FULL.without([Protection::Tmp]);
+    for (team, sent, expected) in [
+        (Some("shop"), Some(relaxed), relaxed),
+        (None, Some(relaxed), relaxed),
+        (Some("shop"), None, Confinement::FULL),
+        (None, None, Confinement::NONE),
+    ] {
+        let (mut owner, mut info) = (framework(), task("t"));
+        team::set_label(&mut owner.labels, team);
+        // A framework chooses the labels of its tasks.
+        team::set_label(&mut info.labels, team.xor(Some("blog")));
+        let effects = AgentRig::attached().order(order::Order::Launch(Launch {
+            framework: Some(owner),
+            task: Some(info),
+            launch_index: 5,
+            new_executor: true,
+            confinement: sent.map(Confinement::bits),
+        }));
+        assert_eq!(launches(&effects)[0].confinement, expected, "{team:?}");
+    }
 }
 
 #[test]
@@ -136,6 +162,7 @@ fn finished_launch_releases_its_executor() {
         task: Some(custom_task("e", "t")),
         launch_index: 5,
         new_executor: true,
+        confinement: None,
     });
     let mut rig = AgentRig::attached();
     assert_eq!(launches(&rig.order(order.clone())).len(), 1);

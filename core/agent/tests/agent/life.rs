@@ -228,6 +228,7 @@ impl World {
                 }),
                 launch_index: 100,
                 new_executor,
+                confinement: None,
             }));
         }
         self.rig.order(order::Order::Launch(Launch {
@@ -235,6 +236,7 @@ impl World {
             task: Some(info(at)),
             launch_index: 10 + at as u64,
             new_executor,
+            confinement: None,
         }))
     }
 

@@ -91,6 +91,7 @@ fn launch_without_a_framework_belongs_to_that_of_the_previous_launch() {
         task: Some(task("second")),
         launch_index: rig.next_index(),
         new_executor: true,
+        confinement: None,
     };
     let started = launches(&rig.order(Order::Launch(launch)));
     assert_eq!(started[0].framework_id.as_str(), FRAMEWORK);

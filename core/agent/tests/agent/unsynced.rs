@@ -38,6 +38,7 @@ fn launch(rig: &mut AgentRig, id: &str, launch_index: u64, new_executor: bool) -
         task: Some(custom_task("e", id)),
         launch_index,
         new_executor,
+        confinement: None,
     }))
 }
 

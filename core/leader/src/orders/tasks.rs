@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::{AgentId, ExecutorId, FrameworkId, TaskId};
+use caprock_model::{AgentId, Confinement, ExecutorId, FrameworkId, TaskId, team};
 use caprock_proto::caprock::session::{Reconcile, TaskReference, order::Order};
 use caprock_registry::{Framework, Task};
 
@@ -69,6 +69,7 @@ impl TaskOrders {
                     tasks: tasks.iter().map(|(_, task)| task.info.clone()).collect(),
                     launch_index,
                     new_executor: is_new(first, &mut running),
+                    confinement: confinement_of(cx, framework, first),
                 };
                 send_shared(cx, agents, agent, framework, launch);
                 continue;
@@ -78,6 +79,7 @@ impl TaskOrders {
                     task: task.info.clone(),
                     launch_index,
                     new_executor: is_new(&task, &mut running),
+                    confinement: confinement_of(cx, &framework, &task),
                 };
                 send_shared(cx, agents, agent, &framework, launch);
             }
@@ -90,6 +92,13 @@ impl TaskOrders {
             send(cx, agents, agent, kill);
         }
     }
+}
+
+fn confinement_of(cx: &StepContext<'_>, framework: &Framework, task: &Task) -> Confinement {
+    let teams = cx.registry.teams();
+    // Most clusters have no teams, and need not decode the labels of each task.
+    let labels = (!teams.is_empty()).then(|| task.info.labels()).flatten();
+    teams.confinement(team::of_task(&framework.info, labels.as_ref()))
 }
 
 /// Returns whether a launch must start its executor, and marks the executor as running for later
