@@ -1,8 +1,11 @@
-//! Looks up the user that a container runs as in `/etc/passwd` and `/etc/group`.
+//! Looks up the user that a container runs as through NSS, which also knows the users of
+//! directory services such as LDAP. Each lookup may block on the network.
 
-use std::fs;
+use std::ffi::CString;
 use std::io;
 
+use nix::errno::Errno;
+use nix::unistd::{Group, User, getgrouplist};
 use serde::{Deserialize, Serialize};
 
 /// The IDs of a user.
@@ -46,17 +49,16 @@ pub enum AccountError {
 /// Looks up a user by name or number. Returns `None` for this process's own user.
 pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
     let unreadable = |error| AccountError::Unreadable(user.to_string(), error);
-    let passwd = fs::read_to_string("/etc/passwd").map_err(unreadable)?;
-    let group = fs::read_to_string("/etc/group").unwrap_or_default();
-    let account = find(&passwd, &group, user).ok_or(AccountError::Unknown(user.to_string()))?;
+    let found = find(user).map_err(unreadable)?;
+    let found = found.ok_or_else(|| AccountError::Unknown(user.to_string()))?;
     let me = rustix::process::geteuid();
-    if account.uid == me.as_raw() {
+    if found.uid.as_raw() == me.as_raw() {
         return Ok(None);
     }
     if !me.is_root() {
         return Err(AccountError::NotRoot(user.to_string()));
     }
-    Ok(Some(account))
+    account_of(&found).map(Some).map_err(unreadable)
 }
 
 /// Parses `UID` or `UID:GID`. Without a `GID`, the groups are looked up in the image later. Each
@@ -75,61 +77,63 @@ pub fn numeric(user: &str) -> Option<Account> {
     Some(Account { uid, gid, groups })
 }
 
-/// Returns the name of a user, or the number if it has no name.
-pub fn user_name(passwd: &str, uid: u32) -> String {
-    let line = passwd
-        .lines()
-        .find(|line| line.split(':').nth(2) == Some(uid.to_string().as_str()));
-    line.and_then(|line| line.split(':').next())
-        .map_or_else(|| uid.to_string(), str::to_string)
+/// Returns the entry of a user ID, unless the host has none or cannot look it up.
+pub fn entry_of(uid: u32) -> Option<User> {
+    User::from_uid(uid.into()).ok().flatten()
 }
 
-fn find(passwd: &str, group: &str, user: &str) -> Option<Account> {
-    let line = passwd.lines().find(|line| {
-        let mut fields = line.split(':');
-        fields.next() == Some(user) || fields.nth(1) == Some(user)
-    })?;
-    let fields: Vec<&str> = line.split(':').collect();
-    let name = fields.first()?;
-    let uid = fields.get(2)?.parse().ok()?;
-    let gid = fields.get(3)?.parse().ok()?;
-    let member_of = group.lines().filter_map(|line| {
-        let fields: Vec<&str> = line.split(':').collect();
-        let member = fields
-            .get(3)?
-            .split(',')
-            .any(|member| member.trim() == *name);
-        if member {
-            fields.get(2)?.parse().ok()
-        } else {
-            None
-        }
-    });
-    let mut groups: Vec<u32> = std::iter::once(gid).chain(member_of).collect();
+/// Returns the name of a user, or the number if it has no name.
+pub fn user_name(uid: u32) -> String {
+    entry_of(uid).map_or_else(|| uid.to_string(), |user| user.name)
+}
+
+/// Returns the name of a group, or the number if it has no name.
+pub fn group_name(gid: u32) -> String {
+    let group = Group::from_gid(gid.into()).ok().flatten();
+    group.map_or_else(|| gid.to_string(), |group| group.name)
+}
+
+fn find(user: &str) -> io::Result<Option<User>> {
+    // Some sources report a missing user, or their own absence, as an error.
+    let existing = |found| match found {
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
+        other => other,
+    };
+    // A directory may ignore case or add a domain. No such alias may evade an ACL for root.
+    let is_meant = |found: &User| found.name == user || !found.uid.is_root();
+    let named = existing(User::from_name(user))?.filter(is_meant);
+    let number = user.parse::<u32>().ok().filter(|it| it.to_string() == user);
+    Ok(match (named, number) {
+        (None, Some(uid)) => existing(User::from_uid(uid.into()))?,
+        (named, _) => named,
+    })
+}
+
+fn account_of(user: &User) -> io::Result<Account> {
+    let groups = getgrouplist(&CString::new(user.name.as_str())?, user.gid)?;
+    let mut groups: Vec<u32> = groups.into_iter().map(|gid| gid.as_raw()).collect();
     groups.sort_unstable();
     groups.dedup();
-    Some(Account { uid, gid, groups })
+    Ok(Account {
+        uid: user.uid.as_raw(),
+        gid: user.gid.as_raw(),
+        groups,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PASSWD: &str =
-        "root:x:0:0:root:/root:/bin/sh\nalice:x:1000:1000:A,,,:/home/alice:/bin/sh\n";
-    const GROUP: &str = "root:x:0:\nalice:x:1000:\ndocker:x:998:bob,alice\nwheel:x:10:bob\n";
-
     #[test]
-    fn groups_are_collected() {
-        let alice = Account {
-            uid: 1000,
-            gid: 1000,
-            groups: vec![998, 1000],
-        };
-        assert_eq!(find(PASSWD, GROUP, "alice"), Some(alice.clone()));
-        assert_eq!(find(PASSWD, GROUP, "1000"), Some(alice));
-        assert_eq!(find(PASSWD, GROUP, "mallory"), None);
-        assert_eq!(find(PASSWD, GROUP, ""), None);
+    fn user_is_found_by_name_or_by_the_one_spelling_of_its_number() {
+        let uid = |user| find(user).unwrap().map(|found| found.uid.as_raw());
+        assert_eq!([uid("root"), uid("0")], [Some(0); 2]);
+        for unknown in ["", "00", "+0", "root\0", "no-such-user-here"] {
+            assert_eq!(uid(unknown), None, "{unknown:?}");
+        }
+        let root = account_of(&entry_of(0).unwrap()).unwrap();
+        assert!(root.groups.contains(&root.gid));
     }
 
     #[test]
@@ -157,7 +161,7 @@ mod tests {
     fn error_names_the_unknown_user() {
         let text = lookup("no-such-user-here").unwrap_err().to_string();
         assert!(text.contains("'no-such-user-here'"), "{text}");
-        assert_eq!(user_name(PASSWD, 1000), "alice");
-        assert_eq!(user_name(PASSWD, 7), "7");
+        assert_eq!(user_name(0), "root");
+        assert_eq!(group_name(1_234_567_890), "1234567890");
     }
 }

@@ -295,8 +295,8 @@ fn list_dir(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
     if !dir.metadata()?.is_dir() {
         return Ok(Vec::new());
     }
-    let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let group = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    // A lookup may ask a directory service, so each ID is looked up once.
+    let (mut users, mut groups) = (BTreeMap::new(), BTreeMap::new());
     let mut found = Vec::new();
     for entry in Dir::read_from(&dir)? {
         let entry = entry?;
@@ -313,14 +313,23 @@ fn list_dir(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
             let name = Path::new(OsStr::from_bytes(name.to_bytes()));
             stat = place.behind(name).unwrap_or(stat);
         }
+        let user = users.entry(stat.st_uid);
+        let group = groups.entry(stat.st_gid);
         found.push(FileInfo {
             path: format!("{path}/{}", name.to_string_lossy()),
             nlink: i32::try_from(stat.st_nlink).ok(),
             size: u64::try_from(stat.st_size).ok(),
             mtime: Some(Millis(stat.st_mtime.saturating_mul(1000)).to_proto()),
             mode: Some(stat.st_mode),
-            uid: Some(account::user_name(&passwd, stat.st_uid)),
-            gid: Some(account::user_name(&group, stat.st_gid)),
+            uid: Some(
+                user.or_insert_with_key(|id| account::user_name(*id))
+                    .clone(),
+            ),
+            gid: Some(
+                group
+                    .or_insert_with_key(|id| account::group_name(*id))
+                    .clone(),
+            ),
         });
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));
@@ -382,12 +391,17 @@ async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let work_dir = context.config.work_dir.clone();
     let mut file = SandboxFile::parse(&work_dir, agent_id, path)
         .ok_or_else(|| reply::status_line(StatusCode::NOT_FOUND))?;
-    let settle = move || Ok((file.settle(), stored_owner::read(file.sandbox()), file));
-    let (settled, stored, mut file) = blocking(settle).await?;
+    let settle = move || {
+        let (settled, stored) = (file.settle(), stored_owner::read(file.sandbox()));
+        // A deleted sandbox stays as long as a file system is mounted in it.
+        Ok((settled, stored, file.is_missing(), file))
+    };
+    let (settled, stored, is_missing, mut file) = blocking(settle).await?;
     let deletion = || context.containerizer.deletion_of(file.sandbox());
-    if let Some(deletion) = settled.is_err().then(deletion).flatten() {
+    if let Some(deletion) = is_missing.then(deletion).flatten() {
         let run = view.executor_of(&deletion.container);
-        access::check_sandbox(context, run.and_then(|run| run.owner.clone())).await?;
+        let owner = run.and_then(|run| run.owner.clone());
+        access::check_sandbox(context, owner.or(stored)).await?;
         let text = format!("404 Not Found.\n{}", deletion.explanation);
         return Err(reply::text(StatusCode::NOT_FOUND, text).into());
     }

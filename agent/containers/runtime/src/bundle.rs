@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::propagation::SharedMounts;
 use crate::runtime::{Created, ExecRequest, Runtime};
 use crate::{
-    compiled_filter, console, image_volumes, machine, mounts, new_volume, ownership, spec,
+    compiled_filter, console, image_volumes, login, machine, mounts, new_volume, ownership, spec,
 };
 
 const CONFIG: &str = "config.json";
@@ -82,6 +82,10 @@ impl Bundle {
         }
         new_volume::make_missing(&container.mounts, &container.user, image)?;
         let found = machine::look_up(&container, &self.root, root, &path)?;
+        // Most programs run without the entry, so an unusual image is no reason to fail.
+        if let Err(error) = login::provide(&mut container, &found.root, &found.account) {
+            eprintln!("caprock launch: cannot add the user to the image's /etc/passwd: {error}");
+        }
         if container.user.depends_on_image() {
             ownership::apply(&container.mounts, &found.account)?;
         }

@@ -23,6 +23,9 @@ pub struct Container {
     /// The working directory inside the container.
     pub working_dir: PathBuf,
     pub user: User,
+    /// If set, the user gets an entry in the image and a writable home directory.
+    #[serde(default)]
+    pub login: Option<Login>,
     /// Supplementary groups, by name or number.
     #[serde(default)]
     pub extra_groups: Vec<String>,
@@ -121,6 +124,17 @@ pub enum User {
     Account(Account),
     /// `user[:group]`, by name or number, to be resolved in the image.
     Named(String),
+}
+
+/// What a user gets if the image does not provide it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    /// The user's name on the host, if it has one.
+    pub name: Option<String>,
+    /// A directory in the container that the user can write.
+    pub spare_home: PathBuf,
+    /// Whether a `HOME` variable stays even if the user cannot write to its directory.
+    pub keeps_home: bool,
 }
 
 /// The numeric IDs of a user.

@@ -192,6 +192,7 @@ fn base(
         environment: environment(image, resolved.environment, &resolved.sandbox, &inside),
         working_dir: working_dir.map_or(inside.clone(), |dir| Path::new("/").join(dir)),
         user: User::Account(resolved.account.unwrap_or_default()),
+        login: None,
         extra_groups: Vec::new(),
         hostname: hostname.map(str::to_string).or(resolved.hostname),
         terminal: info.tty_info.as_ref().map(WindowSize::from),

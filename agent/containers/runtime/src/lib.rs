@@ -27,6 +27,7 @@ mod devices;
 pub mod docker;
 mod error;
 mod image_volumes;
+mod login;
 mod machine;
 mod mounts;
 mod new_volume;
@@ -39,7 +40,7 @@ mod spec;
 mod users;
 
 pub use bundle::{Bundle, Root};
-pub use container::{Account, Container, LogOptions, Mount, Ownership, WindowSize};
+pub use container::{Account, Container, LogOptions, Login, Mount, Ownership, WindowSize};
 pub use describe::{Defaults, Request, Resolved, describe};
 pub use error::{DescribeError, Error, ValueError};
 pub use mounts::unshare_mounts;

@@ -89,6 +89,17 @@ impl Users {
         self.users().any(|(_, known, _)| known == uid)
     }
 
+    pub fn has_group(&self, gid: u32) -> bool {
+        self.groups().any(|(_, known, _)| known == gid)
+    }
+
+    /// Returns the home directory in the entry of a user ID.
+    pub fn home_of(&self, uid: u32) -> Option<&str> {
+        let has_uid = |line: &&str| line.split(':').nth(2).and_then(id) == Some(uid);
+        let home = self.passwd.lines().find(has_uid)?.split(':').nth(5);
+        home.filter(|home| !home.is_empty())
+    }
+
     fn with_groups(&self, name: Option<&str>, uid: u32, gid: u32) -> Account {
         let member_of = self.groups().filter_map(|(_, gid, members)| {
             let mut members = members.split(',').map(str::trim);
