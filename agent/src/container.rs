@@ -13,6 +13,7 @@ pub mod signal;
 pub mod stored_owner;
 #[cfg(test)]
 pub mod test_support;
+pub mod view;
 pub mod watch;
 
 use std::io;

@@ -52,6 +52,9 @@ pub struct FetchSpec {
     /// The links to the task's own files, which downloads must not replace.
     #[serde(default)]
     pub own_files: BTreeSet<PathBuf>,
+    /// The directories that a confined task must not read through a local URI.
+    #[serde(default)]
+    pub hidden: Vec<PathBuf>,
 }
 
 /// One URI to fetch, with its options.

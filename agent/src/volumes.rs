@@ -197,6 +197,23 @@ fn link_one(
     own(&link, account)
 }
 
+/// Closes the volumes of a confined task to its user's groups and to all other users, with the
+/// same exceptions as [`give_to_task`].
+pub fn close<'m>(
+    work_dir: &Path,
+    mounts: impl Iterator<Item = &'m VolumeMount>,
+    account: Option<&Account>,
+) -> io::Result<()> {
+    for mount in mounts.filter(|mount| !mount.shared && account.is_some_and(|it| it.uid != 0)) {
+        let path = path_of(work_dir, &mount.volume)?;
+        // A missing volume is reported when it is mounted.
+        if let Ok(found) = fs::metadata(&path) {
+            fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & !0o077))?;
+        }
+    }
+    Ok(())
+}
+
 /// Gives the directory of a volume to the task's user, unless tasks share it. The volume of a
 /// service is closed to other users, like its sandbox. That of root stays open, because its
 /// processes may change to another user.

@@ -15,6 +15,73 @@ async fn cluster_with_admins(admins: &[&str], agents: &[&str]) -> Result<SecureC
 }
 
 #[tokio::test]
+async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
+    let script = r#"set -e
+        caprock team create shop --users $ME && caprock team create blog --users $ME
+        caprock team add shop ann --as admin
+        caprock team add blog ann --as viewer
+        echo '{name: db, cpus: 0.1, ports: 1, volumes: [{name: data, path: data, size: 10}],
+            service: {min_healthy_time: 0s, routes: [shop.example.com]},
+            command: "echo run >> data/runs; echo runs: $(wc -l < data/runs); exec sleep 999"}' > db.yaml
+        caprock job submit --wait db.yaml"#;
+    cluster.output(script).await?;
+    cluster.until("caprock job logs db", "runs: 1").await;
+    #[rustfmt::skip]
+    let steps = [
+        ("! caprock team update shop --hosts '*.example.com'", "caprock job move"),
+        ("! caprock job move db@default shop $ANN", "authorized"),
+        ("caprock job move db shop --wait", "moving to the team shop"),
+        ("caprock team update shop --hosts '*.example.com' && caprock team show shop", "*.example"),
+        ("sed s/shop.ex/www.ex/ db.yaml | (! caprock job submit --team blog -)", "another team"),
+        ("caprock job plan db.yaml $ANN", "db@shop: unchanged"),
+        ("caprock volume list $ANN", "jobs.db@shop.0.data"),
+        ("caprock job list --submitter admin", "db"),
+        ("caprock cluster audit --team shop --job db $ANN", "moved 1 to shop (db@shop)"),
+        ("! caprock cluster audit --team blog $ANN", "admin"),
+        ("caprock job submit --team blog --name once --command true --wait", "once@blog"),
+        ("caprock team delete blog --yes && ! caprock team create blog", "--inherit"),
+        ("caprock team create blog --inherit", "created"),
+    ];
+    for (script, expected) in steps {
+        cluster
+            .prints(&format!("({script}) 2>&1"), expected)
+            .await?;
+    }
+    cluster.until("caprock job logs db $ANN", "runs: 2").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_an_administrator_decides_the_confinement() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
+    let script = "caprock team create shop --users $ME && caprock team add shop ann --as admin";
+    cluster.output(script).await?;
+    let look = "--command 'grep NoNewPrivs /proc/self/status'";
+    let job = |name: &str, flags: &str| {
+        format!("caprock job submit --wait --name {name} {look} {flags}; caprock job logs {name}")
+    };
+    #[rustfmt::skip]
+    let steps = [
+        (job("a", "$ANN"), "NoNewPrivs:\t1"),
+        (format!("caprock run $ANN --name b {look}"), "NoNewPrivs:\t1"),
+        (job("c", ""), "NoNewPrivs:\t0"),
+        ("! caprock team update shop --relax all $ANN".into(), "authorized"),
+        ("caprock team update shop --relax privileges".into(), "shop"),
+        (job("d", "$ANN"), "NoNewPrivs:\t0"),
+        ("caprock team update default --relax none".into(), "default"),
+        (job("e", ""), "NoNewPrivs:\t1"),
+        ("caprock agent status node-a".into(), "confinement"),
+    ];
+    for (script, expected) in steps {
+        cluster
+            .prints(&format!("({script}) 2>&1"), expected)
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn names_mean_those_of_the_selected_team() -> Result<()> {
     let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
     let script = r#"set -e

@@ -88,7 +88,7 @@ pub async fn run(
     // This closes the agent's copies of the pipe's writing end.
     drop(command);
     let mut tree = CommandTree::new(Identity::of_child(&child)?, Reach::All);
-    (tree.is_inside, tree.cgroup) = (matches!(started.place, Place::Inside(_)), cgroup);
+    (tree.is_inside, tree.cgroup) = (check.runs_apart, cgroup);
     let (record, written) = helpers.record(tree.clone());
     started.tree = Some((tree, record));
     if let (Place::Plain(input), Some(mut stdin)) = (&started.place, child.stdin.take()) {

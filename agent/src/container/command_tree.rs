@@ -38,7 +38,7 @@ pub enum Reach {
 pub struct CommandTree {
     pub leader: Identity,
     reach: Reach,
-    /// Whether the leader waits for a command that runs in an OCI container.
+    /// Whether the leader waits for a command that runs in the namespaces of a container.
     pub is_inside: bool,
     /// The cgroup that holds only this command's processes.
     pub cgroup: Option<PathBuf>,

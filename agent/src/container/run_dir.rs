@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use caprock_model::exit::Consumption;
-use caprock_model::{ContainerId, Millis};
+use caprock_model::{Confinement, ContainerId, Millis};
 use caprock_runtime::{Bundle, ExecRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,7 @@ use super::account::Account;
 use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
 use super::sandbox::unique_sibling;
+use super::view::View;
 use crate::logs::Rotation;
 use crate::processes::Identity;
 
@@ -31,6 +32,8 @@ const STATUS: &str = "status";
 /// fill the disk.
 const RESERVED_STATUS: &str = ".status";
 const RESERVED_BYTES: usize = 16;
+/// Follows the exit status if the launcher has received SIGTERM. Both fit into the reserved bytes.
+const SIGNALLED: &str = " sigterm";
 const GRACE: &str = "grace";
 /// The limit that the container was killed for exceeding.
 const LIMITATION: &str = "limitation";
@@ -64,6 +67,8 @@ const AGE: &str = "age";
 pub const GPUS: &str = "gpus.json";
 /// The PID and IPC namespaces of a pod.
 pub const NAMESPACES: &str = "namespaces.json";
+/// The process that holds the namespaces of a confined plain container.
+pub const HOLDER: &str = "holder.json";
 
 /// The command that the launcher runs, and its context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +89,11 @@ pub struct LaunchInfo {
     pub rlimits: Vec<ResourceLimit>,
     #[serde(default)]
     pub group: Option<GroupPaths>,
+    #[serde(default)]
+    pub confinement: Confinement,
+    /// The namespaces of a confined plain container.
+    #[serde(default)]
+    pub view: Option<View>,
     /// Set if the command runs inside another container.
     #[serde(default)]
     pub inside: Option<Box<ExecSpec>>,
@@ -98,6 +108,14 @@ pub struct LaunchInfo {
     /// the first release used, so that a downgraded agent can still run checks.
     #[serde(rename = "shim_arguments", alias = "launcher_arguments")]
     pub launcher_arguments: Vec<String>,
+}
+
+impl LaunchInfo {
+    /// Returns whether a check or a session runs in other namespaces than the process that the
+    /// agent starts for it. That process then waits for the command.
+    pub fn runs_apart(&self) -> bool {
+        self.inside.is_some() || self.view.is_some()
+    }
 }
 
 /// Cgroup paths, relative to the root of each hierarchy.
@@ -119,6 +137,9 @@ pub struct GroupRecord {
     pub path: PathBuf,
     /// Whether limits apply regardless of `--isolation`.
     pub is_always_limited: bool,
+    /// Whether the confinement demands every limit that the host can enforce.
+    #[serde(default)]
+    pub is_confined: bool,
 }
 
 /// An OCI container and the image layers that it uses.
@@ -233,17 +254,23 @@ impl RunDir {
         Ok(self.path.join(SPEC))
     }
 
+    /// Returns the directory, which includes those of the nested containers.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns the path of the spec, which need not exist.
     pub fn spec_path(&self) -> PathBuf {
         self.path.join(SPEC)
     }
 
-    /// Returns the directory with the container's writable layer and its anonymous volumes.
+    /// Returns the directory with the container's writable layer, its anonymous volumes and its
+    /// temporary files.
     pub fn bundle_dir(&self) -> PathBuf {
         self.path.join(BUNDLE_DIR)
     }
 
-    /// Writes one of the records [`CONSUMPTION`], [`DISK`], [`GPUS`] and [`NAMESPACES`].
+    /// Writes a record, such as [`CONSUMPTION`].
     pub fn write_record(&self, name: &str, record: &impl Serialize) -> io::Result<()> {
         self.make()?;
         self.write_atomically(name, &serde_json::to_string(record)?)
@@ -362,7 +389,12 @@ impl RunDir {
     /// Removes the launcher's files. The others stay for garbage collection.
     pub fn clear(&self) -> io::Result<()> {
         self.remove_secrets()?;
+        // A bundle is deleted by the cleanup, which needs its files until then.
+        if !self.path.join(BUNDLE).exists() {
+            caprock_tree::remove(&self.bundle_dir())?;
+        }
         self.remove_files(&[
+            HOLDER,
             SPEC,
             PROCESSES,
             COMMAND,
@@ -444,12 +476,20 @@ impl RunDir {
         fs::write(self.path.join(RESERVED_STATUS), [b' '; RESERVED_BYTES])
     }
 
-    /// Records the exit status. `is_alone` means that no agent will checkpoint the status, so the
-    /// file is synced to disk.
-    pub fn record_status(&self, raw: i32, is_alone: bool) -> io::Result<()> {
+    /// Returns whether a launcher has begun to set up the container. Until then, another launcher
+    /// can take its place.
+    pub fn has_begun(&self) -> bool {
+        // The first file is renamed to the second, so the order matters.
+        self.path.join(RESERVED_STATUS).exists() || self.path.join(STATUS).exists()
+    }
+
+    /// Records the exit status, and whether the launcher has received SIGTERM. `is_alone` means
+    /// that no agent will checkpoint the status, so the file is synced to disk.
+    pub fn record_status(&self, raw: i32, is_signalled: bool, is_alone: bool) -> io::Result<()> {
         let reserved = self.path.join(RESERVED_STATUS);
         let mut file = OpenOptions::new().write(true).open(&reserved)?;
-        file.write_all(format!("{raw}\n").as_bytes())?;
+        let suffix = if is_signalled { SIGNALLED } else { "" };
+        file.write_all(format!("{raw}{suffix}\n").as_bytes())?;
         if is_alone {
             file.sync_data()?;
         }
@@ -562,11 +602,14 @@ impl RunDir {
 
     /// Returns the command's wait(2) status, if it has exited.
     pub fn status(&self) -> Option<i32> {
-        fs::read_to_string(self.path.join(STATUS))
-            .ok()?
-            .trim()
-            .parse()
-            .ok()
+        let text = fs::read_to_string(self.path.join(STATUS)).ok()?;
+        text.split_whitespace().next()?.parse().ok()
+    }
+
+    /// Returns whether the launcher received SIGTERM before the command exited, as all processes do
+    /// at a shutdown of the machine.
+    pub fn was_signalled(&self) -> bool {
+        fs::read_to_string(self.path.join(STATUS)).is_ok_and(|text| text.contains(SIGNALLED))
     }
 
     /// Returns the PIDs, if the command was started.
@@ -656,6 +699,8 @@ mod tests {
             read_only: vec![],
             rlimits: vec![],
             group: None,
+            confinement: Confinement::NONE,
+            view: None,
             inside: None,
             log_rotation: None,
             is_measured: false,
@@ -685,7 +730,7 @@ mod tests {
         );
         run.reserve_status().unwrap();
         assert_eq!(run.status(), None);
-        run.record_status(256, true).unwrap();
+        run.record_status(256, false, true).unwrap();
         assert!(
             matches!(run.probe(), Found::Alive(Some(_))),
             "it may still reap"

@@ -22,6 +22,8 @@ pub struct Sandbox {
     link: Option<Link>,
     /// The owner to store with the sandbox of an executor.
     owner: Option<RunOwner>,
+    /// The mode of the directory with all runs of an executor.
+    runs_mode: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,8 +35,12 @@ struct Link {
 impl Sandbox {
     /// Creates a sandbox without a link.
     pub fn at(path: PathBuf) -> Self {
-        let (link, owner) = (None, None);
-        Self { path, link, owner }
+        Self {
+            path,
+            link: None,
+            owner: None,
+            runs_mode: None,
+        }
     }
 
     /// Returns the sandbox of an executor, a command task or a pod. IDs become path components, so
@@ -52,7 +58,14 @@ impl Sandbox {
             path: runs.join(name),
             link: Some(latest),
             owner: spec.owner.clone(),
+            runs_mode: Some(0o755),
         })
+    }
+
+    /// Lets only root reach the sandbox of an executor by its path on the host. Unlike the mode of
+    /// the sandbox itself, this holds for its own user and group, and its task cannot change it.
+    pub fn make_private(&mut self) {
+        self.runs_mode = Some(0o700);
     }
 
     /// Returns the sandbox of a task, inside that of its pod.
@@ -68,12 +81,16 @@ impl Sandbox {
             path: pod.join("containers").join(name),
             link: link.transpose()?,
             owner: None,
+            runs_mode: None,
         })
     }
 
     /// Creates the directory and its link, owned by the account if there is one.
     pub fn create(&self, account: Option<&Account>) -> io::Result<()> {
         make_owned(&self.path, account)?;
+        if let (Some(runs), Some(mode)) = (self.path.parent(), self.runs_mode) {
+            fs::set_permissions(runs, Permissions::from_mode(mode))?;
+        }
         if let Some(owner) = &self.owner {
             super::stored_owner::write(&self.path, owner);
         }

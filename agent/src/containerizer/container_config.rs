@@ -4,14 +4,16 @@
 use std::path::PathBuf;
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
+use caprock_model::{Confinement, Protection};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::error::Error;
+use super::namespaces::Sharing;
 use super::pod::Pod;
 use super::state::Containerizer;
 use super::supported::plain;
 use super::templates::Templates;
-use super::{cgroups, environment, supported};
+use super::{cgroups, confinement, environment, supported};
 use crate::container::account::{self, Account};
 use crate::container::run_dir::{ExecSpec, RunDir};
 use crate::container::sandbox::Sandbox;
@@ -22,8 +24,14 @@ use crate::volumes;
 pub(super) struct ContainerConfig {
     /// An ID that is unique on this machine.
     pub id: String,
+    /// `None` is the default team.
+    pub team: Option<String>,
     /// The field that requires an OCI runtime, if any.
     pub needs_root: Option<&'static str>,
+    /// The protections of its team. This agent may lack some of them.
+    pub confinement: Confinement,
+    /// The paths that the parent container sees in spite of its confinement.
+    pub inherited: Vec<PathBuf>,
     /// Set if the command runs inside another container.
     pub inside: Option<Box<ExecSpec>>,
     /// Whether the container runs an executor, which must be able to reach the agent.
@@ -58,6 +66,20 @@ pub(super) struct ContainerConfig {
     pub parent_pid: Option<u32>,
 }
 
+impl ContainerConfig {
+    /// Returns whether the container belongs to a job or is confined. The frameworks of the default
+    /// team expect the defaults of Mesos and Docker instead.
+    pub fn has_job_defaults(&self) -> bool {
+        self.is_measured || !self.confinement.is_none()
+    }
+
+    /// Returns the memory limit in megabytes. Those of executors and pods change with their tasks.
+    pub fn fixed_memory(&self) -> Option<f64> {
+        let is_fixed = !self.is_executor && self.pod.is_none();
+        self.resources.limit("mem").filter(|_| is_fixed)
+    }
+}
+
 impl Containerizer {
     /// Describes the container of an executor or a task.
     pub(super) fn config_of(
@@ -70,6 +92,10 @@ impl Containerizer {
         let account = self.account_in(spec.container_info.as_ref(), spec.user.as_deref())?;
         let run = self.run_dir(&spec.container);
         let mut sandbox = Sandbox::of_run(work_dir, &spec).map_err(Error::Sandbox)?;
+        let provided = settings.tools.protections.of(spec.confinement);
+        if provided.has(Protection::Files) {
+            sandbox.make_private();
+        }
         let mut parent = None;
         if let Some(pod) = &spec.parent {
             let pod = self.make_pod(pod, &spec, &sandbox, account.as_ref())?;
@@ -93,6 +119,7 @@ impl Containerizer {
         {
             needs_root = pod.needs_root(&info)?;
         }
+        needs_root = needs_root.or(Sharing::of(&info).needs_root(provided));
         let group = self.group_of(&spec, parent.as_ref(), needs_root.is_some())?;
         let inherited = parent.as_ref().map(|pod| pod.read_only.as_slice());
         let mounts = spec.pod_volumes.iter().chain(&spec.volumes);
@@ -100,7 +127,10 @@ impl Containerizer {
             .map_err(Error::Volumes)?;
         Ok(ContainerConfig {
             id: spec.container.to_string(),
+            team: spec.owner.clone().and_then(|owner| owner.team),
             needs_root,
+            confinement: spec.confinement,
+            inherited: confinement::inherited_from(parent.as_ref()),
             is_measured: spec.is_job,
             is_executor: spec.task_id.is_none(),
             inside: None,

@@ -11,13 +11,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use caprock_model::Protection;
 use caprock_process::source;
 use caprock_proto::mesos::v1::container_info::{DockerInfo, docker_info};
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, Type as SourceType};
-use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Volume};
+use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Parameter, Volume};
 use caprock_runtime::docker;
 
+use super::confinement;
 use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::launchers::Launcher;
@@ -55,6 +57,7 @@ impl Containerizer {
         mut config: ContainerConfig,
     ) -> Result<ContainerConfig, Error> {
         self.fill_engine_templates(&mut config)?;
+        self.add_engine_defaults(&mut config)?;
         let docker = config.info.docker.as_ref();
         let docker = docker.ok_or(caprock_runtime::DescribeError::MissingDockerInfo)?;
         if config.pod.is_some() || config.parent_sandbox.is_some() {
@@ -113,6 +116,30 @@ impl Containerizer {
             read_only: Vec::new(),
             ..config
         })
+    }
+
+    /// Adds the options that the agent's own runtime would apply. Those of the task follow them.
+    fn add_engine_defaults(&self, config: &mut ContainerConfig) -> Result<(), Error> {
+        let shm = confinement::shm_bytes(self.settings(), config.fixed_memory());
+        let shm = config
+            .has_job_defaults()
+            .then(|| ("shm-size", shm.to_string()));
+        let is_restricted = config.confinement.has(Protection::Privileges);
+        let restriction = is_restricted.then(|| ("security-opt", "no-new-privileges".to_owned()));
+        let Some(docker) = &mut config.info.docker else {
+            return Ok(());
+        };
+        if is_restricted && docker.privileged() {
+            let protection = Protection::Privileges.name();
+            return Err(Error::Confined("privileged containers", protection));
+        }
+        let options = shm.into_iter().chain(restriction);
+        let options = options.map(|(key, value)| Parameter {
+            key: key.into(),
+            value,
+        });
+        docker.parameters.splice(..0, options);
+        Ok(())
     }
 
     fn fill_engine_templates(&self, config: &mut ContainerConfig) -> Result<(), Error> {

@@ -65,6 +65,11 @@ pub enum Error {
     SecretEncoding(String),
     #[error("'ContainerInfo.tty_info' cannot be set on a pod, which has no process")]
     PodTerminal,
+    #[error(
+        "the confinement of the team forbids {0}: an administrator can allow that with `caprock \
+         team update TEAM --relax {1}`"
+    )]
+    Confined(&'static str, &'static str),
     #[error("'{0}' cannot be set on a pod or a session")]
     NotForShared(&'static str),
     #[error("'{0}' needs an image: without one, a nested container runs inside its parent")]

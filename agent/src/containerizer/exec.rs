@@ -14,7 +14,7 @@ use super::error::Error;
 use super::state::Containerizer;
 use super::{environment, supported};
 use crate::container::engine::EngineContainer;
-use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
+use crate::container::run_dir::{ExecSpec, HOLDER, LaunchInfo, RunDir};
 use crate::launcher::{CHECK, SESSION};
 
 /// A counter that gives each check its own run directory.
@@ -76,6 +76,8 @@ pub struct Check {
     /// It exits with the status of the check's command.
     pub command: std::process::Command,
     pub place: Place,
+    /// Whether the command is a child of the started process, in the namespaces of its container.
+    pub runs_apart: bool,
     pub enclosure: Option<Enclosure>,
 }
 
@@ -100,6 +102,9 @@ pub(super) fn beside(
     command: &CommandInfo,
 ) -> Result<LaunchInfo, Error> {
     info.inside = ExecSpec::of(container, &info, command)?.map(Box::new);
+    if let Some(view) = &mut info.view {
+        view.holder = container.read_record(HOLDER);
+    }
     (info.program, info.arguments) = supported::program_of(command)?;
     info.environment.extend(environment::values_of(command));
     Ok(info)
@@ -133,6 +138,7 @@ impl Containerizer {
                     container: delegated,
                     prints_pid: command.shell(),
                 },
+                runs_apart: false,
                 enclosure: None,
             });
         }
@@ -144,6 +150,7 @@ impl Containerizer {
             return Ok(Check {
                 command: self.launcher_command([CHECK.into()]),
                 place: Place::Plain(input),
+                runs_apart: info.runs_apart(),
                 enclosure,
             });
         }
@@ -156,6 +163,7 @@ impl Containerizer {
         Ok(Check {
             command: self.launcher_command([SESSION.into(), spec.into()]),
             place: Place::Inside(run),
+            runs_apart: true,
             enclosure,
         })
     }

@@ -117,7 +117,7 @@ impl Containerizer {
             failed(error)
         })?;
         let mut tree = CommandTree::new(leader, Reach::Attached);
-        tree.is_inside = spec.inside.is_some();
+        tree.is_inside = spec.runs_apart();
         tree.cgroup = enclosure.as_ref().map(|it| it.path.clone());
         Ok(self.follow(id, run, child, (tree, enclosure), ends).await)
     }

@@ -41,6 +41,7 @@ impl Containerizer {
 
     async fn run_fetcher(&self, prepared: &Prepared, cache: Option<PathBuf>) -> Result<(), Error> {
         let failed = |error: io::Error| Error::io("fetch URIs", error);
+        let protections = &self.settings().tools.protections;
         let spec = serde_json::to_vec(&FetchSpec {
             directory: prepared.launch_info.directory.clone(),
             items: prepared.items.clone(),
@@ -49,6 +50,7 @@ impl Containerizer {
             stall_timeout: self.settings().fetcher_stall_timeout,
             cache,
             own_files: prepared.own_files.clone(),
+            hidden: protections.hidden_from_fetcher(prepared.launch_info.confinement),
         })
         .map_err(|error| failed(error.into()))?;
         let mut command = tokio::process::Command::from(self.launcher_command([FETCH.into()]));

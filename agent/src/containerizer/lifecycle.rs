@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use caprock_agent_core::{ContainerResources, Input, LaunchSpec, VolumeMount, VolumeWork};
 use caprock_images::Images;
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, Protection};
 use caprock_process::clock;
 use tokio::sync::watch as channel;
 
 use super::collector::Collector;
+use super::confinement;
 use super::counts::Counts;
 use super::deletions::Deletion;
 use super::enclosures::Enclosures;
@@ -21,7 +22,7 @@ use super::image_collector;
 use super::launchers::ForkServer;
 use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
-use crate::container::run_dir::{Grace, LaunchInfo};
+use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
 use crate::inbox::Inbox;
 use crate::volumes;
 
@@ -143,7 +144,9 @@ impl Containerizer {
         if !this.has_nested(&container) && run.group().is_none() {
             return this.shared.collector.collect(container, run, ended);
         }
+        let announced = self.shared.collector.announce();
         tokio::spawn(async move {
+            let _announced = announced;
             this.destroy_below(&container).await;
             // A pod has no process whose exit would trigger this cleanup.
             this.clean_up(&run).await;
@@ -152,11 +155,6 @@ impl Containerizer {
             }
             this.shared.collector.collect(container, run, ended);
         });
-    }
-
-    /// Deletes whatever would bring a disk back above its threshold.
-    pub fn free_disk_space(&self) {
-        self.shared.collector.hurry();
     }
 
     /// Returns the recent deletion of a sandbox, whose last component may be `latest`.
@@ -193,11 +191,28 @@ impl Containerizer {
             let volume = &mount.volume.id;
             tracing::warn!(%container, %volume, "cannot make a late volume read-only");
         }
-        let account = run.read_spec().ok().and_then(|spec| spec.account);
-        let work_dir = &self.settings().work_dir;
-        if let Err(error) = volumes::link(work_dir, &sandbox, mounts, account.as_ref()) {
+        if let Err(error) = self.add_volumes(&run, &sandbox, mounts) {
             tracing::warn!(%container, %error, "cannot add volumes to a running executor");
         }
+    }
+
+    fn add_volumes(
+        &self,
+        run: &RunDir,
+        sandbox: &Path,
+        mounts: &[VolumeMount],
+    ) -> Result<(), Error> {
+        let work_dir = &self.settings().work_dir;
+        let info = run.read_spec().map_err(Error::Volumes)?;
+        let account = info.account.as_ref();
+        volumes::link(work_dir, sandbox, mounts, account)?;
+        if info.confinement.has(Protection::Files) {
+            volumes::close(work_dir, mounts.iter(), account).map_err(Error::Volumes)?;
+        }
+        let show = |mount: &VolumeMount| {
+            confinement::show_late(run, &info, &volumes::path_of(work_dir, &mount.volume)?)
+        };
+        mounts.iter().try_for_each(show).map_err(Error::Volumes)
     }
 
     /// Returns a container's launch information, so that its checks run in the same environment.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::PoisonError;
 
-use caprock_model::ContainerId;
+use caprock_model::{Confinement, ContainerId, Protection};
 use caprock_proto::mesos::v1::ContainerInfo;
 use caprock_proto::mesos::v1::linux_info::IpcMode;
 use caprock_runtime::Resolved;
@@ -48,6 +48,14 @@ impl Sharing {
             pid: self.pid && linux.is_some_and(|linux| linux.share_pid_namespace == Some(false)),
             ipc: self.ipc && linux.is_some_and(|linux| linux.ipc_mode() == IpcMode::Private),
         }
+    }
+
+    /// Returns the field for which a confined container needs an OCI runtime: a plain one would get
+    /// namespaces of its own instead of those that it asks for.
+    pub fn needs_root(self, confinement: Confinement) -> Option<&'static str> {
+        let pid = self.pid && confinement.has(Protection::Processes);
+        let ipc = self.ipc && confinement.has(Protection::Tmp);
+        (pid || ipc).then_some("ContainerInfo.linux_info")
     }
 
     pub fn is_any(self) -> bool {

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use caprock_agent_core::ContainerResources;
-use caprock_model::ContainerId;
+use caprock_model::{Confinement, ContainerId};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 use rustix::process::Signal;
 use tokio::sync::watch as channel;
@@ -16,14 +16,18 @@ use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::exits::{ContainerPath, Exit};
 use super::launchers::Launcher;
+use super::namespaces::Sharing;
 use super::state::Containerizer;
 use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
 use super::templates::Templates;
-use super::{cgroups, environment, supported};
-use crate::container::run_dir::{ExecSpec, Found, GroupRecord, LaunchInfo, Processes, RunDir};
+use super::{cgroups, confinement, environment, supported};
+use crate::container::run_dir::{
+    ExecSpec, Found, GroupRecord, HOLDER, LaunchInfo, Processes, RunDir,
+};
 use crate::container::sandbox::Sandbox;
 use crate::container::watch::Watch;
+use crate::processes::Identity;
 
 /// The maximum length of the part of a cgroup's name that a client chooses.
 const NAME_CHARS_MAX: usize = 48;
@@ -72,7 +76,9 @@ impl Containerizer {
             signals
         };
         let files = run.clone();
-        let start = self.start(move |this| this.config_of_nested(spec, files), signals);
+        let team = self.team_of(&id).await;
+        let describe = move |this: &Self| this.config_of_nested(spec, files, team);
+        let start = self.start(describe, signals);
         match Box::pin(start).await {
             Ok(started) => {
                 self.follow_nested(id, run, started.launcher, started.processes);
@@ -86,6 +92,12 @@ impl Containerizer {
                 Err(error)
             }
         }
+    }
+
+    /// Returns the team of the executor that a container is nested in.
+    async fn team_of(&self, id: &ContainerPath) -> Option<String> {
+        let (view, top) = (self.shared.inbox.view().await?, id.first()?);
+        view.executor_of(&top.as_str().into())?.owner.clone()?.team
     }
 
     fn run_dir_for(&self, id: &ContainerPath) -> Result<RunDir, Error> {
@@ -109,7 +121,12 @@ impl Containerizer {
         Some(self.find_running(id)?.1.directory)
     }
 
-    fn config_of_nested(&self, spec: NestedSpec, run: RunDir) -> Result<ContainerConfig, Error> {
+    fn config_of_nested(
+        &self,
+        spec: NestedSpec,
+        run: RunDir,
+        team: Option<String>,
+    ) -> Result<ContainerConfig, Error> {
         let (own, above) = spec
             .id
             .split_last()
@@ -123,10 +140,7 @@ impl Containerizer {
             Some((run, parent)) if !has_image(&info) => ExecSpec::of(run, parent, &spec.command)?,
             _ => None,
         };
-        let parent_pid = parent.as_ref().and_then(|(run, _)| {
-            run.bundle().ok()??;
-            Some(run.processes()?.command)
-        });
+        let parent_pid = parent.as_ref().and_then(|(run, _)| in_namespaces_of(run));
         let parent = parent.map(|(_, info)| info);
         let dir = self.nested_sandboxes_dir(parent.as_ref())?;
         let account = match &spec.command.user {
@@ -135,12 +149,20 @@ impl Containerizer {
             }
             _ => parent.as_ref().and_then(|parent| parent.account.clone()),
         };
-        if parent.is_none() {
-            run.mark_standalone().map_err(Error::Sandbox)?;
+        match &parent {
+            Some(parent) => confinement::check_nested(parent, &info, account.as_ref())?,
+            None => run.mark_standalone().map_err(Error::Sandbox)?,
         }
         let sandbox = Sandbox::at(dir.join(own));
+        if sandbox.path.is_symlink() {
+            return Err(Error::Symlink(sandbox.path));
+        }
         run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
         let group = self.group_of_nested(own, parent.as_ref());
+        let wanted = parent
+            .as_ref()
+            .map_or(Confinement::NONE, |it| it.confinement);
+        let inherited = confinement::inherited_from(parent.as_ref());
         let (parent_sandbox, read_only) = match parent {
             Some(parent) => (Some(parent.directory), parent.read_only),
             None => (None, Vec::new()),
@@ -151,10 +173,17 @@ impl Containerizer {
         {
             return Err(Error::NeedsImage(field));
         }
+        if inside.is_none() {
+            let provided = self.settings().tools.protections.of(wanted);
+            needs_root = needs_root.or(Sharing::of(&info).needs_root(provided));
+        }
         let inside = inside.map(|inside| Box::new(inside.in_sandbox(&sandbox.path)));
         Ok(ContainerConfig {
             id: spec.id.join("."),
+            team,
             needs_root,
+            confinement: wanted,
+            inherited,
             is_executor: false,
             is_measured: false,
             inside,
@@ -207,6 +236,7 @@ impl Containerizer {
             record: GroupRecord {
                 path,
                 is_always_limited: false,
+                is_confined: false,
             },
             resources: None,
         })
@@ -464,6 +494,14 @@ impl Containerizer {
             }
         }
         self.nested().insert(id, known);
+    }
+}
+
+/// Returns a process in the namespaces of a container, if it has its own.
+fn in_namespaces_of(run: &RunDir) -> Option<u32> {
+    match run.bundle().ok()? {
+        Some(_) => Some(run.processes()?.command),
+        None => Some(run.read_record::<Identity>(HOLDER)?.pid),
     }
 }
 

@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 
 use caprock_networks::Attached;
 use caprock_proto::mesos::v1::container_info::Type;
-use caprock_runtime::{Bundle, Mount, Request, Resolved, Root, Runtime};
+use caprock_runtime::{Bundle, Login, Mount, Request, Resolved, Root, Runtime};
 
 use super::error::Error;
-use super::limits;
 use super::namespaces::Sharing;
 use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
 use super::templates::Location;
+use super::{confinement, limits};
+use crate::container::account;
 use crate::container::run_dir::{BundleRecord, RunDir};
 use crate::volumes::mounted::Place;
 
@@ -33,7 +34,10 @@ impl Containerizer {
         let tools = &self.settings().tools;
         let failed = |error| Error::io("write the bundle", error);
         let path = run.make_bundle_dir().map_err(failed)?;
-        let mounts = self.bundle_mounts(&root, provided, &path, run)?;
+        let mut mounts = self.bundle_mounts(&root, provided, &path, run)?;
+        if let Some(view) = &root.view {
+            confinement::add_mounts(view, &path, &mut mounts).map_err(failed)?;
+        }
         let group = root.group.as_ref().map(|group| Path::new("/").join(group));
         let resolved = self.resolve_on_host(&root, provided, mounts, group.as_deref())?;
         let memory_bytes = resolved.memory_bytes;
@@ -43,7 +47,13 @@ impl Containerizer {
             command: &root.command,
             image: image.map(|image| &image.config),
         };
-        let mut container = caprock_runtime::describe(request, resolved, &tools.allowed.defaults)?;
+        let mut defaults = tools.allowed.defaults.clone();
+        if root.has_job_defaults {
+            defaults.shm_size_bytes = confinement::shm_bytes(self.settings(), root.fixed_memory);
+        }
+        let mut container = caprock_runtime::describe(request, resolved, &defaults)?;
+        confinement::restrict(&mut container, root.confinement)?;
+        container.login = image.and_then(|_| login_of(&root, &defaults.sandbox_directory));
         let injected = tools
             .gpus
             .inject(&root.gpus, image.is_some(), &mut container);
@@ -180,6 +190,20 @@ impl Containerizer {
         }
         Ok(resolved)
     }
+}
+
+/// Returns how the user of a container with an image is completed. Only a framework's `DOCKER`
+/// container stays as Docker would start it.
+fn login_of(root: &OciContainer, sandbox: &Path) -> Option<Login> {
+    let is_docker = root.info.r#type() == Type::Docker;
+    let of_host = root.account.as_ref().filter(|_| !is_docker);
+    (root.has_job_defaults || !is_docker).then(|| Login {
+        name: of_host
+            .and_then(|it| account::entry_of(it.uid))
+            .map(|it| it.name),
+        spare_home: sandbox.into(),
+        keeps_home: is_docker || root.environment.iter().any(|(name, _)| name == "HOME"),
+    })
 }
 
 fn first_address(network: &Attached) -> Option<&str> {

@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::PoisonError;
 
 use caprock_agent_core::{LaunchSpec, VolumeMount};
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, Protection};
 use caprock_networks::Request as NetworkRequest;
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::sandbox_path;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Volume};
 
+use super::confinement::{self, Own};
 use super::error::Error;
 use super::namespaces::Sharing;
 use super::state::Containerizer;
@@ -105,6 +106,7 @@ impl Containerizer {
             record: GroupRecord {
                 path,
                 is_always_limited: has_root,
+                is_confined: spec.confinement.has(Protection::Limits),
             },
             resources: has_own_limits.then(|| spec.resources.clone()),
         }))
@@ -142,6 +144,14 @@ impl Containerizer {
         let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();
         self.record_disk_limit(&run, &spec.pod_resources, &mounts)?;
         let group = self.make_group_of_pod(pod, spec, &run)?;
+        let own = Own {
+            id: pod.as_str(),
+            sandbox: &sandbox.path,
+            info: &info,
+            volumes: &spec.pod_volumes,
+            inherited: &[],
+            memory: None,
+        };
         let launch_info = LaunchInfo {
             program: String::new(),
             arguments: Vec::new(),
@@ -151,6 +161,8 @@ impl Containerizer {
             read_only: read_only.map_err(Error::Volumes)?,
             rlimits: Vec::new(),
             group,
+            confinement: spec.confinement,
+            view: confinement::view_of(self.settings(), spec.confinement, own),
             inside: None,
             log_rotation: None,
             is_measured: false,
@@ -177,6 +189,7 @@ impl Containerizer {
             record: GroupRecord {
                 path,
                 is_always_limited: image,
+                is_confined: spec.confinement.has(Protection::Limits),
             },
             resources: Some(spec.pod_resources.clone()),
         };

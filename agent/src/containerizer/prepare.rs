@@ -6,8 +6,10 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use caprock_model::Protection;
 use caprock_proto::mesos::v1::container_info::Type;
 
+use super::confinement::{self, Own};
 use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::pod::split_volumes;
@@ -17,6 +19,7 @@ use super::templates::Location;
 use super::{cgroups, environment, supported};
 use crate::container::rlimit;
 use crate::container::run_dir::{GroupPaths, LaunchInfo, RunDir};
+use crate::container::view::View;
 use crate::fetcher::Item;
 use crate::volumes;
 use crate::volumes::described::SecretFiles;
@@ -66,11 +69,14 @@ impl Containerizer {
             read_only: Vec::new(),
             rlimits: Vec::new(),
             group: None,
+            confinement: config.confinement,
+            view: None,
             inside: config.inside.clone(),
             is_measured: config.is_measured,
             log_rotation: tools.log_rotation,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
+        self.close_volumes(&config).map_err(Error::Volumes)?;
         let own_files = match config.needs_root {
             None => self.prepare_plain(&mut config, &gpus, &mut launch_info)?,
             Some(_) => BTreeSet::new(),
@@ -85,6 +91,7 @@ impl Containerizer {
             own_files,
             root: config.needs_root.map(|_| OciContainer {
                 gpus,
+                view: self.view_of(&config),
                 ..OciContainer::from(config)
             }),
             stdout,
@@ -131,8 +138,37 @@ impl Containerizer {
         launch_info
             .environment
             .extend(super::gpus::environment(gpus));
-        super::home::add(&mut launch_info.environment, account, &sandbox.path);
+        launch_info.view = self.view_of(config);
+        let view = launch_info.view.as_ref();
+        super::home::add(&mut launch_info.environment, account, &sandbox.path, view);
         Ok(own_files)
+    }
+
+    /// Returns the view of a confined container. One with an image sees nothing of the host, and
+    /// the client of a Docker engine runs nothing of the task.
+    fn view_of(&self, config: &ContainerConfig) -> Option<View> {
+        let has_view = !config.confinement.is_none()
+            && !supported::has_image(&config.info)
+            && config.inside.is_none()
+            && config.run.engine().is_none();
+        let own = Own {
+            id: &config.id,
+            sandbox: &config.sandbox.path,
+            info: &config.info,
+            volumes: &config.persistent_volumes,
+            inherited: &config.inherited,
+            memory: config.fixed_memory(),
+        };
+        has_view.then(|| confinement::view_of(self.settings(), config.confinement, own))?
+    }
+
+    fn close_volumes(&self, config: &ContainerConfig) -> std::io::Result<()> {
+        if !config.confinement.has(Protection::Files) {
+            return Ok(());
+        }
+        let of_pod = config.pod.iter().flat_map(|pod| &pod.volumes);
+        let mounts = config.persistent_volumes.iter().chain(of_pod);
+        volumes::close(&self.settings().work_dir, mounts, config.account.as_ref())
     }
 
     /// Checks that this agent can run an OCI container, which `field` requires.

@@ -166,9 +166,10 @@ pub(super) fn plain() -> ContainerInfo {
     }
 }
 
+/// Returns whether the container runs in an image. The field of the other type has no effect.
 pub(super) fn has_image(info: &ContainerInfo) -> bool {
     let mesos = info.mesos.as_ref();
-    info.docker.is_some() || mesos.is_some_and(|mesos| mesos.image.is_some())
+    info.r#type() == Type::Docker || mesos.is_some_and(|mesos| mesos.image.is_some())
 }
 
 #[cfg(test)]
@@ -226,6 +227,12 @@ mod tests {
         ] {
             assert_eq!(needs(fields), None, "{fields}");
         }
+    }
+
+    #[test]
+    fn docker_field_gives_a_plain_container_no_image() {
+        let json = br#"{"type":"MESOS","docker":{"image":"app"}}"#;
+        assert!(!has_image(&ContainerInfo::from_json(json).unwrap()));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::cgroups::Groups;
 use super::error::SetupError;
 use super::gpus::Gpus;
 use super::limits::Policy;
+use super::protections::{Gap, Protections};
 use crate::config::{AgentConfig, Containers, Launcher};
 use crate::container::engine::Engine;
 use crate::fetcher::cache::Cache;
@@ -42,6 +43,7 @@ pub struct Tools {
     pub engine: Option<Engine>,
     pub helpers: Helpers,
     pub allowed: Allowed,
+    pub protections: Protections,
     pub gpus: Arc<Gpus>,
     pub disk: DiskPolicy,
     /// The log rotation settings. If `None`, logs are rotated only for tasks that ask for it.
@@ -93,7 +95,15 @@ impl Tools {
             ),
             Err(reason) => (Err(reason.clone()), Err(reason.clone())),
         };
+        let stores = images.iter().map(Images::dir);
+        let stores = stores.chain(fetcher_cache.iter().map(Cache::dir));
+        let without_limits = match &groups {
+            Ok(groups) => groups.require_controllers().err().map(|it| it.to_string()),
+            Err(reason) => Some(reason.to_string()),
+        };
+        let protections = Protections::find(config, stores, without_limits)?;
         Ok(Self {
+            protections,
             groups,
             runtime,
             images,
@@ -125,6 +135,10 @@ impl Tools {
 
     /// Logs the features that are unavailable.
     pub fn log_missing(&self) {
+        for Gap { protection, reason } in &self.protections.gaps {
+            let protection = protection.name();
+            tracing::warn!(protection, %reason, "tasks of teams run without a protection");
+        }
         if let Err(reason) = &self.groups {
             tracing::warn!(%reason, "no cgroups; tasks have no limits and stop with the agent");
         }

@@ -36,6 +36,7 @@ fn spec_of(sandbox: &Path, items: &[Item]) -> FetchSpec {
         cache: None,
         stall_timeout: DurationMs::from_secs(60),
         own_files: BTreeSet::new(),
+        hidden: Vec::new(),
     }
 }
 

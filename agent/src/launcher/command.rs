@@ -1,48 +1,59 @@
-//! Starts a plain command. If needed, an intermediate stage sets the rlimits, drops privileges and
-//! execs the command. It is a separate process, because the launcher needs its privileges to write
-//! the status.
+//! Starts a plain command. If needed, a forked child enters the container's namespaces, sets the
+//! rlimits and drops privileges first. The launcher needs its privileges to write the status.
 
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use caprock_model::Protection;
+
+use super::children::wait_for;
 use super::error::Error;
 use super::group::Group;
+use super::holder::{Holder, Namespaces, fork_into};
 use super::inside;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
 
-/// The first argument of the intermediate stage.
-pub(super) const BECOME: &str = "--become";
-
 /// Starts the command, in a process group of its own.
-pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, Error> {
-    enter_sandbox(info)?;
+pub(super) fn spawn(info: &LaunchInfo, holder: Option<&Holder>) -> Result<u32, Error> {
     let account = info.account.as_ref();
-    // Supplementary groups and rlimits need the intermediate stage.
     let has_one_group = account.is_none_or(|account| account.groups == [account.gid]);
-    let mut command = if has_one_group && info.rlimits.is_empty() {
-        let mut command = command_of(info);
-        if let Some(account) = account {
-            command.uid(account.uid).gid(account.gid);
-        }
-        command
-    } else {
-        // The intermediate stage still runs as root, so the container's environment must not reach
-        // its dynamic loader.
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .args(&info.launcher_arguments)
-            .arg(BECOME)
-            .arg(spec_path);
-        command
-    };
+    if !has_one_group || !info.rlimits.is_empty() || !info.confinement.is_none() {
+        return spawn_forked(info, holder);
+    }
+    enter_sandbox(info)?;
+    let mut command = command_of(info);
+    if let Some(account) = account {
+        command.uid(account.uid).gid(account.gid);
+    }
     command.stdin(Stdio::null()).process_group(0);
     // The launcher reaps the child together with its orphans.
     match command.spawn() {
         Ok(child) => Ok(child.id()),
         Err(error) => Err(cannot_execute(info, error)),
+    }
+}
+
+/// Returns once the child has executed the command, which closes the pipe for its error.
+fn spawn_forked(info: &LaunchInfo, holder: Option<&Holder>) -> Result<u32, Error> {
+    let failed = |error| Error::io("start the command", error);
+    let namespaces = holder.map(|it| Namespaces::of(&it.identity)).transpose()?;
+    let (errors, mut reporter) = io::pipe().map_err(failed)?;
+    let Some(child) = fork_into(namespaces.as_ref())? else {
+        let error = match rustix::process::setpgid(None, None) {
+            Ok(()) => execute(info, namespaces.as_ref()),
+            Err(error) => Error::io("create a process group", error),
+        };
+        // Without the message, the launcher still sees the exit status.
+        let _ = write!(reporter, "{error}");
+        signal_hook::low_level::exit(1)
+    };
+    drop(reporter);
+    match io::read_to_string(errors).map_err(failed)? {
+        message if message.is_empty() => Ok(child),
+        message => Err(Error::Reported(message)),
     }
 }
 
@@ -87,14 +98,15 @@ fn program_path(info: &LaunchInfo) -> PathBuf {
 }
 
 /// Sets the rlimits, drops privileges and execs the command. Returns only on failure.
-pub(super) fn become_command(spec_path: &Path) -> Error {
-    match RunDir::of_spec(spec_path).read_spec() {
-        Ok(info) => execute(&info),
-        Err(error) => Error::spec(spec_path, error),
+fn execute(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Error {
+    if let Some(Err(error)) = namespaces.map(Namespaces::enter) {
+        return error;
     }
-}
-
-fn execute(info: &LaunchInfo) -> Error {
+    if info.confinement.has(Protection::Privileges)
+        && let Err(error) = rustix::thread::set_no_new_privs(true)
+    {
+        return Error::io("forbid new privileges", error);
+    }
     if let Err(error) = enter_sandbox(info) {
         return error;
     }
@@ -110,46 +122,89 @@ fn execute(info: &LaunchInfo) -> Error {
     cannot_execute(info, error)
 }
 
-/// Execs a session's command in a new session. Returns only on failure.
+/// Runs a session's command in a new session. Returns only on failure.
 pub(super) fn begin_session(spec_path: &Path) -> Error {
-    if let Err(error) = rustix::process::setsid() {
-        return Error::io("create a session", error);
+    let run = RunDir::of_spec(spec_path);
+    let info = match run.read_spec() {
+        Ok(info) => info,
+        Err(error) => return Error::spec(spec_path, error),
+    };
+    if let Err(error) = create_session(!info.runs_apart()) {
+        return error;
     }
-    let terminal = io::stdin();
-    if rustix::termios::isatty(&terminal)
-        && let Err(error) = rustix::process::ioctl_tiocsctty(&terminal)
-    {
-        return Error::io("set the controlling terminal", error);
-    }
-    match RunDir::of_spec(spec_path).read_spec() {
-        Ok(info) => match &info.inside {
-            Some(inside) => inside::run(inside, info.group.as_ref(), spec_path),
-            None => execute_beside(&info),
-        },
-        Err(error) => Error::spec(spec_path, error),
+    match &info.inside {
+        Some(inside) => inside::run(inside, info.group.as_ref(), spec_path),
+        None => execute_beside(&info, Some(&run)),
     }
 }
 
-/// Execs the check of a plain container in a new session. Returns only on failure.
+/// Runs the check of a plain container in a new session. Returns only on failure.
 pub(super) fn begin_check() -> Error {
-    if let Err(error) = rustix::process::setsid() {
-        return Error::io("create a session", error);
+    if let Err(error) = create_session(false) {
+        return error;
     }
     match serde_json::from_reader(io::stdin().lock()) {
-        Ok(info) => execute_beside(&info),
+        Ok(info) => execute_beside(&info, None),
         Err(error) => Error::io("read the check", error),
     }
 }
 
-/// Execs a command with the limits of a plain container, and its view of the file system.
-fn execute_beside(info: &LaunchInfo) -> Error {
+/// With `takes_terminal`, stdin becomes the controlling terminal if it is a terminal.
+fn create_session(takes_terminal: bool) -> Result<(), Error> {
+    rustix::process::setsid().map_err(|error| Error::io("create a session", error))?;
+    if takes_terminal && rustix::termios::isatty(io::stdin()) {
+        let taken = rustix::process::ioctl_tiocsctty(io::stdin());
+        taken.map_err(|error| Error::io("set the controlling terminal", error))?;
+    }
+    Ok(())
+}
+
+/// Runs a command with the limits of a plain container, and its view of the machine. `run` is the
+/// command's own run directory, if it has one.
+fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
     if let Some(paths) = &info.group
         && let Err(error) = Group::open(paths).and_then(|group| group.join_plain())
     {
         return error;
     }
-    match mounts::protect(&info.read_only, &info.directory) {
-        Ok(()) => execute(info),
-        Err(error) => error.into(),
+    let view = info.view.as_ref();
+    if let Some(holder) = view.and_then(|view| view.holder.as_ref()) {
+        return Namespaces::of(holder).map_or_else(|error| error, |it| run_in(info, &it, None));
+    }
+    if let Err(error) = mounts::protect(&info.read_only, &info.directory) {
+        return error.into();
+    }
+    let (view, run) = match (view, run) {
+        (None, _) => return execute(info, None),
+        (Some(_), None) => return Error::NotStarted,
+        (Some(view), Some(run)) => (view, run),
+    };
+    // A pod has no process, so a session in it gets namespaces of its own.
+    let started = Holder::start(view, &run.bundle_dir());
+    match started.and_then(|holder| Ok((Namespaces::of(&holder.identity)?, holder))) {
+        Ok((namespaces, holder)) => run_in(info, &namespaces, Some(holder)),
+        Err(error) => error,
+    }
+}
+
+/// Runs a command in a child, because no process can change its own PID namespace, and exits with
+/// its status. Either process returns only on failure.
+fn run_in(info: &LaunchInfo, namespaces: &Namespaces, own: Option<Holder>) -> Error {
+    let child = match fork_into(Some(namespaces)) {
+        Ok(Some(child)) => child,
+        // The terminal's signals must reach only the command, and a shell must see the leader of
+        // its session.
+        Ok(None) if rustix::termios::isatty(io::stdin()) => {
+            let created = create_session(true);
+            return created.map_or_else(|error| error, |()| execute(info, Some(namespaces)));
+        }
+        Ok(None) => return execute(info, Some(namespaces)),
+        Err(error) => return error,
+    };
+    let status = wait_for(child);
+    own.into_iter().for_each(Holder::release);
+    match status {
+        Ok(status) => inside::exit_like(status),
+        Err(error) => Error::io("wait for the command", error),
     }
 }

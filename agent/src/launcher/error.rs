@@ -18,6 +18,11 @@ pub enum Error {
     Usage,
     #[error("the pod has no cgroup")]
     PodWithoutCgroup,
+    #[error("the container has not started")]
+    NotStarted,
+    /// The error of a forked child.
+    #[error("{0}")]
+    Reported(String),
     #[error("Failed to {action}: {source}")]
     Io { action: String, source: io::Error },
     #[error("Failed to execute '{program}': {source}")]

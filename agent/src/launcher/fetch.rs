@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, CWD, access};
-use rustix::mount::{MountFlags, MoveMountFlags, OpenTreeFlags, mount, move_mount, open_tree};
+use rustix::fs::{Access, Mode, access};
 
 use super::error::Error;
 use crate::container::account::Account;
-use crate::container::sandbox::create_directories;
+use crate::container::view;
 use crate::fetcher::{self, FetchSpec};
 
 /// Reads the work from stdin, and prints an error to stdout for the agent.
@@ -22,9 +21,9 @@ fn fetch() -> Result<(), Error> {
     let mut spec: FetchSpec = spec.map_err(|error| Error::io("read the URIs to fetch", error))?;
     if let Some(account) = &spec.account {
         let directories = [Some(&mut spec.directory), spec.cache.as_mut()];
-        make_reachable(directories.into_iter().flatten(), account).map_err(|error| {
-            Error::io(format!("let user {} reach the sandbox", account.uid), error)
-        })?;
+        make_reachable(directories.into_iter().flatten(), &spec.hidden, account).map_err(
+            |error| Error::io(format!("let user {} reach the sandbox", account.uid), error),
+        )?;
         let switched = account.switch_to();
         switched.map_err(|error| Error::io(format!("switch to user {}", account.uid), error))?;
     }
@@ -33,47 +32,36 @@ fn fetch() -> Result<(), Error> {
 
 /// Lets the user reach directories below one that it may not enter, such as a work directory in
 /// `/root`. In a private mount namespace, that ancestor is covered with an empty file system
-/// that contains only these directories, so the user gains access to nothing else.
+/// that contains only these directories, so the user gains access to nothing else. The
+/// directories in `closed` are covered in any case.
 ///
 /// A file descriptor is not sufficient, because the archive libraries resolve absolute paths.
 fn make_reachable<'a>(
     directories: impl Iterator<Item = &'a mut PathBuf>,
+    closed: &[PathBuf],
     account: &Account,
 ) -> io::Result<()> {
     let mut hidden = Vec::new();
-    let mut barriers = BTreeSet::new();
+    let mut barriers = BTreeSet::from_iter(closed.iter().cloned());
     for directory in directories {
         *directory = directory.canonicalize()?;
-        if let Some(barrier) = barrier(directory, account)? {
-            barriers.insert(barrier);
+        barriers.extend(barrier(directory, account)?);
+        if barriers.iter().any(|it| directory.starts_with(it)) {
             hidden.push(directory);
         }
     }
-    if hidden.is_empty() {
+    if barriers.is_empty() {
         return Ok(());
     }
     caprock_runtime::unshare_mounts()?;
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE
-        | OpenTreeFlags::OPEN_TREE_CLOEXEC
-        | OpenTreeFlags::AT_RECURSIVE;
-    let clones = hidden
-        .iter()
-        .map(|path| open_tree(CWD, path.as_path(), flags));
+    rustix::process::umask(Mode::from_raw_mode(0o022));
+    let clones = hidden.iter().map(|path| view::detached(path));
     let clones = clones.collect::<Result<Vec<_>, _>>()?;
     for barrier in barriers {
-        mount("tmpfs", barrier, "tmpfs", MountFlags::empty(), c"mode=755")?;
+        view::cover(&barrier, "mode=755".into())?;
     }
-    for (path, clone) in hidden.into_iter().zip(clones) {
-        create_directories(path)?;
-        move_mount(
-            clone,
-            "",
-            CWD,
-            path.as_path(),
-            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-        )?;
-    }
-    Ok(())
+    let mut shown = clones.iter().zip(hidden);
+    shown.try_for_each(|(clone, path)| view::attach(clone, path))
 }
 
 /// Returns the outermost ancestor that the user may not enter. Credentials are per thread, so a

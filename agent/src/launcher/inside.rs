@@ -45,15 +45,20 @@ pub(super) fn run(inside: &ExecSpec, groups: Option<&GroupPaths>, spec_path: &Pa
             return error;
         }
     };
-    let status = match wait_for(child) {
-        Ok(status) => ExitStatus::from_raw(status),
-        Err(error) => return Error::io("wait for the command", error),
-    };
+    match wait_for(child) {
+        Ok(status) => exit_like(status),
+        Err(error) => Error::io("wait for the command", error),
+    }
+}
+
+/// Exits with the wait(2) status of a command.
+pub(super) fn exit_like(status: i32) -> ! {
+    let status = ExitStatus::from_raw(status);
     if let Some(code) = status.code() {
         std::process::exit(code);
     }
     let signal = status.signal().unwrap_or_default();
-    end_by(me, signal);
+    end_by(rustix::process::getpid(), signal);
     // The signal did not terminate this process.
     std::process::exit(SIGNALLED + signal)
 }

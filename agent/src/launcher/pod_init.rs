@@ -11,6 +11,7 @@ use rustix::thread::UnshareFlags;
 use super::error::Error;
 use super::group::Group;
 use crate::container::run_dir::RunDir;
+use crate::container::view;
 
 /// The first argument of PID 1 in a pod's namespaces.
 pub(super) const POD_INIT: &str = "--pod-init";
@@ -22,11 +23,7 @@ pub(super) fn start(spec_path: &Path) -> Result<(), Error> {
     let info = RunDir::of_spec(spec_path).read_spec();
     let info = info.map_err(|error| Error::spec(spec_path, error))?;
     let group = Group::open(info.group.as_ref().ok_or(Error::PodWithoutCgroup)?)?;
-    #[expect(
-        deprecated,
-        reason = "it is unsafe for file descriptors, not for these namespaces"
-    )]
-    rustix::thread::unshare(UnshareFlags::NEWPID | UnshareFlags::NEWIPC)
+    view::unshare(UnshareFlags::NEWPID | UnshareFlags::NEWIPC)
         .map_err(|error| Error::io("create namespaces", error))?;
     let mut command = Command::new("/proc/self/exe");
     command
