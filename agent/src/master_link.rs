@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use caprock_agent_core::{Input, LinkId};
 use caprock_http::backlog;
+use caprock_model::Confinement;
 use caprock_process::supervise;
 use caprock_proto::caprock::session::FromAgent;
 use caprock_proto::caprock::session::agent_session_client::AgentSessionClient;
@@ -45,10 +46,11 @@ pub type Outbox = mpsc::Sender<Box<Message>>;
 /// The error of a session. Such errors are routine, so they avoid the backtrace of `anyhow`.
 pub type SessionError = Box<dyn Error + Send + Sync>;
 
-/// Returns the HTTP user agent from which masters learn the version of an agent, and whether it
-/// limits the memory of every task.
-pub fn user_agent(limits_memory: bool) -> String {
-    format!("{PRODUCT} (limits-memory={limits_memory})")
+/// Returns the HTTP user agent from which masters learn the version of an agent, whether it limits
+/// the memory of every task, and which protections it provides.
+pub fn user_agent(limits_memory: bool, provided: Confinement) -> String {
+    let provided = provided.bits();
+    format!("{PRODUCT} (limits-memory={limits_memory}; confines={provided})")
 }
 
 /// Keeps a link to each of these masters, and to those that are added later. The link to a removed

@@ -1,9 +1,11 @@
-//! What connected agents send as their HTTP user agent: their Caprock version, and whether they
-//! limit the memory of every task.
+//! What connected agents send as their HTTP user agent: their Caprock version, whether they limit
+//! the memory of every task, and which parts of the confinement they provide.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use caprock_model::Confinement;
+use caprock_registry::Agent;
 use tonic::metadata::MetadataMap;
 
 const USER_AGENT_BYTES_MAX: usize = 128;
@@ -41,11 +43,34 @@ impl AgentVersions {
     /// up to 0.3.0 do not report it.
     pub fn limits_memory(&self, address: &str) -> Option<bool> {
         let text = self.lock().get(address)?.upgrade()?;
-        let (_, rest) = text.split_once("limits-memory=")?;
-        rest.split([')', ';']).next()?.parse().ok()
+        value_in(&text, "limits-memory=")?.parse().ok()
+    }
+
+    /// Returns the protections that an agent provides, unless it is not connected. Mesos agents and
+    /// agents up to 0.5.0 provide none.
+    pub fn confinement(&self, agent: &Agent) -> Option<Confinement> {
+        if agent.is_mesos() {
+            return Some(Confinement::NONE);
+        }
+        let text = self.lock().get(&*agent.address)?.upgrade()?;
+        let bits = value_in(&text, "confines=").and_then(|it| it.parse().ok());
+        Some(bits.map_or(Confinement::NONE, Confinement::from_bits))
+    }
+
+    /// Returns whether the agent at an address can rename a volume. Agents up to 0.5.0 would look
+    /// for its data under the new name.
+    pub fn renames_volumes(&self, address: &str) -> bool {
+        self.at(address).is_some_and(|version| {
+            let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+            numbers.take(2).ge([0, 6])
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Weak<str>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn value_in<'a>(user_agent: &'a str, prefix: &str) -> Option<&'a str> {
+    user_agent.split_once(prefix)?.1.split([')', ';']).next()
 }

@@ -208,8 +208,8 @@ groups:
           sum by (cluster, kind) (
           caprock_health_problems{
             kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
-          or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue"}
-          or caprock_health_problems{kind="mesos_masters_running"})
+          or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
+          or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|reload_refused"})
         for: 15m
         labels:
           severity: warning

@@ -119,6 +119,8 @@ pub struct Software {
     pub reachable: Option<bool>,
     /// Whether tasks without an image are killed when they exceed their memory.
     pub limits_memory: Option<bool>,
+    /// The parts of the confinement of teams that the agent cannot provide.
+    pub missing_protections: Option<Vec<String>>,
 }
 
 /// Returns what each agent runs, by ID. Unreachable agents are included.

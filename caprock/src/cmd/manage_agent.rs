@@ -235,6 +235,9 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
     let kind = software.as_ref().map_or("caprock", |it| &it.kind);
     let version = software.as_ref().and_then(|it| it.version.as_deref());
     let limits_memory = software.as_ref().and_then(|it| it.limits_memory);
+    let missing = software
+        .as_ref()
+        .and_then(|it| it.missing_protections.as_deref());
     let problems = super::agents::Problems::fetch(&operator).await?;
     let conditions = problems.conditions(agent.id());
     let tasks: Vec<TaskRow<'_>> = tasks_on(&cluster, agent)
@@ -266,6 +269,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         document["version"] = agent.version.as_str().into();
         document["software_version"] = version.into();
         document["limits_memory"] = limits_memory.into();
+        document["missing_protections"] = serde_json::json!(missing);
         output::print_one(&document)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -273,6 +277,10 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
     facts.extend(limits_memory.map(|is_enforced| match is_enforced {
         true => Fact::new("memory limits", "enforced"),
         false => Fact::new("memory limits", "not enforced for tasks without an image"),
+    }));
+    facts.extend(missing.map(|missing| match missing {
+        [] => Fact::new("confinement", "available"),
+        names => Fact::new("confinement", &format!("without {}", names.join(", "))),
     }));
     facts.extend(conditions.iter().map(|it| Fact::new(&it.kind, &it.message)));
     for (role, resources) in &reserved {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::Resources;
+use caprock_model::{Confinement, Resources};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
 use crate::verdict::counted;
@@ -18,6 +18,8 @@ pub struct Agents {
     pub mass_loss: Option<usize>,
     /// The hostname and the first condition of each agent that has one.
     pub conditions: Vec<(String, String)>,
+    /// The hostname of each agent that lacks protections which a team has, with those protections.
+    pub unconfined: Vec<(String, Confinement)>,
     pub unclaimed_volumes: usize,
     /// The hostname and the ID of each volume that is missing, or cannot be created or deleted.
     pub unusable_volumes: Vec<(String, String)>,
@@ -66,6 +68,13 @@ impl Agents {
             let message =
                 format!("{agents} not offered because of a condition; {hostname}: {condition}");
             check.report(Problem::new("agents_unhealthy", Warning, message).times(count));
+        }
+        if let Some((hostname, missing)) = self.unconfined.first() {
+            let count = self.unconfined.len();
+            let agents = counted(count, "agent", "agents");
+            let message =
+                format!("{agents} cannot confine the tasks of teams; {hostname} lacks: {missing}");
+            check.report(Problem::new("agents_unconfined", Warning, message).times(count));
         }
         self.check_volumes(&mut check);
         if let Some(count) = self.mass_loss {

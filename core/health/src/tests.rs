@@ -62,6 +62,21 @@ fn expect(status: Status, kinds: &str, change: impl FnOnce(&mut Facts)) {
     assert_eq!(judge(change), (status, kinds.to_owned()));
 }
 
+#[test]
+fn issuer_or_file_that_any_member_cannot_use_is_a_warning() {
+    let follower = |change: fn(&mut QuorumStatusResponse)| {
+        let mut status = QuorumStatusResponse::default();
+        change(&mut status);
+        |facts: &mut Facts| facts.followers = vec![status]
+    };
+    expect(Ok, "", follower(|_| {}));
+    let issuer = |it: &mut QuorumStatusResponse| it.issuer_failures.push("typo".to_owned());
+    expect(Warning, "issuer_unusable!", follower(issuer));
+    let file = |it: &mut QuorumStatusResponse| it.refused_files.push("--acls".to_owned());
+    expect(Warning, "reload_refused!", follower(file));
+    expect(Warning, "reload_refused!", |it| file(&mut it.quorum.own));
+}
+
 fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
     Summary {
         id: JobId(1),
@@ -69,6 +84,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         kind: kind.to_owned(),
         state,
         user: "nobody".to_owned(),
+        principal: None,
         team: None,
         priority: 0,
         submitted_at: Millis(0),
@@ -79,6 +95,10 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         },
         unhealthy: None,
         reason: String::new(),
+        on_hold: false,
+        position: None,
+        expected_start: None,
+        obstacle: None,
         next_start: None,
         started_by: None,
         labels: [].into(),
@@ -148,6 +168,14 @@ fn follower_never_calls_the_cluster_healthy() {
             it.quorum.is_leaderless = is_leaderless;
         });
     }
+}
+
+#[test]
+fn agent_that_cannot_confine_a_team_is_a_warning() {
+    expect(Warning, "agents_unconfined", |it| {
+        let gap = ("node".to_owned(), caprock_model::Confinement::FULL);
+        it.agents.as_mut().unwrap().unconfined.push(gap);
+    });
 }
 
 #[test]

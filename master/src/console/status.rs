@@ -7,7 +7,6 @@ use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
 use caprock_jobs::view::Summary;
 
 use super::{Built, Reader, frameworks, jobs, tasks};
-use crate::access::Audience;
 use crate::health_facts;
 
 /// A job runner that hangs must not delay the other checks for longer than this.
@@ -31,7 +30,9 @@ pub(super) async fn show(reader: Reader) -> Built<Verdict> {
 
 fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Facts) {
     let (console, snapshot) = (&reader.console, &reader.snapshot());
-    let mut agents = health_facts::agents(snapshot, |role| reader.sees_role(role));
+    let mut agents = health_facts::agents(&console.health_sources, snapshot, |role| {
+        reader.sees_role(role)
+    });
     agents.hides_volumes = !reader.allows_all(Action::ViewRoles);
     facts.agents = Some(agents);
     let mut capacity = Capacity::default();
@@ -49,11 +50,10 @@ fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Fac
     let listed = listed.filter(|it| frameworks::is_listed(reader, it));
     work.disconnected_frameworks = listed.filter(|it| !snapshot.is_connected(it)).count();
 
-    let audience = Audience::new(&console.acls, reader.principal.as_deref());
     let owners = snapshot.registry.accounts().ranked().into_iter();
     let owners = owners
         .take(OWNERS_CONSIDERED)
-        .filter(|(owner, _)| audience.sees_client(Some(owner)))
+        .filter(|(owner, _)| reader.caller.sees_client(Some(owner)))
         .map(|(owner, bytes)| (crate::audit::clipped(owner), bytes));
     facts.state.get_or_insert_default().owners = owners.collect();
 }

@@ -22,7 +22,7 @@ pub(super) fn gauges(sources: &HealthSources, snapshot: Option<&Snapshot>, value
     let mut facts = sources.facts();
     let leads = facts.quorum.own.serving;
     let snapshot = snapshot.filter(|_| leads);
-    facts.agents = snapshot.map(|snapshot| health_facts::agents(snapshot, |_| true));
+    facts.agents = snapshot.map(|snapshot| health_facts::agents(sources, snapshot, |_| true));
     let verdict = caprock_health::evaluate(&facts);
     let number = |status: Status| f64::from(status as i8);
     let status = match verdict.status {

@@ -119,6 +119,19 @@ pub const WARNINGS: &[Kind] = &[
          machine that is gone.",
     ),
     kind(
+        "issuer_unusable",
+        "A master cannot fetch the keys of an issuer in `--oidc`, or the provider refuses the \
+         cluster's client. Tokens of known keys work until they expire.",
+        "The message has the reason. Correct the [file](../operating/login.md) and send SIGHUP, or \
+         repair the way to the issuer.",
+    ),
+    kind(
+        "reload_refused",
+        "After SIGHUP, a master found one of its files invalid, and keeps the previous content. It \
+         may not start with that file.",
+        "Search its log for `cannot reload a file`. Correct the file, and send SIGHUP again.",
+    ),
+    kind(
         "slow_disk",
         "An fsync on a master takes longer than `--leader-max-fsync`. On the leader, every change \
          waits for it.",
@@ -169,6 +182,13 @@ pub const WARNINGS: &[Kind] = &[
         "Some agents have a [condition](../operating/agents.md#when-an-agent-cannot-start-tasks) \
          such as a full disk, and receive no new tasks.",
         "Remove the cause that `caprock agent list` names. No restart is needed.",
+    ),
+    kind(
+        "agents_unconfined",
+        "Some agents run the tasks of teams without a part of their \
+         [confinement](../operating/teams.md#teams-that-share-agents).",
+        "Upgrade these agents and run them as root; their log gives the reason. Or relax that part \
+         for all teams.",
     ),
     kind(
         "volumes_unusable",

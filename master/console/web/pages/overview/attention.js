@@ -15,6 +15,7 @@ const PAGES = {
   agents_disconnected: ["agents", { state: "disconnected" }],
   agents_draining: ["agents", { state: "draining" }],
   agents_unhealthy: ["agents", { state: "unhealthy" }],
+  agents_unconfined: ["agents"],
   no_active_agent: ["agents"],
   volumes_unusable: ["volumes"],
   restore_held: ["restore"],
