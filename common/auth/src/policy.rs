@@ -9,7 +9,7 @@ use caprock_http::{Reply, reply};
 use caprock_tls::Role;
 use http::{Method, StatusCode};
 
-use crate::acl::{Action, Common, permissions_name};
+use crate::acl::{Action, Common, Denial};
 pub use exposure::warn_of_anonymous_commands;
 pub use realm::{Flag, Realm};
 
@@ -56,6 +56,20 @@ pub struct Route<E> {
     /// Whether only the leading master answers.
     pub leader_only: bool,
     pub summary: &'static str,
+}
+
+impl<E> Route<E> {
+    /// Returns the same row with another handler.
+    pub fn to<T>(&self, endpoint: T) -> Route<T> {
+        Route {
+            methods: self.methods,
+            path: self.path,
+            endpoint,
+            rule: self.rule,
+            leader_only: self.leader_only,
+            summary: self.summary,
+        }
+    }
 }
 
 /// Declares a route that the receiving process answers itself.
@@ -171,13 +185,10 @@ pub fn rule_of_call(calls: &[Call], name: &str) -> Result<Rule, Box<Reply>> {
     found.map(|call| call.rule).ok_or_else(undeclared)
 }
 
-/// The ACLs deny a request.
+/// The ACLs deny a request. It converts to a 403 response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{caller} is not authorized: {remedy}")]
-pub struct Denied {
-    caller: String,
-    remedy: String,
-}
+#[error(transparent)]
+pub struct Denied(#[from] Denial);
 
 impl Denied {
     /// Creates the error that denies an action to a principal.
@@ -187,22 +198,7 @@ impl Denied {
 
     /// Creates the error that denies an action on an object of a team. `None` is the default team.
     pub fn in_team(principal: Option<&str>, action: Action, team: Option<&str>) -> Self {
-        let caller = match principal {
-            Some(principal) => format!("principal '{principal}'"),
-            None => "an anonymous caller".to_owned(),
-        };
-        let remedy = match team.zip(action.needed_in_team().map(permissions_name)) {
-            Some((team, needed)) => format!(
-                "the action '{action}' needs the permissions '{needed}' in the team '{team}'; ask \
-                 an administrator of the team to run 'caprock team add {team} {} --as {needed}'",
-                principal.unwrap_or("PRINCIPAL")
-            ),
-            None => format!(
-                "--acls does not allow the action '{action}'; ask an administrator to add it to \
-                 that list or to a role"
-            ),
-        };
-        Self { caller, remedy }
+        Self(Denial::new(principal, action, team))
     }
 }
 

@@ -4,10 +4,15 @@
 //! object belongs to one team. The file governs the default team, and what concerns the whole
 //! cluster. It reaches into other teams only for principals that it does not restrict to some
 //! users, such as administrators; `teams` has these rules.
+//!
+//! [`Common`] holds the rules for all principals, and [`Rights`] applies them to one.
 
 mod action;
+mod denial;
 mod file;
 mod groups;
+pub mod names;
+mod rights;
 mod roles;
 mod teams;
 #[cfg(test)]
@@ -19,20 +24,24 @@ use caprock_model::team::{self, Teams};
 use serde::Deserialize;
 
 pub use action::Action;
+pub use denial::Denial;
 use file::File;
 pub use file::{Invalid, unknown_keys};
 pub use groups::{GROUP, Groups};
+pub use rights::Rights;
 pub use roles::reference;
 pub use teams::{permissions_name, permissions_named};
 
-/// The ACL file and the teams at one moment. Without a file, everything is allowed. A clone is
-/// cheap.
+/// The ACL file and the teams at one moment. Without a file, passwords, certificates and pipelines
+/// may do everything. A clone is cheap.
 #[derive(Debug, Default, Clone, Deserialize)]
 #[serde(from = "File")]
 pub struct Common {
     file: Arc<File>,
     teams: Arc<Teams>,
     groups: Arc<Groups>,
+    /// Whether a master has authorized the request already; see [`Self::behind_masters`].
+    is_behind_masters: bool,
 }
 
 impl From<File> for Common {
@@ -63,6 +72,7 @@ impl Common {
             file,
             teams,
             groups,
+            is_behind_masters: self.is_behind_masters,
         }
     }
 
@@ -192,6 +202,11 @@ impl Common {
     /// Returns whether every principal may see all frameworks, tasks and executors.
     pub fn hides_nothing(&self) -> bool {
         self.file.hides_nothing()
+    }
+
+    /// Returns the same as [`Self::hides_nothing`], if the file's default applies to the principal.
+    pub fn hides_nothing_from(&self, principal: Option<&str>) -> bool {
+        self.subject(principal).reach == groups::Reach::Default && self.hides_nothing()
     }
 
     /// Returns whether no role, framework or task is hidden from this principal.
