@@ -29,7 +29,7 @@ caprock_model::declare_faults! {
     RollBackEarly,
     /// The surplus instances of a service keep running.
     KeepSurplus,
-    /// The job runner does not tell the leader that it no longer needs the agents that it kept.
+    /// The job runner does not tell the leader that it no longer needs what it has booked.
     KeepAgents,
     /// The quota of a gang has to cover all that is unused on its agents.
     ChargeWholeAgents,
@@ -49,4 +49,15 @@ caprock_model::declare_faults! {
     EvictInVain,
     /// Tasks are evicted for a role that has reached its guarantee, from any other role.
     ReclaimBeyondGuarantee,
+
+    // The simulation of the plan (tests/plan) detects the following faults.
+
+    /// A job starts although it delays one that has booked the room.
+    IgnoreBookings,
+    /// No job passes a booking, however soon it ends.
+    NeverBackfill,
+    /// A job starts although it would run into a maintenance window.
+    IgnoreMaintenance,
+    /// A service grows without the rights of a submission.
+    GrowUnchecked,
 }

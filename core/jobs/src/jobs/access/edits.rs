@@ -1,0 +1,180 @@
+//! The requests that change jobs. Each is authorized and carried out in one step of the runner, so
+//! nothing can change in between.
+
+use caprock_access::Action as AclAction;
+use caprock_model::Millis;
+
+use super::change::Request;
+use super::{Guarded, Rejection};
+use crate::api::{Affected, Cancelled, Precondition, Submitted};
+use crate::hold::Item;
+use crate::job::JobId;
+use crate::jobs::{Action, Submission};
+use crate::queue::Rules;
+use crate::spec::{IndexSet, Spec};
+
+/// What all edits have in common.
+#[derive(Clone, Debug, Default)]
+pub struct Edit {
+    pub precondition: Precondition,
+    /// The idempotency key. If it is empty, every attempt counts as a new request.
+    pub key: String,
+}
+
+/// Each edit fails with a [`Rejection`], and has then changed nothing.
+impl Guarded<'_> {
+    /// Submits jobs in the name of the caller.
+    pub fn submit(
+        &mut self,
+        now: Millis,
+        specs: Vec<Spec>,
+        edit: &Edit,
+    ) -> Result<Submitted, Rejection> {
+        let principal = self.judge().rights.principal().map(str::to_owned);
+        let mut jobs = self.permit(Request::Submit(&specs))?;
+        // The receipt of a late retry has expired. Others may have changed its jobs since.
+        let is_retry = jobs.has_submitted(&edit.key);
+        if !is_retry {
+            jobs.check_submission(&specs, &edit.precondition)?;
+        }
+        let count_changes = specs
+            .iter()
+            .filter_map(|it| jobs.count_change(it))
+            .collect();
+        let key = edit.key.clone();
+        let ids = jobs.submit(
+            now,
+            Submission {
+                specs,
+                principal,
+                key,
+            },
+        )?;
+        let is_lasting = |spec: &Spec| spec.service.is_some() || spec.schedule.is_some();
+        let lasting = ids
+            .iter()
+            .filter(|id| !is_retry && jobs.spec(**id).is_some_and(is_lasting));
+        let revisions = lasting.filter_map(|id| jobs.revision(*id)).collect();
+        Ok(Submitted {
+            ids,
+            count_changes,
+            revisions,
+            warning: None,
+        })
+    }
+
+    /// Cancels a job and, if `with_runs` is set, the unfinished runs of a schedule.
+    pub fn cancel(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        with_runs: bool,
+        precondition: &Precondition,
+    ) -> Result<Cancelled, Rejection> {
+        let mut jobs = self.permit(Request::Cancel(id))?;
+        jobs.check_change(id, precondition, "")?;
+        let already_finished = jobs.state(id).filter(|state| state.is_finished());
+        jobs.cancel_id(now, id, with_runs);
+        let kept_volumes = jobs.volumes_of_service(id).len();
+        Ok(Cancelled {
+            id,
+            kept_volumes,
+            already_finished,
+        })
+    }
+
+    /// Applies an action.
+    pub fn act(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        action: Action,
+        edit: &Edit,
+    ) -> Result<Affected, Rejection> {
+        let mut jobs = self.permit(Request::Act(id, action))?;
+        jobs.check_change(id, &edit.precondition, &edit.key)?;
+        let is_retry = jobs.has_acted(&edit.key);
+        let mut answer = Affected {
+            id: jobs.act(now, id, action, &edit.key)?,
+            version: None,
+            restores: None,
+            revision: jobs.revision(id).filter(|_| !is_retry),
+            warning: None,
+        };
+        if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
+            answer.warning = jobs.time_limit_warning(id);
+        }
+        if let Action::Rollback(requested) = action
+            && let Some((version, original)) = jobs.deployed_version(id)
+        {
+            answer.version = Some(version);
+            answer.restores = requested.or(original).or(Some(version));
+        }
+        Ok(answer)
+    }
+
+    /// Cancels some tasks of a batch job, and returns those that had not finished.
+    pub fn cancel_tasks(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        indexes: &IndexSet,
+        edit: &Edit,
+    ) -> Result<Option<IndexSet>, Rejection> {
+        let mut jobs = self.permit(Request::Cancel(id))?;
+        jobs.check_change(id, &edit.precondition, &edit.key)?;
+        Ok(jobs.cancel_tasks(now, id, indexes, &edit.key)?)
+    }
+
+    /// Runs tasks of a batch job again, and returns them.
+    pub fn retry(
+        &mut self,
+        id: JobId,
+        indexes: Option<&IndexSet>,
+        edit: &Edit,
+    ) -> Result<Option<IndexSet>, Rejection> {
+        let mut jobs = self.permit(Request::Retry(id))?;
+        jobs.check_change(id, &edit.precondition, &edit.key)?;
+        Ok(jobs.retry(id, indexes, &edit.key)?)
+    }
+
+    /// Moves a service or a schedule to another team. That takes an administrator, because it takes
+    /// the job's routes and data from one team and gives them to another.
+    pub fn move_to(
+        &mut self,
+        now: Millis,
+        (id, team): (JobId, &str),
+        precondition: &Precondition,
+        renames_volumes: &dyn Fn(&str) -> bool,
+    ) -> Result<Affected, Rejection> {
+        let jobs = self.permit(Request::Administer(AclAction::ManageTeams))?;
+        let moved = jobs.moved_spec(id, team)?;
+        let mut jobs = self.permit(Request::Move(id, &moved))?;
+        jobs.check_change(id, precondition, "")?;
+        jobs.move_job(now, id, moved, renames_volumes)?;
+        Ok(Affected {
+            id,
+            version: None,
+            restores: None,
+            revision: jobs.revision(id),
+            warning: None,
+        })
+    }
+
+    /// Changes the policy of the queue.
+    pub fn set_rules(&mut self, rules: Rules) -> Result<(), Rejection> {
+        let mut jobs = self.permit(Request::Administer(AclAction::UpdateJobQueue))?;
+        Ok(jobs.set_rules(rules)?)
+    }
+
+    /// Carries out or discards what a restore holds back.
+    pub fn resolve_held(
+        &mut self,
+        now: Millis,
+        items: &[Item],
+        discard: bool,
+    ) -> Result<(), Rejection> {
+        let mut jobs = self.permit(Request::Administer(AclAction::ManageMembers))?;
+        Ok(jobs.resolve_held(now, items, discard)?)
+    }
+}

@@ -1,0 +1,231 @@
+//! What the members of two teams can see and do through [`Guarded`].
+
+mod sequences;
+
+use std::sync::Arc;
+
+use caprock_access::{Common, Rights};
+use caprock_model::team::{Permissions, Team, Teams};
+use caprock_model::{DurationMs, Millis};
+use caprock_registry::{Limits, Registry};
+
+use super::rollouts::web;
+use super::world::{World, spec};
+use crate::access::{Edit, Forbidden, Guarded, Judge, Rejection};
+use crate::api::Precondition;
+use crate::view::Detail;
+use crate::{Action, JobId, Spec};
+
+/// `ann` is a submitter in `shop`, and `ben` in `blog`.
+fn teams() -> Arc<Teams> {
+    let mut teams = Teams::default();
+    for (name, member) in [("shop", "ann"), ("blog", "ben")] {
+        let team = Team {
+            name: name.to_owned(),
+            roles: vec![name.to_owned()],
+            users: vec!["me".to_owned()],
+            members: [(member.to_owned(), Permissions::Submitter)].into(),
+            ..Team::default()
+        };
+        teams.insert(&team.to_record());
+    }
+    Arc::new(teams)
+}
+
+/// Sends a request as a principal. `ops` is the administrator.
+fn by<T>(
+    world: &mut World,
+    principal: &str,
+    request: impl FnOnce(&mut Guarded<'_>, Millis) -> T,
+) -> T {
+    let file = r#"{"role_bindings": [{"role": "admin", "principals": ["ops"]}]}"#;
+    let file: Common = serde_json::from_str(file).unwrap();
+    let judge = Judge {
+        rights: &Rights::new(file.with_teams(teams()), Some(principal)),
+        registry: &Registry::new(Limits::default()),
+        root_submissions: true,
+    };
+    world.jobs.set_teams(&teams());
+    let answer = request(&mut Guarded::new(&mut world.jobs, judge), world.now);
+    world.apply_effects();
+    answer
+}
+
+fn in_team(team: &str, spec: Spec) -> Spec {
+    Spec {
+        team: Some(team.to_owned()),
+        role: Some(team.to_owned()),
+        ..spec
+    }
+}
+
+fn urgent(spec: Spec) -> Spec {
+    Spec {
+        priority: 10,
+        ..in_team("shop", spec)
+    }
+}
+
+fn submit(world: &mut World, principal: &str, spec: Spec) -> Result<JobId, Rejection> {
+    let submitted = by(world, principal, |jobs, now| {
+        jobs.submit(now, vec![spec], &Edit::default())
+    });
+    Ok(submitted?.ids[0])
+}
+
+fn act(world: &mut World, principal: &str, id: JobId, action: Action) -> Result<(), Rejection> {
+    by(world, principal, |jobs, now| {
+        jobs.act(now, id, action, &Edit::default())
+    })
+    .map(drop)
+}
+
+fn detail(world: &mut World, principal: &str, id: JobId) -> Detail {
+    by(world, principal, |jobs, _| {
+        jobs.find(&id.to_string()).unwrap().detail().unwrap()
+    })
+}
+
+#[track_caller]
+fn forbidden<T: std::fmt::Debug>(result: Result<T, Rejection>) -> Forbidden {
+    match result {
+        Err(Rejection::Forbidden(forbidden)) => forbidden,
+        other => panic!("the request was not forbidden: {other:?}"),
+    }
+}
+
+/// Scaling skipped the checks of a registration (hashicorp/nomad#9758).
+#[test]
+fn member_may_restart_and_shrink_an_urgent_service_but_not_grow_it() {
+    let mut world = World::new(&[8]);
+    let id = submit(&mut world, "ops", urgent(web("ok 9000", 2))).unwrap();
+    world.run(60);
+    let text = forbidden(act(&mut world, "ann", id, Action::Scale(3))).to_string();
+    assert!(
+        text.contains("priority 10") && text.contains("Adding instances"),
+        "{text}"
+    );
+    for action in [Action::Scale(2), Action::Restart, Action::Scale(1)] {
+        act(&mut world, "ann", id, action).unwrap();
+    }
+    forbidden(act(&mut world, "ann", id, Action::Scale(2)));
+    act(&mut world, "ops", id, Action::Scale(3)).unwrap();
+    world.run(60);
+    // Without the priority, the service is one that the member could have submitted.
+    submit(&mut world, "ann", in_team("shop", web("ok 9000", 4))).unwrap();
+    act(&mut world, "ann", id, Action::Scale(5)).unwrap();
+}
+
+#[test]
+fn update_does_not_grow_the_version_that_it_replaces() {
+    let mut world = World::new(&[8]);
+    let id = submit(&mut world, "ops", urgent(web("ok 9000", 1))).unwrap();
+    world.run(60);
+    let mut own = in_team("shop", web("sick 9000", 4));
+    own.service.as_mut().unwrap().canaries = 1;
+    let denied = forbidden(submit(&mut world, "ann", own.clone()));
+    assert!(matches!(denied, Forbidden::GrowthOfPrevious(_)), "{denied}");
+    submit(&mut world, "ann", own.with_count(1)).unwrap();
+    // The update will fail, and the service would return to the priority with four instances.
+    forbidden(act(&mut world, "ann", id, Action::Scale(4)));
+    forbidden(submit(&mut world, "ann", own));
+}
+
+#[test]
+fn member_may_pause_an_urgent_schedule_but_not_start_a_run() {
+    let mut world = World::new(&[8]);
+    let mut yearly = urgent(spec("report", "ok 1"));
+    yearly.schedule = Some("0 0 1 1 *".to_owned());
+    let id = submit(&mut world, "ops", yearly).unwrap();
+    for action in [Action::Pause, Action::Resume] {
+        act(&mut world, "ann", id, action).unwrap();
+    }
+    forbidden(act(&mut world, "ann", id, Action::Run));
+    act(&mut world, "ops", id, Action::Run).unwrap();
+}
+
+#[test]
+fn job_of_another_team_is_neither_listed_nor_found_nor_changed() {
+    let mut world = World::new(&[8]);
+    let id = submit(&mut world, "ann", in_team("shop", web("ok 9000", 1))).unwrap();
+    for (principal, listed) in [("ann", 1), ("ops", 1), ("ben", 0)] {
+        assert_eq!(
+            by(&mut world, principal, |jobs, _| jobs.list(|_| true)).len(),
+            listed
+        );
+    }
+    by(&mut world, "ben", |jobs, now| {
+        // A name that does not exist gets the same answer.
+        for name in [&id.to_string(), "web@shop", "other@shop"] {
+            forbidden(jobs.find(name).map(drop));
+            forbidden(jobs.find_to_change(name));
+        }
+        forbidden(jobs.cancel(now, id, false, &Precondition::None));
+        forbidden(jobs.act(now, id, Action::Scale(0), &Edit::default()));
+        forbidden(jobs.set_rules(crate::Rules::default()));
+    });
+}
+
+#[test]
+fn reasons_name_the_job_of_another_team_only_for_readers_who_see_it() {
+    let mut world = World::new(&[1]);
+    world.stop_time = DurationMs::from_secs(30);
+    let mut spot = in_team("blog", spec("spot", "ok 9000"));
+    spot.preemptible = true;
+    let victim = submit(&mut world, "ben", spot).unwrap();
+    world.run(3);
+    let id = submit(&mut world, "ops", urgent(spec("urgent", "ok 9000"))).unwrap();
+    world.run(25);
+    for (principal, job, expected) in [
+        ("ops", id, "waiting for evicted tasks to exit: 1 of job 1"),
+        (
+            "ann",
+            id,
+            "waiting for evicted tasks to exit: 1 of a job of another owner",
+        ),
+        ("ops", victim, "tasks were evicted for job 2"),
+        (
+            "ben",
+            victim,
+            "tasks were evicted for a job of another owner",
+        ),
+    ] {
+        assert_eq!(detail(&mut world, principal, job).summary.reason, expected);
+    }
+    world.run(30);
+    let stored = serde_json::json!(detail(&mut world, "ben", victim).runs).to_string();
+    assert!(
+        stored.contains("evicted for a job of another owner"),
+        "{stored}"
+    );
+}
+
+#[test]
+fn reasons_name_a_role_only_for_readers_who_see_it() {
+    use crate::reason::{Reader, Reason};
+
+    let mut jobs = crate::Jobs::default();
+    jobs.set_teams(&teams());
+    let file: Common = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
+    let [ann, ben] = ["ann", "ben"].map(|it| Rights::new(file.with_teams(teams()), Some(it)));
+    for reason in [
+        Reason::Guarantee {
+            role: "shop",
+            resource: "cpus",
+        },
+        Reason::OfferedTo("shop/prod"),
+        Reason::EvictedForRole("shop"),
+        Reason::EvictedForGuaranteeOf(JobId(1), "shop"),
+    ] {
+        for (reader, is_named) in [
+            (Reader::Caller(&ann), true),
+            (Reader::Caller(&ben), false),
+            (Reader::Team(Some("shop")), true),
+            (Reader::Team(Some("blog")), false),
+            (Reader::Team(None), false),
+        ] {
+            let text = reason.render(&jobs, reader);
+            assert_eq!(text.contains("shop"), is_named, "{text}");
+        }
+    }
+}
