@@ -1,30 +1,44 @@
 //! Decides who a caller is, and what it may see and do.
+//!
+//! ```text
+//!   request ──► authenticator ──► Caller ──► table (the rule of its route)
+//!                                   ├──► lookups, viewer ──► only what it may see
+//!                                   └──► changes ──► Approved<T> ──► driver, log
+//! ```
+//!
+//! Handlers receive a [`Caller`], and never the rules of other principals. They reach jobs through
+//! `caprock_jobs::access`. The rules themselves are in `caprock-access`.
+//!
+//! `bearer` turns a token into a principal. `members` checks the names in a change of a team.
+//! `frameworks` authorizes the calls of schedulers, with `users`, `secrets` and `operations`.
+//! `service` gives agents the teams for their own decisions.
 
 mod acls;
-mod agents;
-mod audience;
 mod authenticator;
+mod bearer;
+mod caller;
 mod changes;
 pub mod frameworks;
-mod jobs;
+mod lookups;
+pub(crate) mod members;
 mod operations;
 pub mod owners;
 mod secrets;
-pub mod selection;
+mod selection;
 mod service;
 mod table;
 mod users;
 mod viewer;
 
 pub use acls::Acls;
-pub use audience::Audience;
 pub use authenticator::Authenticator;
-pub use jobs::JobAccess;
-pub use selection::Selection;
+pub(crate) use bearer::admit;
+pub use caller::Caller;
+pub use changes::{Approved, SecretName};
+pub use selection::{Selection, check_exists};
 pub(crate) use service::AccessService;
 pub(crate) use table::Access;
 pub use table::{
     check_agent, check_call, check_grpc, check_mesos_agent, check_peer, check_registration,
 };
-pub use users::may_reach_host;
 pub use viewer::Viewer;

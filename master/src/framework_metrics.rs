@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_registry::{Framework, Registry};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::published::Published;
 use crate::reads::Snapshot;
 
@@ -107,8 +107,8 @@ impl FrameworkMetrics {
     }
 
     /// Adds the counters to a response.
-    pub fn write(&self, snapshot: &Snapshot, audience: &Audience, values: &mut Values) {
-        self.traffic.write(snapshot, audience, values);
+    pub fn write(&self, snapshot: &Snapshot, caller: &Caller, values: &mut Values) {
+        self.traffic.write(snapshot, caller, values);
     }
 }
 
@@ -175,11 +175,11 @@ impl Traffic {
     }
 
     /// Adds the counts of the existing frameworks.
-    pub fn write(&self, snapshot: &Snapshot, audience: &Audience, values: &mut Values) {
+    pub fn write(&self, snapshot: &Snapshot, caller: &Caller, values: &mut Values) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (id, counts) in &*all {
             let framework = snapshot.registry.framework(id);
-            let Some(framework) = framework.filter(|it| audience.sees_framework(it)) else {
+            let Some(framework) = framework.filter(|it| caller.sees_framework(it)) else {
                 continue;
             };
             let mut of = FrameworkWriter::new(framework, values);
@@ -209,9 +209,9 @@ impl Traffic {
 }
 
 /// Adds each framework's terminal task counts.
-pub fn task_ends(snapshot: &Snapshot, audience: &Audience, values: &mut Values) {
+pub fn task_ends(snapshot: &Snapshot, caller: &Caller, values: &mut Values) {
     let frameworks = snapshot.registry.frameworks();
-    for framework in frameworks.filter(|it| audience.sees_framework(it)) {
+    for framework in frameworks.filter(|it| caller.sees_framework(it)) {
         let mut of = FrameworkWriter::new(framework, values);
         for state in states().filter(|state| is_terminal(*state)) {
             let ended = (framework.id.clone(), state);
@@ -234,13 +234,17 @@ fn lower(state: TaskState) -> String {
 }
 
 /// Adds each framework's gauges from the registry.
-pub fn gauges(snapshot: &Snapshot, audience: &Audience, values: &mut Values) {
+pub fn gauges(snapshot: &Snapshot, caller: &Caller, values: &mut Values) {
     let frameworks = snapshot.registry.frameworks();
-    for framework in frameworks.filter(|it| audience.sees_framework(it)) {
+    for framework in frameworks.filter(|it| caller.sees_framework(it)) {
         let mut of = FrameworkWriter::new(framework, values);
         let subscribed = u8::from(snapshot.is_connected(framework));
         of.set("subscribed", &SUBSCRIBED, &[], subscribed.into());
-        for role in framework.roles.iter().filter(|it| audience.sees_role(it)) {
+        for role in framework
+            .roles
+            .iter()
+            .filter(|it| caller.sees_role(it.as_str()))
+        {
             let suppressed = u8::from(framework.suppressed.contains(role));
             let name = format!("roles/{role}/suppressed");
             let label = [("role", role.as_str())];

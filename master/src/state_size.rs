@@ -2,7 +2,7 @@
 
 use caprock_process::metrics::{Family, Values};
 
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::config::MasterConfig;
 use crate::published::Published;
 
@@ -17,7 +17,7 @@ static OWNER_BYTES: Family = Family {
 pub(crate) fn gauges(
     config: &MasterConfig,
     published: &Published,
-    audience: &Audience,
+    caller: &Caller,
     values: &mut Values,
 ) {
     let (registry, quota) = (published.registry_to_keep(), config.sizes.max_state_size);
@@ -27,7 +27,7 @@ pub(crate) fn gauges(
     values.set("caprock/state/history_bytes", history as f64);
     let owners = registry.accounts().ranked().into_iter();
     let largest = owners.take(OWNERS_WITH_METRICS);
-    for (owner, bytes) in largest.filter(|(owner, _)| audience.sees_client(Some(owner))) {
+    for (owner, bytes) in largest.filter(|(owner, _)| caller.sees_client(Some(owner))) {
         let owner = crate::audit::clipped(owner);
         values.set_labelled(&OWNER_BYTES, &[("owner", &owner)], bytes as f64);
     }

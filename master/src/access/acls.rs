@@ -1,11 +1,10 @@
-//! Applies the ACL file to the objects of a master: frameworks, tasks, roles, reservations and
-//! agents (Mesos: src/authorizer/local/authorizer.cpp).
+//! The current rules of a master: its ACL file, its teams and the groups of people.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use caprock_auth::acl::{self, Action, BadAcls, Common};
+use caprock_auth::acl::{self, Action, BadAcls, Common, Rights};
 use caprock_login::Callers;
 use serde::Deserialize;
 
@@ -59,7 +58,7 @@ impl Acls {
     }
 
     /// Returns how often the file or the groups have changed, which outdates cached responses.
-    pub fn reloads(&self) -> u64 {
+    pub(super) fn reloads(&self) -> u64 {
         self.reloads.load(Ordering::SeqCst) + self.callers.changes()
     }
 
@@ -74,13 +73,17 @@ impl Acls {
         rules.with_groups(self.callers.groups())
     }
 
-    /// Returns whether this principal may see the quota of a role.
-    pub fn may_get_quota(&self, principal: Option<&str>, role: &str) -> bool {
-        self.allows(Action::GetQuotas, principal, Some(role))
+    /// Returns the current rights of a principal.
+    pub(super) fn rights(&self, principal: Option<&str>) -> Rights {
+        Rights::new(self.common(), principal)
     }
 
-    pub(super) fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
-        self.common().allows(action, principal, object)
+    /// Returns whether this principal may run an agent. If the ACL file has no list for this
+    /// action, every agent may register, even if `permissive` is false, so that older ACL files do
+    /// not lock agents out.
+    pub(super) fn may_register_agent(&self, principal: Option<&str>) -> bool {
+        let (rules, action) = (self.common(), Action::RegisterAgents);
+        !rules.has_list(action) || rules.allows(action, principal, None)
     }
 }
 
@@ -90,8 +93,13 @@ mod tests {
     use caprock_proto::mesos::v1::FrameworkInfo;
 
     use super::*;
+    use crate::access::frameworks::may_teardown;
 
     impl Acls {
+        fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+            self.rights(principal).allows(action, object)
+        }
+
         fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
             self.allows(Action::RegisterFrameworks, principal, Some(role))
         }
@@ -127,16 +135,16 @@ mod tests {
             principal: Some("bob".to_owned()),
             ..FrameworkInfo::default()
         };
-        assert!(acls.may_teardown(Some("alice"), &of_bob));
-        assert!(!acls.may_teardown(Some("bob"), &of_bob));
+        assert!(may_teardown(&acls.rights(Some("alice")), &of_bob));
+        assert!(!may_teardown(&acls.rights(Some("bob")), &of_bob));
     }
 
     #[test]
     fn principal_that_may_run_no_framework_may_run_no_job() {
         let acls = acls();
         let (team, user) = (None, "root");
-        assert!(acls.may_run_job(Some("bob"), Owner { team, user }));
-        assert!(!acls.may_run_job(Some("eve"), Owner { team, user }));
+        assert!(acls.rights(Some("bob")).may_run_job(Owner { team, user }));
+        assert!(!acls.rights(Some("eve")).may_run_job(Owner { team, user }));
     }
 
     #[test]
@@ -152,8 +160,8 @@ mod tests {
         .unwrap();
         assert!(acls.may_update_quota(Some("alice"), "eng"));
         assert!(!acls.may_update_quota(Some("alice"), "ops"));
-        assert!(!acls.may_get_quota(Some("alice"), "eng"));
-        assert!(acls.may_get_quota(Some("alice"), "ops"));
+        assert!(!acls.rights(Some("alice")).sees_quota("eng"));
+        assert!(acls.rights(Some("alice")).sees_quota("ops"));
         assert!(!acls.common().may_view_role(Some("bob"), "eng"));
         assert!(acls.common().may_view_role(Some("alice"), "eng"));
         assert!(!acls.allows(Action::UpdateWeights, None, Some("eng")));

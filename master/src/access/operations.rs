@@ -1,28 +1,16 @@
 //! Authorizes reservations and persistent volumes.
 
-use caprock_auth::acl::{Action, Common};
+use caprock_auth::acl::{Action, Rights};
 use caprock_auth::policy::Denied;
 use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::Type;
 
-use super::Acls;
 use super::owners::{role_of, team_of_resource};
 
-/// The permissions of one principal.
+/// The permissions of one principal for operations on resources.
 #[derive(Debug)]
-pub struct Operations<'a> {
-    acls: Common,
-    principal: Option<&'a str>,
-}
-
-impl Acls {
-    /// Returns this principal's permissions for operations on resources.
-    pub fn operations<'a>(&'a self, principal: Option<&'a str>) -> Operations<'a> {
-        let acls = self.common();
-        Operations { acls, principal }
-    }
-}
+pub(super) struct Operations<'a>(pub &'a Rights);
 
 fn reserver_of(resource: &Resource) -> Option<&str> {
     let last = resource
@@ -46,15 +34,14 @@ impl Operations<'_> {
         object: fn(&Resource) -> Option<&str>,
     ) -> Result<(), Denied> {
         resources.iter().try_for_each(|resource| {
-            let team = team_of_resource(self.acls.teams(), resource);
+            let team = team_of_resource(self.0.teams(), resource);
             // A volume's ID must not make it look like one of another team than its role's.
-            let of_role = self.acls.teams().of_role(role_of(resource));
+            let of_role = self.0.teams().of_role(role_of(resource));
             let is_new = matches!(action, Action::ReserveResources | Action::CreateVolumes);
-            let allows =
-                |team| (self.acls).allows_in(action, self.principal, team, object(resource));
+            let allows = |team| self.0.allows_in(action, team, object(resource));
             let mut teams = [team].into_iter().chain(is_new.then_some(of_role));
             match teams.find(|team| !allows(*team)) {
-                Some(team) => Err(Denied::in_team(self.principal, action, team)),
+                Some(team) => Err(self.0.denial(action, team).into()),
                 None => Ok(()),
             }
         })
@@ -70,12 +57,12 @@ impl Operations<'_> {
         let action = Action::ReserveResources;
         let mut roles = resources.iter().map(role_of);
         let is_allowed = roles.all(|role| {
-            let team = self.acls.teams().of_role(role);
-            (self.acls).file_allows(action, self.principal, team, Some(role))
+            let team = self.0.teams().of_role(role);
+            (self.0.rules()).file_allows(action, self.0.principal(), team, Some(role))
         });
         is_allowed
             .then_some(())
-            .ok_or_else(|| Denied::new(self.principal, action))
+            .ok_or_else(|| self.0.denial(action, None).into())
     }
 
     pub fn unreserve(&self, resources: &[Resource]) -> Result<(), Denied> {
@@ -135,7 +122,7 @@ impl Operations<'_> {
             | Type::CreateDisk
             | Type::DestroyDisk => (true, ""),
         };
-        let principal = self.principal.unwrap_or("ANY");
+        let principal = self.0.principal().unwrap_or("ANY");
         (!allowed).then(|| format!("Not authorized to {what} as '{principal}'"))
     }
 }
@@ -146,6 +133,7 @@ mod tests {
     use caprock_proto::mesos::v1::resource::ReservationInfo;
 
     use super::*;
+    use crate::access::Acls;
 
     fn reserved(role: &str, principal: &str) -> Vec<Resource> {
         let mut resources = Resources::parse("cpus:1", "*").unwrap().to_protos();
@@ -168,16 +156,13 @@ mod tests {
                 {"principals": {"type": "ANY"}, "reserver_principals": {"type": "NONE"}}]}"#,
         )
         .unwrap();
-        let alice = acls.operations(Some("alice"));
+        let [alice, bob] = ["alice", "bob"].map(|it| acls.rights(Some(it)));
+        let alice = Operations(&alice);
         assert!(alice.reserve(&reserved("eng", "alice")).is_ok());
         assert!(alice.reserve(&reserved("ops", "alice")).is_err());
         assert!(alice.unreserve(&reserved("ops", "bob")).is_ok());
         assert!(alice.unreserve(&reserved("ops", "alice")).is_err());
-        assert!(
-            acls.operations(Some("bob"))
-                .reserve(&reserved("eng", "bob"))
-                .is_err()
-        );
+        assert!(Operations(&bob).reserve(&reserved("eng", "bob")).is_err());
         assert!(alice.create(&reserved("ops", "alice")).is_ok(), "no list");
     }
 }

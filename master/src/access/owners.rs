@@ -1,7 +1,6 @@
 //! Reads the stored owners of frameworks, tasks, executors, jobs and resources.
 
 use caprock_auth::acl::Owner;
-use caprock_jobs::Spec;
 use caprock_jobs::view::Summary;
 use caprock_model::TaskId;
 use caprock_model::task::is_job_volume;
@@ -20,11 +19,6 @@ pub fn of_info(info: &FrameworkInfo) -> Owner<'_> {
 
 pub fn of_job(job: &Summary) -> Owner<'_> {
     let (team, user) = (job.team.as_deref(), job.user.as_str());
-    Owner { team, user }
-}
-
-pub fn of_spec(spec: &Spec) -> Owner<'_> {
-    let (team, user) = (spec.team(), spec.user.as_str());
     Owner { team, user }
 }
 

@@ -1,67 +1,52 @@
-//! Authorizes the management of secrets, and their use in tasks.
+//! Authorizes the use of secrets in the tasks of frameworks.
 
 use std::collections::BTreeMap;
 
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Rights};
 use caprock_model::secrets::HasSecrets;
 use caprock_model::{TaskId, team};
 use caprock_proto::mesos::v1::Secret;
 use caprock_proto::mesos::v1::offer::Operation;
 
-use super::Acls;
-
-impl Acls {
-    /// Returns whether this principal may pass a secret to a task.
-    pub fn may_use_secret(&self, principal: Option<&str>, name: &str) -> bool {
-        self.allows(Action::UseSecrets, principal, Some(name))
-    }
-
-    /// Returns whether this principal may set and delete a secret.
-    pub fn may_manage_secret(&self, principal: Option<&str>, name: &str) -> bool {
-        self.allows(Action::ManageSecrets, principal, Some(name))
-    }
-
-    /// Makes the secrets of an ACCEPT refer to those of the framework's team. Returns the tasks
-    /// with a secret that this principal may not use there, and why.
-    pub fn resolve_secrets(
-        &self,
-        principal: Option<&str>,
-        team: Option<&str>,
-        operations: &mut [Operation],
-    ) -> BTreeMap<TaskId, String> {
-        let (acls, mut denied) = (self.common(), BTreeMap::new());
-        let first_denied = |message: &mut dyn HasSecrets| {
-            let mut found = None;
-            message.visit_secrets(&mut |secret: &mut Secret| {
-                let Some(reference) = &mut secret.reference else {
-                    return;
-                };
-                reference.name = team::resolve(&reference.name, team);
-                let name = reference.name.as_str();
-                let is_allowed = team::split(name).1 == team
-                    && acls.allows(Action::UseSecrets, principal, Some(name));
-                if !is_allowed {
-                    found.get_or_insert_with(|| name.to_owned());
-                }
-            });
-            found
-        };
-        for operation in operations {
-            let group = operation.launch_group.as_mut();
-            let shared = group.and_then(|group| first_denied(&mut group.executor));
-            let alone = operation.launch.iter_mut();
-            let alone = alone.flat_map(|it| &mut it.task_infos);
-            let grouped = operation.launch_group.iter_mut();
-            for task in alone.chain(grouped.flat_map(|it| &mut it.task_group.tasks)) {
-                if let Some(name) = first_denied(task).or_else(|| shared.clone()) {
-                    let id = TaskId::from(&task.task_id);
-                    let text = format!("Task '{id}' is not authorized to use the secret '{name}'");
-                    denied.insert(id, text);
-                }
+/// Makes the secrets of an ACCEPT refer to those of the framework's team. Returns the tasks
+/// with a secret that this principal may not use there, and why.
+pub(super) fn resolve(
+    rights: &Rights,
+    team: Option<&str>,
+    operations: &mut [Operation],
+) -> BTreeMap<TaskId, String> {
+    let mut denied = BTreeMap::new();
+    let first_denied = |message: &mut dyn HasSecrets| {
+        let mut found = None;
+        message.visit_secrets(&mut |secret: &mut Secret| {
+            let Some(reference) = &mut secret.reference else {
+                return;
+            };
+            reference.name = team::resolve(&reference.name, team);
+            let name = reference.name.as_str();
+            let is_allowed =
+                team::split(name).1 == team && rights.allows(Action::UseSecrets, Some(name));
+            if !is_allowed {
+                found.get_or_insert_with(|| name.to_owned());
+            }
+        });
+        found
+    };
+    for operation in operations {
+        let group = operation.launch_group.as_mut();
+        let shared = group.and_then(|group| first_denied(&mut group.executor));
+        let alone = operation.launch.iter_mut();
+        let alone = alone.flat_map(|it| &mut it.task_infos);
+        let grouped = operation.launch_group.iter_mut();
+        for task in alone.chain(grouped.flat_map(|it| &mut it.task_group.tasks)) {
+            if let Some(name) = first_denied(task).or_else(|| shared.clone()) {
+                let id = TaskId::from(&task.task_id);
+                let text = format!("Task '{id}' is not authorized to use the secret '{name}'");
+                denied.insert(id, text);
             }
         }
-        denied
     }
+    denied
 }
 
 #[cfg(test)]
@@ -74,7 +59,7 @@ mod tests {
     #[test]
     fn secrets_of_a_task_and_of_its_group_need_permission() {
         let acls = json!({"role_bindings": [{"role": "submitter", "principals": ["ann"]}]});
-        let acls: Acls = serde_json::from_value(acls).unwrap();
+        let ann = Rights::new(serde_json::from_value(acls).unwrap(), Some("ann"));
         let command = |name: &str| {
             let secret = json!({"type": "REFERENCE", "reference": {"name": name}});
             json!({"environment": {"variables": [{"name": "A", "secret": secret}]}})
@@ -97,7 +82,7 @@ mod tests {
             (group("ann/db", "db"), false),
         ] {
             let parsed = Operation::from_json(operation.to_string().as_bytes()).unwrap();
-            let denied = acls.resolve_secrets(Some("ann"), None, &mut [parsed]);
+            let denied = resolve(&ann, None, &mut [parsed]);
             assert_eq!(denied.is_empty(), is_allowed, "{operation}");
         }
     }

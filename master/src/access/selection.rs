@@ -1,12 +1,11 @@
 //! Finds the team in which a request acts.
 
 use caprock_http::problem::ErrorCode;
-use caprock_http::{Reply, query, reply};
+use caprock_http::{Reply, reply};
 use caprock_model::team::{self, Teams};
 use http::StatusCode;
-use http::request::Parts;
 
-use super::Acls;
+use super::Caller;
 
 /// The team in which names are resolved and objects are created.
 #[derive(Debug, Clone, Default)]
@@ -37,28 +36,21 @@ impl Selection {
     }
 }
 
-impl Acls {
+impl Caller {
     /// Returns the team in the query parameter `team`, or else the caller's usual team. A selection
     /// grants nothing: each object is still authorized by its own team.
     ///
     /// # Errors
     /// Returns a 404 response if the team does not exist.
-    pub fn selected_team(
-        &self,
-        principal: Option<&str>,
-        parts: &Parts,
-    ) -> Result<Selection, Box<Reply>> {
-        let acls = self.common();
-        let mut parameters = query::parse(parts.uri.query().unwrap_or_default());
-        let named = parameters.remove("team").filter(|it| !it.is_empty());
-        let team = match &named {
+    pub fn selection(&self) -> Result<Selection, Box<Reply>> {
+        let team = match &self.named_team {
             Some(name) => team::stored(name),
-            None => acls.usual_team(principal),
+            None => self.rules().usual_team(self.principal()),
         };
-        check_exists(acls.teams(), team)?;
+        check_exists(self.teams(), team)?;
         Ok(Selection {
             team: team.map(str::to_owned),
-            is_explicit: named.is_some(),
+            is_explicit: self.named_team.is_some(),
         })
     }
 }

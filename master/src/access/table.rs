@@ -20,7 +20,7 @@ use http::Request;
 use http::request::Parts;
 use tonic::Status;
 
-use crate::access::{Acls, Authenticator};
+use crate::access::{Acls, Authenticator, Caller};
 use crate::config::MasterConfig;
 use crate::published::Published;
 
@@ -75,6 +75,7 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
     let principal = access.authenticator.identify(parts);
     let log_in = || match Authenticator::refusal(parts) {
         Some(Refusal::Invalid(text)) => Status::unauthenticated(text),
+        Some(Refusal::Forbidden(text)) => Status::permission_denied(text),
         Some(Refusal::Unavailable(text)) => Status::unavailable(text),
         None => Status::unauthenticated(
             "this command requires authentication: run `caprock login` first, or pass a valid \
@@ -108,20 +109,17 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
     Ok(principal)
 }
 
-/// Applies the table to a call of the operator API, and returns the caller's principal.
+/// Applies the table to a call of the operator API, and returns its caller.
 ///
 /// # Errors
 /// Returns a 401, 403 or 501 response if the call is rejected.
-pub fn check_call(
-    access: &Access,
-    parts: &Parts,
-    name: &str,
-) -> Result<Option<String>, Box<Reply>> {
+pub fn check_call(access: &Access, parts: &Parts, name: &str) -> Result<Caller, Box<Reply>> {
     let rule = policy::rule_of_call(table::CALLS, name)?;
     rule.check_origin(&parts.extensions)?;
     let principal = access.authenticator.authenticate(rule.realm, parts)?;
-    rule.authorize(&access.acls.common(), principal.as_deref(), name)?;
-    Ok(principal)
+    let caller = access.acls.caller(principal.as_deref(), parts);
+    caller.check_rule(rule, name)?;
+    Ok(caller)
 }
 
 /// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.

@@ -1,91 +1,62 @@
-//! Authorizes running tasks and jobs as a user.
+//! Authorizes the users and the containers of the tasks of frameworks.
 
 use std::collections::BTreeMap;
 
-use caprock_auth::acl::{Action, Common, Owner};
+use caprock_auth::acl::{Owner, Rights};
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, TaskInfo, Volume, container_info};
 
-use super::Acls;
-
-impl Acls {
-    /// Returns the tasks of an ACCEPT that this principal may not run, and why.
-    pub fn denied_tasks(
-        &self,
-        principal: Option<&str>,
-        framework: Owner<'_>,
-        operations: &[Operation],
-    ) -> BTreeMap<TaskId, String> {
-        let (acls, team) = (self.common(), framework.team);
-        let launches = operations.iter().flat_map(|operation| &operation.launch);
-        let groups = operations
+/// Returns the tasks of an ACCEPT that this principal may not run, and why.
+pub(super) fn denied_tasks(
+    rights: &Rights,
+    framework: Owner<'_>,
+    operations: &[Operation],
+) -> BTreeMap<TaskId, String> {
+    let team = framework.team;
+    let launches = operations.iter().flat_map(|operation| &operation.launch);
+    let groups = operations
+        .iter()
+        .flat_map(|operation| &operation.launch_group);
+    let alone = launches.flat_map(|launch| &launch.task_infos);
+    let alone = alone.map(|task| (task, task.executor.as_ref()));
+    let grouped = groups.flat_map(|group| {
+        let tasks = group.task_group.tasks.iter();
+        tasks.map(move |task| (task, Some(&group.executor)))
+    });
+    let denied = alone.chain(grouped).filter_map(|(task, executor)| {
+        let inherited = executor.and_then(executor_user).unwrap_or(framework.user);
+        // A custom executor runs its own command, whichever user its tasks name.
+        let is_custom = executor.is_some_and(|executor| executor.command.is_some());
+        let id = &task.task_id;
+        let mut containers = task
+            .container
             .iter()
-            .flat_map(|operation| &operation.launch_group);
-        let alone = launches.flat_map(|launch| &launch.task_infos);
-        let alone = alone.map(|task| (task, task.executor.as_ref()));
-        let grouped = groups.flat_map(|group| {
-            let tasks = group.task_group.tasks.iter();
-            tasks.map(move |task| (task, Some(&group.executor)))
-        });
-        let denied = alone.chain(grouped).filter_map(|(task, executor)| {
-            let inherited = executor.and_then(executor_user).unwrap_or(framework.user);
-            // A custom executor runs its own command, whichever user its tasks name.
-            let is_custom = executor.is_some_and(|executor| executor.command.is_some());
-            let id = &task.task_id;
-            let mut containers = task
-                .container
-                .iter()
-                .chain(executor.and_then(|it| it.container.as_ref()));
-            let owner = Owner {
-                team,
-                user: user_of(task).unwrap_or(inherited),
-            };
-            if let Some(what) = containers.find_map(host_access)
-                && !may_reach_host(&acls, principal, owner)
-            {
-                let text = format!(
-                    "Task '{}' is not authorized to use {what}: that needs the user root",
-                    id.value
-                );
-                return Some((TaskId::from(id), text));
-            }
-            let user = [user_of(task).unwrap_or(inherited)]
-                .into_iter()
-                .chain(is_custom.then_some(inherited))
-                .find(|user| !may_run_as(&acls, principal, Owner { team, user }))?;
+            .chain(executor.and_then(|it| it.container.as_ref()));
+        let owner = Owner {
+            team,
+            user: user_of(task).unwrap_or(inherited),
+        };
+        if let Some(what) = containers.find_map(host_access)
+            && !rights.may_reach_host(owner)
+        {
             let text = format!(
-                "Task '{}' is not authorized to launch as user '{user}'",
+                "Task '{}' is not authorized to use {what}: that needs the user root",
                 id.value
             );
-            Some((TaskId::from(id), text))
-        });
-        denied.collect()
-    }
-
-    /// Returns whether this principal may submit a job with this owner.
-    pub fn may_run_job(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        let acls = self.common();
-        may_run_as(&acls, principal, owner) && may_use_jobs(&acls, principal, owner)
-    }
-
-    /// Returns whether this principal may change and cancel the jobs of an owner. Members may do so
-    /// even if their team has lost the job's user.
-    pub fn may_change_job(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        is_submitter(&self.common(), principal, owner) || self.may_run_job(principal, owner)
-    }
-}
-
-/// Returns whether a principal may give a task access to its host, with which it could read the
-/// files of other teams. A membership alone allows that only in a team that has the user root.
-pub fn may_reach_host(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
-    let root = Owner {
-        user: "root",
-        ..owner
-    };
-    !is_submitter(acls, principal, owner)
-        || acls.file_allows(Action::RunTasks, principal, owner.team, Some(owner.user))
-        || may_run_as(acls, principal, root)
+            return Some((TaskId::from(id), text));
+        }
+        let user = [user_of(task).unwrap_or(inherited)]
+            .into_iter()
+            .chain(is_custom.then_some(inherited))
+            .find(|user| !rights.may_run_as(Owner { team, user }))?;
+        let text = format!(
+            "Task '{}' is not authorized to launch as user '{user}'",
+            id.value
+        );
+        Some((TaskId::from(id), text))
+    });
+    denied.collect()
 }
 
 /// Names what a container reaches on its host beyond the files that its user can open.
@@ -103,26 +74,6 @@ fn host_access(container: &ContainerInfo) -> Option<&'static str> {
     volumes
         .any(is_of_host)
         .then_some("a host path or a named volume")
-}
-
-fn is_submitter(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
-    let permissions = acls.permissions(owner.team, principal);
-    permissions >= Action::RunTasks.needed_in_team()
-}
-
-/// A file without `run_tasks` may rely on `register_frameworks` to keep a principal from running
-/// anything.
-fn may_use_jobs(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
-    acls.mentions(Action::RunTasks)
-        || acls.allows_some(Action::RegisterFrameworks, principal)
-        || is_submitter(acls, principal, owner)
-}
-
-/// Returns whether this principal may run tasks as a user. Agents also accept a user ID, so `0`
-/// must not bypass an entry for `root`.
-fn may_run_as(acls: &Common, principal: Option<&str>, owner: Owner<'_>) -> bool {
-    let allows = |user| acls.allows_start(Action::RunTasks, principal, Owner { user, ..owner });
-    allows(owner.user) && (owner.user != "0" || allows("root"))
 }
 
 /// Returns the user that the task itself specifies, if any.
@@ -143,6 +94,7 @@ mod tests {
     use caprock_proto::MesosMessage;
 
     use super::*;
+    use crate::access::Acls;
 
     fn acls(json: &str) -> Acls {
         serde_json::from_str(json).unwrap()
@@ -178,8 +130,7 @@ mod tests {
         for kind in ["LAUNCH", "LAUNCH_GROUP"] {
             let denied = |principal: &str, user: &str| {
                 let operations = [operation(kind, user)];
-                acls.denied_tasks(Some(principal), of_user("root"), &operations)
-                    .len()
+                denied_tasks(&acls.rights(Some(principal)), of_user("root"), &operations).len()
             };
             assert_eq!(denied("ops", ""), 0);
             assert_eq!(denied("dev", ""), 1);
@@ -210,7 +161,7 @@ mod tests {
                 "agent_id":{{"value":"a"}},"command":{task}}}]}}}}}}"#
             );
             let operations = [Operation::from_json(json.as_bytes()).unwrap()];
-            let denied = acls.denied_tasks(Some("ann"), of_user(framework), &operations);
+            let denied = denied_tasks(&acls.rights(Some("ann")), of_user(framework), &operations);
             assert_eq!(denied.is_empty(), is_allowed, "{framework}: {json}");
         }
     }
@@ -244,7 +195,8 @@ mod tests {
                 );
                 let operations = [Operation::from_json(json.as_bytes()).unwrap()];
                 let (team, user) = (Some("shop"), "www");
-                let denied = acls.denied_tasks(Some("ann"), Owner { team, user }, &operations);
+                let denied =
+                    denied_tasks(&acls.rights(Some("ann")), Owner { team, user }, &operations);
                 assert_eq!(denied.is_empty(), has_root || !needs_root, "{json}");
             }
         }
@@ -254,7 +206,7 @@ mod tests {
     fn user_id_zero_counts_as_root() {
         let acls =
             acls(r#"{"run_tasks":[{"principals":{"type":"NONE"},"users":{"values":["root"]}}]}"#);
-        assert!(acls.may_run_job(None, of_user("nobody")));
-        assert!(!acls.may_run_job(None, of_user("0")));
+        assert!(acls.rights(None).may_run_job(of_user("nobody")));
+        assert!(!acls.rights(None).may_run_job(of_user("0")));
     }
 }

@@ -1,44 +1,37 @@
 //! Decides which frameworks, tasks, executors and reservations a reader sees.
 
-use caprock_auth::acl::{Action, Common};
+use caprock_auth::acl::{Action, Rights};
 use caprock_model::team;
 use caprock_proto::mesos::v1::{FrameworkInfo, Resource};
 use caprock_registry::{Executor, Framework, Task};
 
-use super::Acls;
+use super::Caller;
 use super::owners::{self, TaskOwner};
 
 /// A reader from whom the ACLs may hide something.
 #[derive(Debug, Clone)]
 pub struct Viewer {
-    acls: Common,
-    principal: Option<String>,
+    rights: Rights,
     is_member: bool,
     /// Without teams, every reader of the state sees all reservations, as before they existed.
     sees_all_roles: bool,
 }
 
-impl Acls {
-    /// Returns the principal's restrictions, or `None` if it may see everything.
-    pub fn viewer(&self, principal: Option<&str>) -> Option<Viewer> {
-        let acls = self.common();
-        if acls.hides_nothing() {
-            return None;
-        }
-        let teams = acls.teams();
-        let is_member = acls.teams_of(principal).next().is_some();
-        Some(Viewer {
-            is_member,
-            sees_all_roles: teams.is_empty() || acls.allows_all(Action::ViewRoles, principal),
-            principal: principal.map(str::to_owned),
-            acls,
-        })
+impl Caller {
+    /// Returns the caller's restrictions, or `None` if it may see everything.
+    pub fn viewer(&self) -> Option<Viewer> {
+        Viewer::of(self)
     }
 }
 
 impl Viewer {
-    fn principal(&self) -> Option<&str> {
-        self.principal.as_deref()
+    fn of(rights: &Rights) -> Option<Self> {
+        let is_restricted = !rights.rules().hides_nothing_from(rights.principal());
+        is_restricted.then(|| Self {
+            is_member: rights.own_teams().next().is_some(),
+            sees_all_roles: rights.teams().is_empty() || rights.allows_all(Action::ViewRoles),
+            rights: rights.clone(),
+        })
     }
 
     /// Returns whether the reader may see a framework at all. The members of all teams see the job
@@ -46,24 +39,24 @@ impl Viewer {
     pub fn sees_framework(&self, framework: &Framework) -> bool {
         let owner = owners::of_framework(framework);
         (self.is_member && team::is_shared(&framework.info))
-            || self.acls.may_view_framework(self.principal(), owner)
+            || self.rights.allows_on(Action::ViewFrameworks, owner)
     }
 
     /// Returns whether the reader may see a task of a framework that it sees.
     pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
         let owner = TaskOwner::of(framework, task);
-        self.acls.may_view_task(self.principal(), owner.get())
+        self.rights.sees_job(owner.get())
     }
 
     /// Returns whether the reader may see an executor of a framework that it sees.
     pub fn sees_executor(&self, framework: &Framework, executor: &Executor) -> bool {
         let owner = TaskOwner::of_executor(framework, executor);
-        self.acls.may_view_executor(self.principal(), owner.get())
+        self.rights.allows_on(Action::ViewExecutors, owner.get())
     }
 
     /// Returns whether the state names a role and its reservations.
     pub fn sees_role(&self, role: &str) -> bool {
-        self.sees_all_roles || role == "*" || self.acls.may_view_role(self.principal(), role)
+        self.sees_all_roles || role == "*" || self.rights.sees_role(role)
     }
 
     /// Removes the roles that the reader may not see from those of the job runner's framework.
@@ -79,9 +72,8 @@ impl Viewer {
         for resource in resources.iter_mut().filter(|_| !self.sees_all_roles) {
             (resource.allocation_info).take_if(|info| !self.sees_role(info.role()));
             let role = owners::role_of(resource);
-            let team = owners::team_of_resource(self.acls.teams(), resource);
-            let may_view =
-                || (self.acls).allows_in(Action::ViewRoles, self.principal(), team, Some(role));
+            let team = owners::team_of_resource(self.rights.teams(), resource);
+            let may_view = || self.rights.allows_in(Action::ViewRoles, team, Some(role));
             if role != "*" && !may_view() {
                 resource.reservations.clear();
                 (resource.reservation, resource.shared, resource.disk) = (None, None, None);
@@ -97,10 +89,11 @@ mod tests {
 
     #[test]
     fn without_lists_nothing_is_hidden() {
-        let acls = |json| serde_json::from_str::<Acls>(json).unwrap();
-        assert!(acls("{}").viewer(Some("a")).is_none());
-        assert!(acls(r#"{"permissive":false}"#).viewer(None).is_some());
+        let viewer =
+            |json| Viewer::of(&Rights::new(serde_json::from_str(json).unwrap(), Some("a")));
+        assert!(viewer("{}").is_none());
+        assert!(viewer(r#"{"permissive":false}"#).is_some());
         let some = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
-        assert!(acls(some).viewer(None).is_some());
+        assert!(viewer(some).is_some());
     }
 }

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Admission, lock};
-use crate::access::Audience;
+use crate::access::Caller;
 
 /// The number of clients that have metrics of their own.
 const CLIENTS_WITH_METRICS: usize = 20;
@@ -122,7 +122,7 @@ impl Admission {
         rows.collect()
     }
 
-    pub fn counters(&self, registry: &Registry, audience: &Audience, values: &mut Values) {
+    pub fn counters(&self, registry: &Registry, caller: &Caller, values: &mut Values) {
         let rejected = self.rejected.load(Ordering::Relaxed);
         values.set("caprock/admission/rejected", rejected as f64);
         let evictions = self.limits.responses().evictions();
@@ -131,7 +131,7 @@ impl Admission {
         let mut principals = lock(&self.principals);
         principals.retain(|name, _| current.contains(&**name));
         for (principal, messages) in principals.iter() {
-            if !audience.sees_framework_principal(principal) {
+            if !caller.sees_framework_principal(principal) {
                 continue;
             }
             for (name, family, count) in [
@@ -146,13 +146,13 @@ impl Admission {
         }
     }
 
-    pub fn gauges(&self, registry: &Registry, audience: &Audience, values: &mut Values) {
+    pub fn gauges(&self, registry: &Registry, caller: &Caller, values: &mut Values) {
         let waiting: usize = self.lanes().iter().map(|lane| lane.waiting()).sum();
         values.set("caprock/admission/waiting", waiting as f64);
         let unread = self.limits.responses().bytes();
         values.set("caprock/http/unread_bytes", unread as f64);
         for row in self.busiest(registry).iter().take(CLIENTS_WITH_METRICS) {
-            if !audience.sees_client(row.principal.as_deref()) {
+            if !caller.sees_client(row.principal.as_deref()) {
                 continue;
             }
             let client = row.framework_id.as_ref().or(row.address.as_ref());

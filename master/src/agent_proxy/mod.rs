@@ -43,7 +43,7 @@ use serde_json::Value;
 
 use permission::Permission;
 
-use crate::access::Acls;
+use crate::access::Caller;
 use crate::audit::Requester;
 use crate::audit::exec_sessions::SessionLog;
 use crate::config::MasterConfig;
@@ -89,25 +89,24 @@ pub(crate) struct AgentProxy {
     pub config: Arc<MasterConfig>,
     pub tls: Tls,
     pub published: Arc<Published>,
-    pub acls: Arc<Acls>,
     pub session_log: Arc<SessionLog>,
     pub caprock_relay: Relay,
     pub mesos_relay: Relay,
 }
 
 /// Serves a request below `/agents`.
-pub async fn handle<B>(proxy: &AgentProxy, principal: Option<&str>, parts: &Parts, body: B) -> Reply
+pub async fn handle<B>(proxy: &AgentProxy, caller: &Caller, parts: &Parts, body: B) -> Reply
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<BoxError>,
 {
-    let served = Box::pin(serve(proxy, principal, parts, body)).await;
+    let served = Box::pin(serve(proxy, caller, parts, body)).await;
     served.unwrap_or_else(|refusal| *refusal)
 }
 
 async fn serve<B>(
     proxy: &AgentProxy,
-    principal: Option<&str>,
+    caller: &Caller,
     parts: &Parts,
     body: B,
 ) -> Result<Reply, Refusal>
@@ -124,9 +123,9 @@ where
         proxy,
         parts,
         endpoint,
-        permission: Permission::new(proxy, principal, &agent),
+        permission: Permission::new(proxy, caller, &agent),
         agent: &agent,
-        principal,
+        caller,
     };
     match kind {
         Kind::Health => request.send(reply::full(""), Some(HEALTH_TIMEOUT)).await,
@@ -143,7 +142,7 @@ where
 /// Returns `None` if the agent does not answer, or is too old to know the question.
 pub async fn networks_of(
     proxy: &AgentProxy,
-    principal: Option<&str>,
+    caller: &Caller,
     original: &Parts,
     agent: &AgentId,
 ) -> Option<Vec<String>> {
@@ -153,9 +152,9 @@ pub async fn networks_of(
         proxy,
         parts: &parts,
         endpoint: "/networks",
-        permission: Permission::new(proxy, principal, agent),
+        permission: Permission::new(proxy, caller, agent),
         agent,
-        principal,
+        caller,
     };
     let response = request
         .send(reply::full(""), Some(HEALTH_TIMEOUT))
@@ -203,7 +202,7 @@ struct Proxied<'a> {
     parts: &'a Parts,
     agent: &'a AgentId,
     endpoint: &'static str,
-    principal: Option<&'a str>,
+    caller: &'a Caller,
     permission: Permission<'a>,
 }
 
@@ -271,7 +270,7 @@ impl Proxied<'_> {
         let call: Call = call::read(headers, body, limits).await?;
         self.permission.check_call(&call)?;
         if call.r#type() == Type::LaunchNestedContainerSession {
-            let principal = self.principal.unwrap_or_default();
+            let principal = self.caller.principal().unwrap_or_default();
             tracing::info!(principal, agent = %self.agent, "proxying an exec session");
         }
         // The agent receives exactly the call that was checked.
@@ -294,7 +293,7 @@ impl Proxied<'_> {
         let usage = ContainerUse::of(call)?;
         let opens_session = matches!(usage.verb, Verb::LaunchSession | Verb::AttachOutput);
         let ids = containers::lineage(usage.container.filter(|_| opens_session)?);
-        let requester = Requester::current().for_agent(self.principal);
+        let requester = Requester::current().for_agent(self.caller.principal());
         Some(SessionRecord {
             id: uuid::Uuid::new_v4().to_string(),
             principal: requester.principal,
@@ -359,13 +358,13 @@ impl Proxied<'_> {
         timeout: Option<Duration>,
     ) -> Result<Response<Incoming>, Refusal> {
         let mut headers = relay::only(&self.parts.headers, &FORWARDED);
-        if let Some(principal) = self.principal {
+        if let Some(principal) = self.caller.principal() {
             proxied::insert(&mut headers, ON_BEHALF_OF, principal);
         }
-        if let Some(groups) = self.proxy.acls.common().groups_of(self.principal) {
+        if let Some(groups) = self.caller.groups() {
             proxied::insert_groups(&mut headers, groups);
         }
-        let requester = Requester::current().for_agent(self.principal);
+        let requester = Requester::current().for_agent(self.caller.principal());
         requester.add_to(&mut headers);
         // An agent without a certificate cannot verify the master and checks the password itself.
         // Where TLS is required, passwords never reach an agent. Tokens never do.

@@ -1,9 +1,8 @@
 //! Finds the owners of containers and sandboxes in the registry, and applies the master's ACLs and
 //! the teams to proxied requests. The agent then applies its own ACLs to the same principal.
 
-use caprock_auth::acl::{Action, Common};
+use caprock_auth::acl::Action;
 use caprock_auth::containers::{ContainerUse, Forbidden, Holder, Verb, lineage};
-use caprock_auth::policy::Denied;
 use caprock_model::owner::RunOwner;
 use caprock_model::{AgentId, ExecutorId, FrameworkId};
 use caprock_proto::mesos::v1::ContainerId;
@@ -13,6 +12,7 @@ use caprock_registry::{Framework, Registry, Task};
 use http::StatusCode;
 
 use super::{AgentProxy, Refusal, error};
+use crate::access::Caller;
 
 /// The calls that masters proxy, besides ATTACH_CONTAINER_INPUT.
 const PROXIED: [Type; 4] = [
@@ -25,32 +25,30 @@ const PROXIED: [Type; 4] = [
 /// Decides what one principal may do on one agent.
 pub(super) struct Permission<'a> {
     proxy: &'a AgentProxy,
-    acls: Common,
-    principal: Option<&'a str>,
+    caller: &'a Caller,
     agent: &'a AgentId,
 }
 
 impl<'a> Permission<'a> {
-    pub fn new(proxy: &'a AgentProxy, principal: Option<&'a str>, agent: &'a AgentId) -> Self {
+    pub fn new(proxy: &'a AgentProxy, caller: &'a Caller, agent: &'a AgentId) -> Self {
         Self {
             proxy,
-            acls: proxy.acls.common(),
-            principal,
+            caller,
             agent,
         }
     }
 
     pub fn check_endpoint(&self, path: &str) -> Result<(), Refusal> {
-        let (action, principal) = (Action::GetEndpoints, self.principal);
-        match self.acls.allows(action, principal, Some(path)) {
+        let action = Action::GetEndpoints;
+        match self.caller.allows(action, Some(path)) {
             true => Ok(()),
-            false => Err(refusal(&Denied::new(principal, action).into())),
+            false => Err(refusal(&self.caller.denied(action, None).into())),
         }
     }
 
     /// Returns the holder of the sandbox that a path names, unless the caller may read them all.
     pub fn sandbox_to_check(&self, path: &str) -> Option<Holder> {
-        let reads_all = (self.acls).allows_all(Action::AccessSandboxes, self.principal);
+        let reads_all = self.caller.allows_all(Action::AccessSandboxes);
         (!reads_all).then(|| match sandbox_of(path) {
             Some((framework, executor, run)) => self.holder_of_executor(framework, executor, run),
             None => Holder::default(),
@@ -58,17 +56,26 @@ impl<'a> Permission<'a> {
     }
 
     pub fn check_sandbox(&self, holder: &Holder) -> Result<(), Refusal> {
-        let checked = holder.check(&self.acls, Action::AccessSandboxes, self.principal);
+        let checked = holder.check(
+            self.caller.rules(),
+            Action::AccessSandboxes,
+            self.caller.principal(),
+        );
         checked.map_err(|forbidden| refusal(&forbidden))
     }
 
     pub fn sees_all_containers(&self) -> bool {
-        self.acls.allows_all(Action::ViewContainers, self.principal)
+        self.caller.allows_all(Action::ViewContainers)
     }
 
     pub fn sees_container(&self, framework: &str, executor: &str) -> bool {
         let holder = self.holder_of_executor(framework, executor, None);
-        (holder.check(&self.acls, Action::ViewContainers, self.principal)).is_ok()
+        (holder.check(
+            self.caller.rules(),
+            Action::ViewContainers,
+            self.caller.principal(),
+        ))
+        .is_ok()
     }
 
     /// Checks a call by its type alone, as the agent does: other fields may be set as well.
@@ -90,7 +97,11 @@ impl<'a> Permission<'a> {
 
     fn check_use(&self, usage: ContainerUse<'_>) -> Result<(), Refusal> {
         let holder = usage.container.map(|id| self.holder_of_container(id));
-        let checked = usage.check(&self.acls, self.principal, &holder.unwrap_or_default());
+        let checked = usage.check(
+            self.caller.rules(),
+            self.caller.principal(),
+            &holder.unwrap_or_default(),
+        );
         checked.map_err(|forbidden| refusal(&forbidden))
     }
 

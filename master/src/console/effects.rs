@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use caprock_auth::acl::Owner;
 use caprock_http::{Reply, reply};
-use caprock_jobs::registry::AgentTracker;
-use caprock_jobs::{Displaced, Fate, Jobs};
-use caprock_model::{AgentId, FrameworkId, Millis, Resource, team};
+use caprock_jobs::access::Forecast;
+use caprock_jobs::{Displaced, Fate};
+use caprock_model::{AgentId, FrameworkId, Resource, team};
 use caprock_registry::{Agent, Framework};
 use serde_json::json;
 
@@ -57,7 +56,7 @@ pub(super) async fn show(reader: Reader) -> Built {
     let (id, eviction) = chosen.ok_or_else(|| {
         reply::bad_request("Expecting drain, drain_and_remove, shut_down, remove or teardown")
     })?;
-    let runner = jobs::ask_at(&reader, |jobs, now| (jobs.clone(), now)).await?;
+    let runner = jobs::ask(&reader, |jobs, now| jobs.forecast(now)).await?;
     let build = move |reader: &Reader| {
         let effects = of_eviction(reader, &id, eviction, runner)?;
         Ok(json!({ "effects": effects }))
@@ -93,18 +92,12 @@ fn of_eviction(
     reader: &Reader,
     id: &AgentId,
     eviction: Eviction,
-    (mut jobs, now): (Jobs, Millis),
+    runner: Forecast,
 ) -> Result<Vec<String>, Box<Reply>> {
     let snapshot = &reader.snapshot();
     let agent = snapshot.registry.agent(id);
     let agent = agent.ok_or_else(|| not_found("agent", id.as_str()))?;
-    // An idle runner does not track which agents are silent.
-    AgentTracker::default().refresh(&mut jobs, (&*snapshot.registry, &*snapshot.view), now);
-    let mut displaced = jobs.plan_drain(now, id.as_str());
-    displaced.retain(|job| {
-        let (team, user) = (job.team.as_deref(), job.user.as_str());
-        reader.sees_job(Owner { team, user })
-    });
+    let displaced = runner.drain((&snapshot.registry, &snapshot.view), id.as_str());
     let frameworks = tasks_of_frameworks(snapshot, agent);
     let listed = displaced.iter().map(|job| job.tasks);
     let listed: usize = listed.chain(frameworks.values().copied()).sum();

@@ -72,7 +72,8 @@ impl<'a> FrameworkRow<'a> {
         };
         if team::is_shared(&framework.info) && reader.is_filtered() {
             row.roles.retain(|role| {
-                reader.sees_role(role) && reader.selection.lists(reader.acls.teams().of_role(role))
+                reader.sees_role(role)
+                    && reader.selection.lists(reader.caller.teams().of_role(role))
             });
             (row.task_count, row.allocated) = (0, Amounts::default());
             let live = snapshot.tasks_of(framework).filter(|it| !it.has_ended());

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use caprock_health::{is_troubled, lacks_instances};
 use caprock_http::{Reply, reply};
+use caprock_jobs::access::Guarded;
 use caprock_jobs::view::{State, Summary, Task};
-use caprock_jobs::{JobId, Jobs, Spec};
+use caprock_jobs::{JobId, Spec};
 use caprock_model::{AgentId, Millis, team};
 use caprock_process::clock;
 use caprock_registry::Registry;
@@ -51,8 +52,13 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         Ok(_) => id,
         Err(_) => reader.selection.resolve(&id),
     };
-    let detail = ask(&reader, move |jobs| jobs.detail(&id).ok()).await?;
-    let detail = detail.filter(|detail| reader.sees_job(owners::of_job(&detail.summary)));
+    let detail = ask(&reader, move |jobs, _| {
+        let job = jobs.find(&id).ok()?;
+        let mut detail = job.detail().ok()?;
+        detail.summary = job.with_outlook(detail.summary);
+        Some(detail)
+    })
+    .await?;
     let mut detail = detail.ok_or(missing)?;
     let build = move |reader: &Reader| {
         crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
@@ -118,30 +124,20 @@ pub(super) async fn health(reader: &Reader) -> Value {
 }
 
 pub(super) async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
-    let mut jobs = ask(reader, |jobs| jobs.list(true)).await?;
-    jobs.retain(|job| {
-        let owner = owners::of_job(job);
-        reader.selection.lists(owner.team) && reader.sees_job(owner)
-    });
-    Ok(jobs)
+    let selection = reader.selection.clone();
+    ask(reader, move |jobs, _| {
+        jobs.list(|team| selection.lists(team))
+    })
+    .await
 }
 
+/// Reads what the caller may see of the jobs, with the runner's time.
 pub(super) async fn ask<T: Send + 'static>(
     reader: &Reader,
-    read: impl FnOnce(&Jobs) -> T + Send + 'static,
+    read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
 ) -> Result<T, Box<Reply>> {
-    ask_at(reader, |jobs, _| read(jobs)).await
-}
-
-/// Reads from the job runner, with the runner's time.
-pub(super) async fn ask_at<T: Send + 'static>(
-    reader: &Reader,
-    read: impl FnOnce(&Jobs, Millis) -> T + Send + 'static,
-) -> Result<T, Box<Reply>> {
-    let answer = reader
-        .console
-        .jobs
-        .ask(|jobs, now| read(jobs, now), |_| None);
+    let answer =
+        (reader.console.jobs).ask_as(&reader.caller, |jobs, now| read(jobs, now), |_| None);
     answer.await.ok_or_else(|| {
         let text = "The job queue is not ready, because the leader has just changed";
         Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))

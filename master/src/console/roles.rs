@@ -11,7 +11,7 @@ use super::{Amounts, Built, Reader, not_found};
 use crate::reads::{RoleUse, Snapshot, role_uses};
 
 pub(super) fn show(reader: &Reader) -> Built {
-    let (console, principal) = (&reader.console, reader.principal.as_deref());
+    let (console, caller) = (&reader.console, &reader.caller);
     let snapshot = Snapshot::take(&console.published);
     let mut rows = role_uses(&snapshot, console.config.roles.as_deref())
         .into_iter()
@@ -19,9 +19,9 @@ pub(super) fn show(reader: &Reader) -> Built {
         .map(|(role, used)| {
             let quota = snapshot.registry.quota(&role).map(AsRef::as_ref);
             RoleRow {
-                quota: quota.filter(|_| console.acls.may_get_quota(principal, role.as_str())),
+                quota: quota.filter(|_| caller.sees_quota(role.as_str())),
                 weight: snapshot.registry.weight(&role),
-                team: reader.acls.teams().of_role(role.as_str()),
+                team: caller.teams().of_role(role.as_str()),
                 role,
                 used,
             }

@@ -1,8 +1,7 @@
 //! `/console/secrets`: the names of secrets, and the jobs that use them. It never reads a value.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use caprock_auth::acl::Action;
 use caprock_jobs::JobId;
 use caprock_model::team;
 use caprock_proto::caprock::registry::SecretRecord;
@@ -10,30 +9,17 @@ use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
 use super::{Built, Reader, jobs};
-use crate::access::owners;
 
 /// A row names this many jobs, and counts the rest.
 const JOBS_SHOWN_MAX: usize = 10;
 
 pub(super) async fn show(reader: Reader) -> Built {
-    let specs = jobs::ask(&reader, |jobs| jobs.unfinished_specs()).await?;
+    let uses = jobs::ask(&reader, |jobs, _| jobs.secret_uses()).await?;
     let build = move |reader: &Reader| {
-        let (acls, principal) = (&reader.acls, reader.principal.as_deref());
-        let mut users = BTreeMap::<String, BTreeSet<(JobId, &str)>>::new();
-        for (id, spec) in &specs {
-            for (_, name) in spec.secret_names() {
-                let jobs = users.entry(team::qualify(name, spec.team())).or_default();
-                if reader.sees_job(owners::of_spec(spec)) {
-                    jobs.insert((*id, &spec.name));
-                }
-            }
-        }
+        let mut users = uses.by_secret();
         let registry = reader.console.published.registry_to_keep();
-        let visible = crate::secrets::named(&registry).filter(|secret| {
-            let allows = |action| acls.allows(action, principal, Some(&secret.name));
-            reader.selection.lists(team::split(&secret.name).1)
-                && (allows(Action::UseSecrets) || allows(Action::ManageSecrets))
-        });
+        let visible = reader.caller.secrets(&registry);
+        let visible = visible.filter(|it| reader.selection.lists(team::split(&it.name).1));
         let rows = visible.map(|secret| SecretRow {
             secret,
             is_used: users.contains_key(&secret.name),

@@ -9,17 +9,15 @@ use super::Reader;
 /// Describes the teams that the caller may see, the default team first. The list is empty in a
 /// cluster without teams.
 pub(super) fn choices(reader: &Reader) -> Value {
-    let (acls, principal) = (&reader.acls, reader.principal.as_deref());
-    if acls.teams().is_empty() {
+    let caller = &reader.caller;
+    if caller.teams().is_empty() {
         return json!([]);
     }
     let unchanged = Team::default();
-    let sees_default = acls.may_view_team(principal, acls.teams().get(None).unwrap_or(&unchanged))
-        || crate::teams::is_in_file(acls, principal)
+    let sees_default = caller.sees_team(caller.teams().get(None).unwrap_or(&unchanged))
+        || caller.is_in_file()
         || reader.may.user_for_jobs(None).is_some();
-    let others = acls.teams().iter();
-    let others = others.filter(|team| acls.may_view_team(principal, team));
-    let others = others.filter_map(|it| team::stored(&it.name)).map(Some);
+    let others = caller.visible_teams().map(|it| Some(it.name.as_str()));
     let choice = |team: Option<&str>| {
         json!({
             "name": team.unwrap_or(team::DEFAULT),

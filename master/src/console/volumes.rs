@@ -31,14 +31,16 @@ pub(super) fn visible_on<'a>(
 ) -> impl Iterator<Item = &'a Resource> {
     let volumes = agent.total.iter().filter(|it| it.is_persistent_volume());
     volumes.filter(move |volume| {
-        let (principal, team) = (reader.principal.as_deref(), team_of(reader, volume));
+        let team = team_of(reader, volume);
         let role = Some(role_of(volume));
-        (reader.acls).allows_in(Action::ViewRoles, principal, team.as_deref(), role)
+        reader
+            .caller
+            .allows_in(Action::ViewRoles, team.as_deref(), role)
     })
 }
 
 fn team_of(reader: &Reader, volume: &Resource) -> Option<String> {
-    owners::team_of_resource(reader.acls.teams(), &volume.to_proto()).map(str::to_owned)
+    owners::team_of_resource(reader.caller.teams(), &volume.to_proto()).map(str::to_owned)
 }
 
 fn role_of(volume: &Resource) -> &str {

@@ -32,6 +32,7 @@ use caprock_proto::mesos::v1::scheduler;
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
+use crate::access::Approved;
 use crate::audit::Requester;
 use agent_queues::AgentBudgets;
 pub use agent_queues::{Expander, Queued};
@@ -189,10 +190,10 @@ impl DriverHandle {
     /// Sends an operator call that changes state.
     pub async fn operator(
         &self,
-        principal: Option<String>,
+        call: Approved<Box<OperatorChange>>,
         idempotency_key: Option<String>,
-        call: Box<OperatorChange>,
     ) -> Answer {
+        let (principal, call) = call.into_parts();
         self.ask(|answer| Command::Operator {
             principal,
             idempotency_key,
@@ -204,12 +205,8 @@ impl DriverHandle {
     }
 
     /// Kills a task for an operator, and records this event with the kill.
-    pub async fn kill_task(
-        &self,
-        principal: Option<String>,
-        kill: RequestKill,
-        event: AuditRecord,
-    ) -> Answer {
+    pub async fn kill_task(&self, kill: Approved<RequestKill>, event: AuditRecord) -> Answer {
+        let (principal, kill) = kill.into_parts();
         self.ask(|answer| Command::KillTask {
             principal,
             kill,

@@ -1,7 +1,7 @@
 //! Decides which events a caller may see. An event is visible to callers who may see its object. An
 //! event that names no user is visible only to callers who may read the audit trail.
 
-use caprock_auth::acl::{Action, Common, Owner};
+use caprock_auth::acl::{Action, Owner, Rights};
 
 use super::page::Stored;
 
@@ -10,19 +10,17 @@ const PUBLIC: [&str; 5] = ["agent", "alarm", "drain", "election", "member"];
 
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
-    acls: &'a Common,
-    principal: Option<&'a str>,
+    rights: &'a Rights,
     pub reads_audit_trail: bool,
     sees_all_tasks: bool,
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(acls: &'a Common, principal: Option<&'a str>) -> Self {
-        let sees_all_tasks = acls.may_view_everything(principal);
-        let may_get = acls.allows(Action::GetEndpoints, principal, Some("/audit"));
+    pub fn new(rights: &'a Rights) -> Self {
+        let sees_all_tasks = rights.sees_everything();
+        let may_get = rights.allows(Action::GetEndpoints, Some("/audit"));
         Self {
-            acls,
-            principal,
+            rights,
             reads_audit_trail: sees_all_tasks && may_get,
             sees_all_tasks,
         }
@@ -36,7 +34,7 @@ impl<'a> Reader<'a> {
         let allows = |action, attribute| match event.attribute(attribute) {
             Some(user) => {
                 let team = event.attribute("team");
-                (self.acls).allows_on(action, self.principal, Owner { team, user })
+                self.rights.allows_on(action, Owner { team, user })
             }
             None => self.sees_all_tasks,
         };
@@ -45,9 +43,7 @@ impl<'a> Reader<'a> {
             "framework" => sees_framework(),
             "task" => sees_framework() && allows(Action::ViewTasks, "user"),
             "job" | "deployment" => allows(Action::ViewTasks, "user"),
-            "maintenance" => self
-                .acls
-                .allows_all(Action::GetMaintenanceSchedules, self.principal),
+            "maintenance" => self.rights.allows_all(Action::GetMaintenanceSchedules),
             _ => false,
         }
     }

@@ -19,9 +19,9 @@ use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::call::ApiCall;
 use caprock_proto::caprock::gateway::VouchedAccept;
 use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
+use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{self, TaskInfo};
 use caprock_proto::{MediaType, footprint};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -35,7 +35,7 @@ use super::leadership::{self, Proof};
 use super::revocation::Tenure;
 use super::scheduler_stream::Counted;
 use super::{answer, scheduler_stream};
-use crate::access::{Acls, Authenticator, owners};
+use crate::access::{Acls, Authenticator};
 use crate::admission::{Admission, Arrival};
 use crate::audit::Requester;
 use crate::config::{FollowerMode, MasterConfig};
@@ -372,39 +372,10 @@ fn admit(api: &SchedulerApi, caller: &Caller, call: &Call) -> Result<OpenCall, B
     place.ok_or_else(|| too_many("Too many concurrent calls (--max-calls-per-framework)"))
 }
 
-/// Records which parts of a call the ACLs deny, and binds the call to the framework's team. A
-/// framework acts as the principal that it subscribed with.
+/// Applies the ACLs to a call.
 fn authorize(api: &SchedulerApi, call: &mut Call, caller: &mut Caller) -> Result<(), Box<Reply>> {
-    let registry = api.published.registry();
-    let find = |id: Option<&v1::FrameworkId>| Some(&*registry.framework(&id?.into())?.info);
-    let sender = caller.principal.as_deref();
-    if let Some(subscribe) = &mut call.subscribe {
-        let info = &mut subscribe.framework_info;
-        let (claimed, known) = (info.principal.clone(), find(info.id.as_ref()));
-        let admitted = (api.acls).admit_framework(claimed.as_deref().or(sender), known, info);
-        caller.denied_subscription = admitted.err().map(|error| error.0);
-    }
-    let Some(known) = find(call.framework_id.as_ref()) else {
-        return Ok(());
-    };
-    let principal = known.principal.as_deref().or(sender);
-    if let Some(update) = &mut call.update_framework {
-        let info = &mut update.framework_info;
-        let admitted = api.acls.admit_framework(principal, Some(known), info);
-        admitted.map_err(|error| reply::text(StatusCode::FORBIDDEN, error.0))?;
-    }
-    let Some(accept) = &mut call.accept else {
-        return Ok(());
-    };
-    let (acls, owner) = (api.acls.operations(principal), owners::of_info(known));
-    let operations = accept.operations.iter().enumerate();
-    caller.denied_operations = operations
-        .filter_map(|(place, operation)| Some((place, acls.refusal(operation)?)))
-        .collect();
-    let tasks = api.acls.denied_tasks(principal, owner, &accept.operations);
-    caller.denied_tasks = (api.acls).resolve_secrets(principal, owner.team, &mut accept.operations);
-    caller.denied_tasks.extend(tasks);
-    Ok(())
+    let authorized = (api.acls).authorize_call(&api.published.registry(), call, caller);
+    authorized.map_err(|error| Box::new(reply::text(StatusCode::FORBIDDEN, error.0)))
 }
 
 /// Builds the response with a scheduler's event stream, and the headers that gateways need.

@@ -11,6 +11,7 @@
 //! ```
 
 mod actions;
+mod handle;
 pub(crate) mod held;
 pub(crate) mod http;
 pub mod limits;
@@ -27,17 +28,15 @@ use std::time::Duration;
 
 use caprock_jobs::Jobs;
 use caprock_model::Millis;
-use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::{AuditRecord, Receipt};
 use caprock_raft_store::Leadership;
 use caprock_tls::Tls;
 use futures::FutureExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
+pub use handle::JobsHandle;
 use session::{Failure, Mode, Session};
-use waiters::Waiters;
 
-use crate::access::Acls;
 use crate::agent_proxy::AgentProxy;
 use crate::agent_versions::AgentVersions;
 use crate::config::MasterConfig;
@@ -46,8 +45,6 @@ use crate::framework_metrics::FrameworkMetrics;
 use crate::machine::RegistryStore;
 use crate::published::Published;
 
-/// Capacity of the request channel.
-const QUEUE: usize = 256;
 /// The delay before the runner restarts after a failed write.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long the runner stays disabled after a panic or a corrupt record.
@@ -71,24 +68,16 @@ pub struct Trace {
 /// The parts of the master that the job runner and its routes use.
 #[derive(Debug)]
 pub(crate) struct JobContext {
+    pub access: Arc<crate::access::Access>,
     pub config: Arc<MasterConfig>,
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
-    pub acls: Arc<Acls>,
     pub driver: DriverHandle,
     pub jobs: JobsHandle,
     pub agent_proxy: Arc<AgentProxy>,
     pub agent_versions: Arc<AgentVersions>,
     pub framework_metrics: Arc<FrameworkMetrics>,
-}
-
-/// Sends requests from HTTP handlers to the runner.
-#[derive(Clone)]
-pub struct JobsHandle {
-    work: mpsc::Sender<Work>,
-    load: Arc<Load>,
-    pub waiters: Arc<Waiters>,
 }
 
 /// The runner's metrics. The gauges are zero on followers.
@@ -107,76 +96,12 @@ impl Load {
     }
 }
 
-impl std::fmt::Debug for JobsHandle {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JobsHandle").finish_non_exhaustive()
-    }
-}
-
 /// The other end of the handle.
 pub struct Requests(mpsc::Receiver<Work>);
 
 impl std::fmt::Debug for Requests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Requests").finish_non_exhaustive()
-    }
-}
-
-impl JobsHandle {
-    /// Creates a handle and the receiver to pass to [`run`].
-    pub fn new() -> (Self, Requests) {
-        let (work, requests) = mpsc::channel(QUEUE);
-        let (load, waiters) = Default::default();
-        (
-            Self {
-                work,
-                load,
-                waiters,
-            },
-            Requests(requests),
-        )
-    }
-
-    /// Adds the runner's gauges.
-    pub fn gauges(&self, values: &mut Values) {
-        let (waiting, running) = (&self.load.waiting, &self.load.running);
-        let disabled = self.load.disabled.load(Ordering::Relaxed);
-        values.set(
-            "caprock/jobs/runner_disabled",
-            f64::from(u8::from(disabled)),
-        );
-        for (name, count) in [("waiting", waiting), ("running", running)] {
-            let count = count.load(Ordering::Relaxed) as f64;
-            values.set(format!("caprock/jobs/tasks_{name}"), count);
-        }
-    }
-
-    /// Adds the runner's counters.
-    pub fn counters(&self, values: &mut Values) {
-        let crashes = self.load.crashes.load(Ordering::Relaxed);
-        values.set("caprock/jobs/runner_crashes", crashes as f64);
-    }
-
-    /// Runs `work` on the jobs and returns its result after the changes are in the log. Returns
-    /// `None` if this member is not the leader, the write failed, or the runner crashed.
-    pub async fn ask<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&mut Jobs, Millis) -> T + Send + 'static,
-        trace: impl FnOnce(&T) -> Option<Trace> + Send + 'static,
-    ) -> Option<T> {
-        let (sender, result) = oneshot::channel();
-        let work: Work = Box::new(move |jobs, now| {
-            let done = work(jobs, now);
-            let trace = trace(&done);
-            let send = Box::new(move || {
-                if sender.send(done).is_err() {
-                    tracing::debug!("job client disconnected before the response");
-                }
-            });
-            Answer { trace, send }
-        });
-        self.work.send(work).await.ok()?;
-        result.await.ok()
     }
 }
 

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use http::request::Parts;
 
 use super::JobContext;
+use crate::access::Caller;
 use crate::agent_proxy::networks_of;
 
 /// Maximum number of agents that are asked for one request.
@@ -17,7 +18,7 @@ const AGENTS_MAX: usize = 100;
 /// Counts the tasks that would fail for lack of their network as unplaced. `networks` is parallel
 /// to `plans`, and has `None` for the host network.
 pub(super) async fn check(
-    (master, principal, parts): (&JobContext, Option<&str>, &Parts),
+    (master, caller, parts): (&JobContext, &Caller, &Parts),
     plans: &mut [Plan],
     networks: &[Option<String>],
 ) {
@@ -31,7 +32,7 @@ pub(super) async fn check(
     for agent in agents.into_iter().take(AGENTS_MAX) {
         questions.push(async move {
             let id = AgentId::from(agent.as_str());
-            let names = networks_of(&master.agent_proxy, principal, parts, &id).await?;
+            let names = networks_of(&master.agent_proxy, caller, parts, &id).await?;
             Some((agent, names))
         });
     }

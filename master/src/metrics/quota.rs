@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::{Name, Quantities, Role, Scalar};
 use caprock_process::metrics::{Family, Values};
 
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::reads::{RoleUse, Snapshot};
 
 static GUARANTEE: Family = Family {
@@ -25,15 +25,15 @@ static CONSUMED: Family = Family {
     help: "Amount of a resource that counts against a role's quota, including reservations",
 };
 
-/// Adds the gauges of the quotas that the audience may see.
+/// Adds the gauges of the quotas that the caller may see.
 pub fn gauges(
     snapshot: &Snapshot,
     uses: &BTreeMap<Role, RoleUse>,
-    audience: &Audience,
+    caller: &Caller,
     values: &mut Values,
 ) {
     for (role, quota) in snapshot.registry.quotas() {
-        if !audience.sees_quota(role) {
+        if !caller.sees_quota(role.as_str()) || !caller.sees_role(role.as_str()) {
             continue;
         }
         let mut set = |name: &Name, (what, family): (&str, &'static Family), amount: Scalar| {

@@ -5,11 +5,12 @@
 
 use caprock_http::{Reply, reply};
 use caprock_jobs::Spec;
+use caprock_jobs::access::owns_environment;
 use caprock_jobs::slurm::{ENVIRONMENT_PREFIX, check_environment, environment_file};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
-use caprock_registry::{Registry, SLURM_REVISION};
+use caprock_registry::SLURM_REVISION;
 use caprock_tls::Mode;
 use http::StatusCode;
 use serde_json::Value;
@@ -32,12 +33,6 @@ pub(crate) struct Stored<'a> {
 /// Returns whether a secret holds an environment.
 pub(crate) fn is_environment(name: &str) -> bool {
     name.starts_with(ENVIRONMENT_PREFIX)
-}
-
-/// Returns whether a principal has stored this environment, and so may start tasks with it.
-pub(crate) fn belongs_to(registry: &Registry, name: &str, principal: &str) -> bool {
-    let record = registry.secret(name).filter(|_| is_environment(name));
-    record.is_some_and(|it| it.principal == principal)
 }
 
 /// Returns a submission without its environments, if it has any. They differ between two shells
@@ -87,7 +82,7 @@ pub(crate) async fn store<'a>(
             }
         } else if let Some(name) = &slurm.stored_environment {
             // Every reader of a job sees this name, and could print the values with a new job.
-            if !belongs_to(&secrets.published.registry(), name, principal) {
+            if !owns_environment(&secrets.published.registry(), name, principal) {
                 let text = "'stored_environment' names none that you have submitted: submit the \
                             script again, or remove the field";
                 return Err(refuse(StatusCode::BAD_REQUEST, spec, &text));
@@ -140,7 +135,7 @@ async fn unused(secrets: &SecretStore) -> Vec<String> {
     if names.is_empty() {
         return Vec::new();
     }
-    let used = secrets.jobs.ask(|jobs, _| jobs.environments(), |_| None);
+    let used = secrets.jobs.environments();
     let Some(used) = used.await.flatten() else {
         return Vec::new();
     };

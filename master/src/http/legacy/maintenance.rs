@@ -13,8 +13,8 @@ use http::Method;
 use http::request::Parts;
 
 use super::{Parameters, json as json_reply, resources};
+use crate::access::Caller;
 use crate::http::operator::OperatorApi;
-use crate::http::operator::agents::may_read;
 use crate::http::operator::asker::Asker;
 use crate::http::operator::change::submit;
 use crate::reads;
@@ -27,7 +27,7 @@ pub(super) async fn schedule(
     body: Bytes,
 ) -> Reply {
     if parts.method != Method::POST {
-        let shown = may_read(&api.acls, asker.principal, Action::GetMaintenanceSchedules);
+        let shown = asker.caller.allows(Action::GetMaintenanceSchedules, None);
         let schedule = reads::maintenance_schedule(&api.published, shown);
         return json_reply(parts, parameters, &resources::message(&schedule));
     }
@@ -45,11 +45,11 @@ pub(super) async fn schedule(
 
 pub(super) fn status(
     api: &OperatorApi,
-    principal: Option<&str>,
+    caller: &Caller,
     parts: &Parts,
     parameters: &Parameters,
 ) -> Reply {
-    let shown = may_read(&api.acls, principal, Action::GetMaintenanceStatuses);
+    let shown = caller.allows(Action::GetMaintenanceStatuses, None);
     let status = reads::maintenance_status(&api.published, shown);
     json_reply(parts, parameters, &resources::message(&status))
 }

@@ -30,7 +30,7 @@ pub(super) async fn quota(
         Method::POST => set(api, asker, body).await,
         Method::DELETE => remove(api, asker, parts.uri.path()).await,
         _ => {
-            let may_get = |role: &str| api.acls.may_get_quota(asker.principal, role);
+            let may_get = |role: &str| asker.caller.sees_quota(role);
             let status = reads::quota_status(&api.published.registry(), may_get);
             let value = json!({
                 "infos": resources::messages(&status.infos),
@@ -83,7 +83,7 @@ pub(super) async fn weights(
     body: &Bytes,
 ) -> Reply {
     if parts.method != Method::PUT {
-        let may_view = |role: &str| api.acls.common().may_view_role(asker.principal, role);
+        let may_view = |role: &str| asker.caller.sees_role(role);
         let infos = reads::weight_infos(&api.published.registry(), may_view);
         return json_reply(parts, parameters, &resources::messages(&infos));
     }

@@ -5,18 +5,12 @@ use caprock_http::Reply;
 use caprock_proto::mesos::v1::master::response;
 
 use super::{Context, answer as respond, of_type};
-use crate::access::Acls;
 use crate::reads;
-
-/// Returns whether the principal may read the schedule, or the status.
-pub fn may_read(acls: &Acls, principal: Option<&str>, action: Action) -> bool {
-    acls.common().allows(action, principal, None)
-}
 
 /// Handles GET_MAINTENANCE_SCHEDULE. A principal that may see no machines gets an empty schedule.
 pub(super) fn schedule(context: &Context<'_>) -> Reply {
-    let (api, principal) = (context.api, context.principal.as_deref());
-    let shown = may_read(&api.acls, principal, Action::GetMaintenanceSchedules);
+    let (api, caller) = (context.api, &context.caller);
+    let shown = caller.allows(Action::GetMaintenanceSchedules, None);
     let schedule = reads::maintenance_schedule(&api.published, shown);
     let mut found = of_type(response::Type::GetMaintenanceSchedule);
     found.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
@@ -25,8 +19,8 @@ pub(super) fn schedule(context: &Context<'_>) -> Reply {
 
 /// Handles GET_MAINTENANCE_STATUS.
 pub(super) fn status(context: &Context<'_>) -> Reply {
-    let (api, principal) = (context.api, context.principal.as_deref());
-    let shown = may_read(&api.acls, principal, Action::GetMaintenanceStatuses);
+    let (api, caller) = (context.api, &context.caller);
+    let shown = caller.allows(Action::GetMaintenanceStatuses, None);
     let status = reads::maintenance_status(&api.published, shown);
     let mut found = of_type(response::Type::GetMaintenanceStatus);
     found.get_maintenance_status = Some(response::GetMaintenanceStatus { status });

@@ -4,10 +4,12 @@ use caprock_http::Reply;
 use caprock_master_api::headers::idempotency_key;
 use http::HeaderMap;
 
+use crate::access::Caller;
+
 /// The sender of a call that changes something.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
-    pub principal: Option<&'a str>,
+    pub caller: &'a Caller,
     /// The idempotency key, which is the same for all retries of the call.
     pub key: Option<&'a str>,
 }
@@ -17,8 +19,8 @@ impl<'a> Asker<'a> {
     ///
     /// # Errors
     /// Returns a 400 response if the idempotency key is invalid.
-    pub fn new(principal: Option<&'a str>, headers: &'a HeaderMap) -> Result<Self, Box<Reply>> {
+    pub fn new(caller: &'a Caller, headers: &'a HeaderMap) -> Result<Self, Box<Reply>> {
         let key = idempotency_key(headers)?;
-        Ok(Self { principal, key })
+        Ok(Self { caller, key })
     }
 }

@@ -32,28 +32,27 @@ pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorCha
         && registry.framework(id).is_none()
     {
         // An earlier attempt of this call may have removed it and lost the response.
-        let done = |key| was_carried_out(&registry, asker.principal, key, &change);
+        let done = |key| was_carried_out(&registry, asker.caller.principal(), key, &change);
         return match asker.key.is_some_and(done) {
             true => reply::empty(StatusCode::OK),
             false => unknown(id),
         };
     }
-    if let Err(denied) = api.acls.check_change(asker.principal, &change, &registry) {
-        return reply::text(StatusCode::FORBIDDEN, denied.to_string());
-    }
+    let change = match asker.caller.approve_call(change, &registry) {
+        Ok(change) => change,
+        Err(denied) => return reply::text(StatusCode::FORBIDDEN, denied.to_string()),
+    };
     drop(registry);
     let bytes = change.payload_len();
-    let admitted = api.admission.request(Kind::Urgent, asker.principal, bytes);
+    let admitted = api
+        .admission
+        .request(Kind::Urgent, change.principal(), bytes);
     let _permit = match admitted.await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
     };
-    let owned = |text: Option<&str>| text.map(str::to_owned);
-    let (principal, key) = (owned(asker.principal), owned(asker.key));
-    match (
-        api.driver.operator(principal, key, change).await,
-        &torn_down,
-    ) {
+    let key = asker.key.map(str::to_owned);
+    match (api.driver.operator(change, key).await, &torn_down) {
         (Answer::Reply(Verdict::NotFound(_)), Some(id)) => unknown(id),
         (Answer::Reply(Verdict::Accepted), Some(_)) => reply::empty(StatusCode::OK),
         (Answer::Reply(verdict), _) => answer::reply(verdict),

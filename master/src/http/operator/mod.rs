@@ -25,7 +25,7 @@ use caprock_proto::mesos::v1::master::{Call, Response, call, response};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode};
 
-use crate::access::{self, Access, Acls};
+use crate::access::{self, Access, Caller};
 use crate::admission::Admission;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
@@ -47,7 +47,6 @@ pub(crate) struct OperatorApi {
     pub published: Arc<Published>,
     pub driver: DriverHandle,
     pub access: Arc<Access>,
-    pub acls: Arc<Acls>,
     pub admission: Arc<Admission>,
     pub metrics: Arc<MetricSources>,
     pub answers: Arc<Answers>,
@@ -58,7 +57,7 @@ pub(crate) struct OperatorApi {
 /// The context in which a call is handled.
 struct Context<'a> {
     api: &'a Arc<OperatorApi>,
-    principal: Option<String>,
+    caller: Caller,
     /// The idempotency key, which is the same for all retries of the call.
     key: Option<&'a str>,
     headers: &'a HeaderMap,
@@ -69,7 +68,7 @@ struct Context<'a> {
 impl Context<'_> {
     fn asker(&self) -> Asker<'_> {
         Asker {
-            principal: self.principal.as_deref(),
+            caller: &self.caller,
             key: self.key,
         }
     }
@@ -85,8 +84,8 @@ pub async fn handle(api: &Arc<OperatorApi>, parts: &Parts, call: Box<Call>) -> R
         Ok(media) => media,
         Err(refused) => return *refused,
     };
-    let principal = match access::check_call(&api.access, parts, call.r#type().as_str_name()) {
-        Ok(principal) => principal,
+    let caller = match access::check_call(&api.access, parts, call.r#type().as_str_name()) {
+        Ok(caller) => caller,
         Err(refused) => return *refused,
     };
     let key = match idempotency_key(headers) {
@@ -95,7 +94,7 @@ pub async fn handle(api: &Arc<OperatorApi>, parts: &Parts, call: Box<Call>) -> R
     };
     let context = Context {
         api,
-        principal,
+        caller,
         key,
         headers,
         extensions: &parts.extensions,

@@ -10,7 +10,6 @@ use caprock_proto::mesos::v1::{Flag, Metric};
 use http::StatusCode;
 
 use super::{Context, answer, of_type};
-use crate::access::Audience;
 use crate::metrics as gauges;
 
 pub(super) fn health(context: &Context<'_>) -> Reply {
@@ -43,8 +42,8 @@ pub(super) fn version(context: &Context<'_>) -> Reply {
 /// Handles GET_METRICS. All values are available immediately, so the call's timeout is not needed.
 pub(super) async fn metrics(context: &Context<'_>) -> Reply {
     let sources = Arc::clone(&context.api.metrics);
-    let audience = Audience::new(&context.api.acls, context.principal.as_deref());
-    let read = move || gauges::snapshot(&sources, &audience);
+    let caller = context.caller.clone();
+    let read = move || gauges::snapshot(&sources, &caller);
     let values = match tokio::task::spawn_blocking(read).await {
         Ok(values) => values,
         Err(error) => return reply::unfinished(&error),

@@ -13,10 +13,10 @@ use crate::reads::{self, Snapshot};
 pub(super) async fn read(context: &Context<'_>) -> Reply {
     let api = Arc::clone(context.api);
     let (headers, media) = (context.headers.clone(), context.media);
-    let principal = context.principal.clone();
+    let caller = context.caller.clone();
     let built = tokio::task::spawn_blocking(move || {
         let snapshot = Snapshot::take(&api.published);
-        let may_view = |role: &str| api.acls.common().may_view_role(principal.as_deref(), role);
+        let may_view = |role: &str| caller.sees_role(role);
         let mut shown = of_type(response::Type::GetOperations);
         shown.get_operations = Some(reads::operations(&snapshot, may_view));
         let bytes = reads::write_response(media, &shown);

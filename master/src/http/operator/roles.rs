@@ -6,6 +6,7 @@ use caprock_http::{Reply, reply};
 use caprock_proto::mesos::v1::master::{Response, call, response};
 
 use super::{Context, OperatorApi, of_type};
+use crate::access::Caller;
 use crate::http::answer::mark_state;
 use crate::reads::{self, Snapshot};
 
@@ -13,7 +14,7 @@ use crate::reads::{self, Snapshot};
 pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
     let api = Arc::clone(context.api);
     let (headers, media) = (context.headers.clone(), context.media);
-    let principal = context.principal.clone();
+    let caller = context.caller.clone();
     let built = tokio::task::spawn_blocking(move || {
         let published = &api.published;
         let snapshot = match kind {
@@ -23,7 +24,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
                 Snapshot::without_sums(registry, view, published.shown)
             }
         };
-        let answer = build(&api, &snapshot, principal.as_deref(), kind);
+        let answer = build(&api, &snapshot, &caller, kind);
         let bytes = reads::write_response(media, &answer);
         let mut reply = reply::ok(&headers, media.as_str(), bytes);
         mark_state(&mut reply, snapshot.registry.applied(), published.age_ms());
@@ -34,14 +35,9 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         .unwrap_or_else(|error| reply::unfinished(&error))
 }
 
-fn build(
-    api: &OperatorApi,
-    snapshot: &Snapshot,
-    principal: Option<&str>,
-    kind: call::Type,
-) -> Response {
-    let (acls, registry) = (&api.acls, &snapshot.registry);
-    let may_view = |role: &str| acls.common().may_view_role(principal, role);
+fn build(api: &OperatorApi, snapshot: &Snapshot, caller: &Caller, kind: call::Type) -> Response {
+    let registry = &snapshot.registry;
+    let may_view = |role: &str| caller.sees_role(role);
     match kind {
         call::Type::GetRoles => {
             let mut roles = reads::roles(snapshot, api.config.roles.as_deref());
@@ -58,7 +54,7 @@ fn build(
             ..of_type(response::Type::GetWeights)
         },
         _ => {
-            let may_get = |role: &str| acls.may_get_quota(principal, role);
+            let may_get = |role: &str| caller.sees_quota(role);
             let status = reads::quota_status(registry, may_get);
             Response {
                 get_quota: Some(response::GetQuota { status }),

@@ -3,23 +3,21 @@
 use caprock_http::{Reply, accept};
 
 use super::{Context, state_read};
+use crate::access::Caller;
 use crate::reads::{self, Part, Question, Snapshot};
 
 /// Handles GET_STATE, and the calls that return a part of it.
 pub(super) async fn read(context: &Context<'_>, part: Part) -> Reply {
-    let (media, acls) = (context.media, std::sync::Arc::clone(&context.api.acls));
-    let principal = context.principal.clone();
+    let (media, caller) = (context.media, &context.caller);
     let question = Question {
         kind: format!("{part:?} {media:?}"),
-        details: acls.reloads().to_string(),
-        principal: context.principal.clone(),
+        details: caller.rules_version().to_string(),
+        principal: caller.principal().map(str::to_owned),
         zip: accept::allows_gzip(context.headers),
     };
-    let write = move |snapshot: Snapshot, out: &mut Vec<u8>| {
-        // The response is cached, so its teams must not be older than its state.
-        let viewer = acls.viewer(principal.as_deref());
-        reads::append_part(media, &snapshot.seen_by(viewer), part, out);
+    let write = move |snapshot: &Snapshot, _: &Caller, out: &mut Vec<u8>| {
+        reads::append_part(media, snapshot, part, out);
         Ok(())
     };
-    state_read::answer(context.api, question, media.as_str(), write).await
+    state_read::answer(context.api, caller, question, media.as_str(), write).await
 }

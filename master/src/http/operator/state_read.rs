@@ -7,25 +7,33 @@ use std::time::Instant;
 use caprock_http::{Reply, reply};
 
 use super::OperatorApi;
+use crate::access::Caller;
 use crate::admission::Kind;
 use crate::http::answer::mark_state;
 use crate::reads::{Question, Snapshot};
 
-/// Responds with the output of `write` for a snapshot, or with its error.
+/// Responds with the output of `write` for what the caller sees of a snapshot, or with its error.
 pub async fn answer<W>(
     api: &Arc<OperatorApi>,
+    caller: &Caller,
     question: Question,
     content_type: &'static str,
     write: W,
 ) -> Reply
 where
-    W: FnOnce(Snapshot, &mut Vec<u8>) -> anyhow::Result<()> + Send + 'static,
+    W: FnOnce(&Snapshot, &Caller, &mut Vec<u8>) -> anyhow::Result<()> + Send + 'static,
 {
     let (reader, asked_at) = (Arc::clone(api), Instant::now());
     let principal = question.principal.as_deref();
     let permit = match api.admission.request(Kind::Read, principal, 0).await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
+    };
+    let caller = caller.clone();
+    let write = move |snapshot: Snapshot, out: &mut Vec<u8>| {
+        // The response is cached, so its teams must not be older than its state.
+        let caller = caller.current();
+        write(&snapshot.seen_by(caller.viewer()), &caller, out)
     };
     let read = move || {
         let _permit = permit;

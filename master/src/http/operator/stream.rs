@@ -13,6 +13,7 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{Context, OperatorApi, events};
+use crate::access::Caller;
 use crate::admission::{Kind, Permit};
 use crate::change::Change;
 use crate::reads::{self, Snapshot};
@@ -25,14 +26,14 @@ const EVENT_BUFFER: usize = 8_192;
 /// Opens a stream.
 pub(super) async fn open(context: &Context<'_>) -> Reply {
     let api = Arc::clone(context.api);
-    let principal = context.principal.as_deref();
+    let principal = context.caller.principal();
     let permit = match api.admission.request(Kind::Read, principal, 0).await {
         Ok(permit) => permit,
         Err(refused) => return *refused,
     };
     let limit = api.config.max_operator_event_stream_subscribers;
     let dismissed = api.streams.admit(limit);
-    let principal = context.principal.clone();
+    let caller = context.caller.clone();
     let account = api.config.limits.account_of(context.extensions);
     let (outbox, opened) = Outbox::open(account, context.media.as_str(), EVENT_BUFFER);
     // Subscribe before taking the snapshot, so that no change is missed.
@@ -42,7 +43,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
         let to_reader = ToReader {
             outbox,
             media,
-            principal,
+            caller,
         };
         tokio::select! {
             _ = run(&api, &to_reader, changes, permit) => {}
@@ -56,7 +57,7 @@ pub(super) async fn open(context: &Context<'_>) -> Reply {
 struct ToReader {
     outbox: Outbox,
     media: MediaType,
-    principal: Option<String>,
+    caller: Caller,
 }
 
 impl ToReader {
@@ -104,7 +105,7 @@ async fn run(
                 Ok(change) if change.index <= begun_at => {}
                 Ok(change) => {
                     let view = api.published.view();
-                    let viewer = api.acls.viewer(to_reader.principal.as_deref());
+                    let viewer = to_reader.caller.current().viewer();
                     let viewer = viewer.as_ref();
                     let events = events::of(&change, &view, api.published.shown, viewer);
                     let shown = |event: &Event| {
@@ -127,10 +128,7 @@ async fn run(
 /// Sends the first event, and returns the log index of the state in it.
 async fn subscribed(api: &Arc<OperatorApi>, to_reader: &ToReader, permit: Permit) -> Option<u64> {
     let api = Arc::clone(api);
-    let (media, viewer) = (
-        to_reader.media,
-        api.acls.viewer(to_reader.principal.as_deref()),
-    );
+    let (media, viewer) = (to_reader.media, to_reader.caller.current().viewer());
     let built = tokio::task::spawn_blocking(move || {
         api.published.wait_for_batch();
         let snapshot = Snapshot::take(&api.published).seen_by(viewer);
