@@ -60,6 +60,7 @@ impl Case {
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
         jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
         jobs::plan_arrays(&mut case, &mut Rng::new(seed, 24));
+        jobs::plan_teams(&mut case, &mut Rng::new(seed, 75));
         case
     }
 

@@ -92,6 +92,7 @@ pub fn all() -> Vec<Mutant> {
         ("EvictAnyone", "without consent"),
         ("EvictInVain", "without benefit"),
         ("ReclaimBeyondGuarantee", "without precedence"),
+        ("GrowUnchecked", "beyond its sender's rights"),
     ];
     let eviction_faults = [
         ("EvictOwners", "without consent"),
@@ -123,6 +124,7 @@ fn may_expose(fault: &str, case: &Case) -> bool {
         | Request::Retry(..)
         | Request::Promote(_)
         | Request::SetPolicy(_)
+        | Request::Trespass(_)
         | Request::CancelAll => None,
     });
     let specs: Vec<&Spec> = submissions.collect();
@@ -138,6 +140,7 @@ fn may_expose(fault: &str, case: &Case) -> bool {
             let is_limited = service.is_some_and(|it| it.parallel < old.count.min(new.count));
             new.is_stateful() && is_limited && new.command != old.command
         }),
+        "GrowUnchecked" => specs.iter().any(|spec| spec.team.is_some()),
         "ForgetUsage" | "IgnoreUsage" => is_contended,
         "EvictAnyone" => specs.iter().any(|spec| spec.priority > 0),
         "EvictInVain" => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),

@@ -6,6 +6,7 @@ mod contention;
 mod gangs;
 mod receipts;
 mod runner;
+mod teams;
 mod updates;
 mod user;
 
@@ -13,6 +14,7 @@ pub use arrays::plan_arrays;
 pub use contention::TOO_MANY_PORTS;
 pub use gangs::{GPU_ROLE, plan_gangs};
 pub use runner::Runner;
+pub use teams::{TEAMS, as_principal, plan_teams};
 pub use updates::UNREADY;
 pub use user::{
     CANARY, LOST_AFTER_TICKS, PROGRESS_DEADLINE_TICKS, Program, Request, SERVICES, User, plan,

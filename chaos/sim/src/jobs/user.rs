@@ -3,10 +3,13 @@
 
 use std::collections::VecDeque;
 
+use caprock_jobs::access::{Edit, Guarded, Rejection};
 use caprock_jobs::spec::{IndexSet, Megabytes, Service, Span, Volume};
-use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec, Submission};
+use caprock_jobs::view::Filter;
+use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec};
 use caprock_model::{DurationMs, Millis};
 
+use super::teams::{Trespass, as_principal};
 use crate::case::{Case, Planned};
 use crate::event::Event;
 use crate::rng::Rng;
@@ -29,6 +32,7 @@ pub enum Request {
     Retry(String, Option<IndexSet>),
     Promote(String),
     SetPolicy(Rules),
+    Trespass(Trespass),
     /// Cancels every job. It is the last request of a run.
     CancelAll,
 }
@@ -168,7 +172,9 @@ impl Request {
         let Self::Submit(specs) = self else {
             return None;
         };
-        let is_new = specs.iter().all(|spec| jobs.find(&spec.name).is_err());
+        let is_new = specs
+            .iter()
+            .all(|spec| jobs.find(&spec.qualified_name()).is_err());
         is_new.then(|| specs.clone())
     }
 }
@@ -176,35 +182,46 @@ impl Request {
 impl Planned<Request> {
     /// Applies the request as the HTTP handler of a master does, and returns the affected jobs.
     pub fn apply(&self, jobs: &mut Jobs, now: Millis) -> Result<Vec<JobId>, Refusal> {
-        let key = format!("request-{}", self.number);
-        match &self.what {
-            Request::Submit(specs) => {
-                let submission = Submission {
-                    specs: specs.clone(),
-                    key,
-                    ..Submission::default()
-                };
-                jobs.submit(now, submission)
+        let applied = as_principal(jobs, self.what.sender(), |jobs| self.edit(jobs, now));
+        applied.map_err(|rejection| match rejection {
+            Rejection::Refused(refusal) => refusal,
+            other if matches!(self.what, Request::Trespass(_)) => {
+                Refusal::Conflict(other.to_string())
             }
-            Request::Cancel(name) => jobs.cancel(now, name).map(|id| vec![id]),
+            other => panic!("{:?} is within its sender's rights: {other}", self.what),
+        })
+    }
+
+    fn edit(&self, jobs: &mut Guarded<'_>, now: Millis) -> Result<Vec<JobId>, Rejection> {
+        let edit = &Edit {
+            key: format!("request-{}", self.number),
+            ..Edit::default()
+        };
+        match &self.what {
+            Request::Submit(specs) => Ok(jobs.submit(now, specs.clone(), edit)?.ids),
+            Request::Cancel(name) => {
+                let id = jobs.find_to_change(name)?;
+                jobs.cancel(now, id, true, &edit.precondition)
+                    .map(|_| vec![id])
+            }
             Request::CancelTasks(name, indexes) => {
                 let id = jobs.find_to_change(name)?;
-                jobs.cancel_tasks(now, id, indexes, &key).map(|_| vec![id])
+                jobs.cancel_tasks(now, id, indexes, edit).map(|_| vec![id])
             }
             Request::Retry(name, indexes) => {
                 let id = jobs.find_to_change(name)?;
-                jobs.retry(id, indexes.as_ref(), &key).map(|_| vec![id])
+                jobs.retry(id, indexes.as_ref(), edit).map(|_| vec![id])
             }
             Request::Promote(name) => {
                 let id = jobs.find_to_change(name)?;
-                jobs.act(now, id, Action::Promote, &key).map(|id| vec![id])
+                Ok(vec![jobs.act(now, id, Action::Promote, edit)?.id])
             }
             Request::SetPolicy(rules) => jobs.set_rules(*rules).map(|()| Vec::new()),
+            Request::Trespass(trespass) => trespass.apply(jobs, now, edit),
             Request::CancelAll => {
-                let active = jobs.list(false);
+                let active = jobs.select(&Filter::default(), |_| true).into_iter();
                 active
-                    .iter()
-                    .map(|job| jobs.cancel(now, &job.id.to_string()))
+                    .map(|job| Ok(jobs.cancel(now, job.id, false, &edit.precondition)?.id))
                     .collect()
             }
         }

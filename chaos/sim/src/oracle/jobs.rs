@@ -3,13 +3,14 @@
 //! until its replacement runs, and services converge once the faults stop. `services` has the
 //! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
 //! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back, and
-//! `arrays` checks the requests for single tasks.
+//! `arrays` checks the requests for single tasks, and `teams` that two teams stay apart.
 
 mod arrays;
 mod gangs;
 mod rollbacks;
 mod services;
 mod sharing;
+mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +119,7 @@ impl World {
             | Request::Retry(..)
             | Request::Promote(_)
             | Request::SetPolicy(_)
+            | Request::Trespass(_)
             | Request::CancelAll => &[],
         });
         specs.find(|spec| spec.name == name)
@@ -138,6 +140,12 @@ impl World {
                 );
             }
             (Request::Promote(_), _) => {}
+            (Request::Trespass(it), Ok(_)) => {
+                self.fail(
+                    JOBS,
+                    format!("{it:?} is accepted beyond its sender's rights"),
+                );
+            }
             (Request::CancelTasks(..) | Request::Retry(..), Ok(ids)) => {
                 history.tasks.note_accepted(request, &ids);
             }
@@ -222,8 +230,13 @@ impl World {
     pub fn observe_claim(&mut self, member: usize, call: &JobCall) {
         self.judge_launched_versions(call);
         self.judge_fairness(member, call);
+        self.judge_teams_of_tasks(call);
         if let JobCall::Demand(demand) = call
-            && let Some(agent) = demand.kept.first().filter(|_| demand.roles.is_empty())
+            && let Some(agent) = demand
+                .booked
+                .keys()
+                .next()
+                .filter(|_| demand.roles.is_empty())
         {
             self.fail(
                 JOBS,
@@ -441,6 +454,7 @@ impl World {
                 self.check_service(&job, spec, &usable)?;
             }
         }
+        teams::check_views(jobs, &expected)?;
         sharing::check_stored_usage(jobs, &leader.registry)
     }
 
