@@ -45,6 +45,7 @@ use crate::raft_threads::RaftThreads;
 use crate::reads::Answers;
 use crate::requests::Requests;
 use crate::secrets::SecretStore;
+use crate::secrets::identity::KeyCache;
 use crate::subscribers::Subscribers;
 
 /// Creates a shared part. A field without a value gets a clone of the variable with its name.
@@ -101,11 +102,12 @@ pub(super) async fn assemble(
     tls: Tls,
     keystore: Keystore,
 ) -> anyhow::Result<Parts> {
-    let (config, authenticator) = (Arc::new(config), Arc::new(authenticator));
+    let config = Arc::new(config);
     let admission = Arc::new(Admission::new(&config)?);
     let member = MemberInfo::new(&config, config.listen);
     let keyring = Arc::clone(&keystore.keyring);
     let published = Arc::new(Published::new(shown(&config)));
+    let authenticator = Arc::new(authenticator.with_revocations_of(&published));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
     let witness = Arc::new(Witness::new(Arc::clone(&published), tls.clone())?);
@@ -127,7 +129,7 @@ pub(super) async fn assemble(
         )
     });
     let gateway = gateway(&config, &store, &tls);
-    let (jobs, job_requests) = JobsHandle::new();
+    let (jobs, job_requests) = JobsHandle::new(Arc::clone(&published), config.root_submissions);
     let started_at = clock::now();
     let is_enabled = config.publish_per_framework_metrics;
     let framework_metrics = Arc::new(FrameworkMetrics::new(is_enabled, Arc::clone(&published)));
@@ -146,27 +148,28 @@ pub(super) async fn assemble(
     let access = part! { Access: config, tls, published, authenticator, acls };
     let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
-        AgentProxy: config, tls, published, acls, session_log,
+        AgentProxy: config, tls, published, session_log,
         caprock_relay = Relay::new(tls.link(Peer::Agent)),
         mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
     };
     let job_context = part! {
-        JobContext: config, store, published, tls, acls, driver, jobs, agent_proxy, agent_versions,
+        JobContext: access, config, store, published, tls, driver, jobs, agent_proxy, agent_versions,
         framework_metrics
     };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
     let keys = part! { Keys: config, store, tls, keyring, needs };
     let pki = part! { Pki: config, store, published, authenticator, keys, keystore = keystore };
     let secrets = part! {
-        SecretStore: config, store, published, tls, acls, access, jobs, keys,
-        submitting = tokio::sync::RwLock::default()
+        SecretStore: config, store, published, tls, access, jobs, keys,
+        submitting = tokio::sync::RwLock::default(), signing_keys = KeyCache::default()
     };
     let admin = part! {
-        AdminService: member, store, published, tls, admission, health, leader_health, secrets
+        AdminService: member, store, published, tls, admission, health, leader_health, secrets,
+        refused_files = ArcSwap::default()
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
-        verdicts, sample = ArcSwap::default()
+        agent_versions, verdicts, sample = ArcSwap::default(), followers = ArcSwap::default()
     };
     let metrics = part! {
         MetricSources: config, started_at, store, tls, published, driver, jobs, gateway, admission,
@@ -191,19 +194,19 @@ pub(super) async fn assemble(
         requests, gateway, authenticator, open_calls = Tally::default()
     };
     let operator_api = part! {
-        OperatorApi: config, member, started_at, store, published, driver, access, acls, admission,
+        OperatorApi: config, member, started_at, store, published, driver, access, admission,
         metrics, answers, logging_level, streams = Subscribers::default()
     };
     let migration = part! { Migration: store, published, driver, agent_versions, takeover };
+    let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
-        OwnRoutes: published, driver, acls, admission, job_context, migration, secrets,
+        OwnRoutes: admission, console, discovery, driver, job_context, migration,
+        operator_api, published, secrets, timeline, team_changes = Arc::default(),
         open_keys = Tally::default()
     };
-    let timeline = part! { Timeline: member, store, published, acls };
     let server = part! {
-        Server: config, member, store, published, gateway, authenticator, acls, admission, requests,
-        logging_level, agent_proxy, console, discovery, operator_api, own_routes, scheduler_api,
-        secrets, timeline
+        Server: config, member, store, published, gateway, authenticator, acls, requests,
+        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets
     };
 
     // These parts run in the background.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::{Reply, prometheus, reply};
+use caprock_http::{Reply, reply};
 use caprock_model::{DurationError, parse_duration};
 use caprock_process::version;
 use caprock_raft_store::Leadership;
@@ -12,7 +12,7 @@ use http::request::Parts;
 use serde_json::{Value, json};
 
 use super::{Parameters, json as json_reply};
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::http::leadership;
 use crate::http::operator::OperatorApi;
 use crate::machine::Leading;
@@ -24,15 +24,6 @@ pub(super) fn version() -> Value {
 
 pub(super) fn flags(api: &OperatorApi) -> Value {
     json!({"flags": api.config.flags()})
-}
-
-/// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
-/// otherwise with 503 and the reason.
-pub(super) fn ready(api: &OperatorApi) -> Reply {
-    match api.store.why_not_ready() {
-        None => reply::text(StatusCode::OK, "ready\n"),
-        Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-    }
 }
 
 /// Redirects to the leader, which may be this member, with 307.
@@ -48,7 +39,7 @@ pub(super) fn redirect(api: &OperatorApi) -> Reply {
 
 pub(super) async fn metrics_snapshot(
     sources: &Arc<MetricSources>,
-    audience: Audience,
+    caller: Caller,
     parts: &Parts,
     parameters: &Parameters,
 ) -> Reply {
@@ -58,20 +49,8 @@ pub(super) async fn metrics_snapshot(
         return reply::bad_request(format!("Invalid timeout '{timeout}': {error}"));
     }
     let sources = Arc::clone(sources);
-    match tokio::task::spawn_blocking(move || metrics::snapshot(&sources, &audience)).await {
+    match tokio::task::spawn_blocking(move || metrics::snapshot(&sources, &caller)).await {
         Ok(values) => json_reply(parts, parameters, &json!(values.named)),
-        Err(error) => reply::unfinished(&error),
-    }
-}
-
-pub(super) async fn metrics(
-    sources: &Arc<MetricSources>,
-    audience: Audience,
-    parts: &Parts,
-) -> Reply {
-    let sources = Arc::clone(sources);
-    match tokio::task::spawn_blocking(move || metrics::by_kind(&sources, &audience)).await {
-        Ok(metrics) => prometheus::answer(&parts.headers, &metrics),
         Err(error) => reply::unfinished(&error),
     }
 }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_auth::acl::Action;
 use caprock_http::{Reply, accept, query, reply};
 use caprock_master_api::route::Endpoint;
 use caprock_process::host;
@@ -30,7 +31,7 @@ use super::operator::OperatorApi;
 use super::operator::asker::Asker;
 use super::operator::change::submit;
 use super::operator::state_read::answer;
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::reads::{Question, Snapshot};
 
 /// Decoded query parameters.
@@ -40,28 +41,22 @@ type Parameters = BTreeMap<String, String>;
 pub async fn handle(
     api: &Arc<OperatorApi>,
     endpoint: Endpoint,
-    principal: Option<String>,
+    caller: &Caller,
     parts: &Parts,
     body: Bytes,
 ) -> Reply {
     let parameters = query::parse(parts.uri.query().unwrap_or_default());
-    let asker = match Asker::new(principal.as_deref(), &parts.headers) {
+    let asker = match Asker::new(caller, &parts.headers) {
         Ok(asker) => asker,
         Err(refused) => return *refused,
     };
     match endpoint {
         Endpoint::Health => reply::empty(StatusCode::OK),
-        Endpoint::Ready => local::ready(api),
         Endpoint::Redirect => local::redirect(api),
         Endpoint::Version => json(parts, &parameters, &local::version()),
         Endpoint::Flags => json(parts, &parameters, &local::flags(api)),
         Endpoint::MetricsSnapshot => {
-            let audience = Audience::new(&api.acls, asker.principal);
-            local::metrics_snapshot(&api.metrics, audience, parts, &parameters).await
-        }
-        Endpoint::Metrics => {
-            let audience = Audience::new(&api.acls, asker.principal);
-            local::metrics(&api.metrics, audience, parts).await
+            local::metrics_snapshot(&api.metrics, caller.clone(), parts, &parameters).await
         }
         Endpoint::SystemStats => json(parts, &parameters, &host::stats()),
         Endpoint::LoggingToggle => local::logging_toggle(api, &parameters),
@@ -81,9 +76,7 @@ pub async fn handle(
         Endpoint::MaintenanceSchedule => {
             maintenance::schedule(api, asker, parts, &parameters, body).await
         }
-        Endpoint::MaintenanceStatus => {
-            maintenance::status(api, principal.as_deref(), parts, &parameters)
-        }
+        Endpoint::MaintenanceStatus => maintenance::status(api, caller, parts, &parameters),
         Endpoint::MachineDown => maintenance::down(api, asker, &body).await,
         Endpoint::MachineUp => maintenance::up(api, asker, &body).await,
         Endpoint::State
@@ -91,35 +84,10 @@ pub async fn handle(
         | Endpoint::Slaves
         | Endpoint::Frameworks
         | Endpoint::Tasks
-        | Endpoint::Roles => state_read(api, endpoint, principal, parts, parameters).await,
-        Endpoint::Ui
-        | Endpoint::Console(_)
-        | Endpoint::SchedulerApi
-        | Endpoint::OperatorApi
-        | Endpoint::Explain
-        | Endpoint::Simulate
-        | Endpoint::Audit
-        | Endpoint::Clients
-        | Endpoint::Services
-        | Endpoint::OpenIdConfiguration
-        | Endpoint::KeySet
-        | Endpoint::Events
-        | Endpoint::KillTask
-        | Endpoint::Log
-        | Endpoint::OpenApi
-        | Endpoint::AgentProblems
-        | Endpoint::AgentVersions
-        | Endpoint::Migration
-        | Endpoint::MigrationImport
-        | Endpoint::MigrationFinish
-        | Endpoint::Restore
-        | Endpoint::AgentProxy
-        | Endpoint::Jobs
-        | Endpoint::JobPlan
-        | Endpoint::Usage
-        | Endpoint::Secrets
-        | Endpoint::Teams
-        | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),
+        | Endpoint::Roles => state_read(api, endpoint, caller, parts, parameters).await,
+        Endpoint::Ui | Endpoint::SchedulerApi | Endpoint::OperatorApi | Endpoint::AgentProxy => {
+            reply::status_line(StatusCode::NOT_FOUND)
+        }
     }
 }
 
@@ -132,41 +100,38 @@ fn json(parts: &Parts, parameters: &Parameters, value: &Value) -> Reply {
 async fn state_read(
     api: &Arc<OperatorApi>,
     endpoint: Endpoint,
-    principal: Option<String>,
+    caller: &Caller,
     parts: &Parts,
     parameters: Parameters,
 ) -> Reply {
     let question = Question {
         kind: format!("{endpoint:?}"),
-        details: format!("{parameters:?} {}", api.acls.reloads()),
-        principal: principal.clone(),
+        details: format!("{parameters:?} {}", caller.rules_version()),
+        principal: caller.principal().map(str::to_owned),
         zip: accept::allows_gzip(&parts.headers),
     };
     let jsonp = parameters.get("jsonp").cloned();
     let content_type = jsonp.as_ref().map_or(accept::JSON, |_| reply::JAVASCRIPT);
     let reader = Arc::clone(api);
-    let write = move |snapshot: Snapshot, out: &mut Vec<u8>| {
-        let principal = principal.as_deref();
-        let snapshot = snapshot.seen_by(reader.acls.viewer(principal));
+    let write = move |snapshot: &Snapshot, caller: &Caller, out: &mut Vec<u8>| {
         if let Some(function) = &jsonp {
             out.extend_from_slice(format!("{function}(").as_bytes());
         }
-        write(&reader, endpoint, &snapshot, principal, &parameters, out)?;
+        write(&reader, endpoint, snapshot, caller, &parameters, out)?;
         out.extend(jsonp.map(|_| b')'));
         Ok(())
     };
-    answer(api, question, content_type, write).await
+    answer(api, caller, question, content_type, write).await
 }
 
 fn write(
     api: &OperatorApi,
     endpoint: Endpoint,
     snapshot: &Snapshot,
-    principal: Option<&str>,
+    caller: &Caller,
     parameters: &Parameters,
     out: &mut Vec<u8>,
 ) -> anyhow::Result<()> {
-    let common = &api.acls.common();
     match endpoint {
         Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot, out),
         Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id"), out),
@@ -175,11 +140,11 @@ fn write(
         }
         Endpoint::Tasks => tasks::page(snapshot, parameters, out)?,
         Endpoint::Roles => {
-            let may_see = |role: &str| common.may_view_role(principal, role);
+            let may_see = |role: &str| caller.sees_role(role);
             let whitelist = api.config.roles.as_deref();
             serde_json::to_writer(out, &roles::roles(snapshot, whitelist, may_see))?;
         }
-        _ => state::state(api, snapshot, common.may_view_flags(principal), out),
+        _ => state::state(api, snapshot, caller.allows(Action::ViewFlags, None), out),
     }
     Ok(())
 }

@@ -1,118 +1,101 @@
 //! Requests that change an existing job: cancellation and actions.
 
-use bytes::Bytes;
-use caprock_auth::acl::{self, Owner};
-use caprock_http::Reply;
-use caprock_jobs::api::{Affected, Cancelled};
-use caprock_jobs::{Action, JobId, Spec};
+use caprock_jobs::api::{Affected, Amendment, Cancelled, Detach, Move, Rollback, Scale};
+use caprock_jobs::{Action, JobId};
 
-use super::{Answered, Request, bad, refused, unmet};
-use crate::access::owners;
+use super::{Request, Target, parse};
+use crate::api::{Answer, Body, Json, OptionalBody};
 use crate::jobs::actions;
 
-impl Request<'_> {
-    pub(super) async fn cancel(&self, name: String) -> Answered {
-        let (precondition, by_name) = (self.precondition()?, name.parse::<JobId>().is_err());
-        let id = self.job_to_change(name, None).await?;
+type Acted = Answer<Json<Affected>>;
+
+impl Request {
+    pub async fn cancel(self, Target { job, precondition }: Target) -> Answer<Json<Cancelled>> {
+        let by_name = job.parse::<JobId>().is_err();
+        let id = self.job_to_change(job).await?;
         self.change(move |jobs, now| {
-            jobs.check_change(id, &precondition, "")
-                .map_err(|it| unmet(&it))?;
-            let already_finished = jobs.state(id).filter(|state| state.is_finished());
-            jobs.cancel_id(now, id, by_name);
-            let text = already_finished
-                .is_none()
-                .then(|| format!("cancelled {id}"));
-            let kept_volumes = jobs.volumes_of_service(id).len();
-            Ok((
-                Vec::from_iter(text),
-                Cancelled {
-                    id,
-                    kept_volumes,
-                    already_finished,
-                },
-            ))
+            let answer = jobs.cancel(now, id, by_name, &precondition)?;
+            let text = (answer.already_finished.is_none()).then(|| format!("cancelled {id}"));
+            Ok((Vec::from_iter(text), answer))
         })
         .await
     }
 
-    pub(super) async fn act(&self, path: &str, body: &Bytes) -> Answered {
-        let (name, action) = path.rsplit_once('/').unwrap_or_default();
-        let action = match action {
-            "cancel" => return self.cancel_tasks(name, body).await,
-            "retry" => return self.retry(name, body).await,
-            other => actions::parse(other, body),
-        };
-        let (key, precondition) = (self.stored_key()?, self.precondition()?);
-        let parsed = action.as_ref().ok().copied();
-        let id = self.job_to_change(name.to_owned(), parsed).await?;
-        let action = action.map_err(|error| bad(error.to_string()))?;
-        if let Action::Rollback(version) = action {
-            self.check_rollback(id, version).await?;
-        }
+    pub async fn scale(self, target: Target, body: Body<Scale>) -> Acted {
+        let action = parse("scale", body).map(|it| Action::Scale(it.count));
+        self.act(target, action).await
+    }
+
+    pub async fn rollback(self, target: Target, body: OptionalBody<Rollback>) -> Acted {
+        let action = parse("rollback", body).map(|it| Action::Rollback(it.version));
+        self.act(target, action).await
+    }
+
+    pub async fn detach(self, target: Target, body: Body<Detach>) -> Acted {
+        let action = parse("detach", body).map(|it| Action::Detach(it.index));
+        self.act(target, action).await
+    }
+
+    pub async fn restart(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Restart)).await
+    }
+
+    pub async fn promote(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Promote)).await
+    }
+
+    pub async fn run(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Run)).await
+    }
+
+    pub async fn pause(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Pause)).await
+    }
+
+    pub async fn resume(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Resume)).await
+    }
+
+    pub async fn hold(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Hold)).await
+    }
+
+    pub async fn release(self, target: Target) -> Acted {
+        self.act(target, Ok(Action::Release)).await
+    }
+
+    pub async fn update(self, target: Target, body: Body<Amendment>) -> Acted {
+        let action = parse("update", body).map(Action::Update);
+        self.act(target, action).await
+    }
+
+    pub async fn move_to(self, Target { job, precondition }: Target, body: Body<Move>) -> Acted {
+        let id = self.job_to_change(job).await?;
+        let (Move { team }, agents) = (parse("move", body)?, self.master.agent_versions.clone());
         self.change(move |jobs, now| {
-            jobs.check_change(id, &precondition, &key)
-                .map_err(|it| unmet(&it))?;
-            let is_retry = jobs.has_acted(&key);
-            let affected = jobs.act(now, id, action, &key).map_err(|it| refused(&it))?;
-            let mut answer = Affected {
-                id: affected,
-                version: None,
-                restores: None,
-                revision: jobs.revision(id).filter(|_| !is_retry),
-            };
-            if let Action::Rollback(requested) = action
-                && let Some((version, original)) = jobs.deployed_version(id)
-            {
-                answer.version = Some(version);
-                answer.restores = requested.or(original).or(Some(version));
-            }
+            let renames_volumes = |address: &str| agents.renames_volumes(address);
+            let answer = jobs.move_to(now, (id, &team), &precondition, &renames_volumes)?;
+            Ok((vec![format!("moved {id} to {team}")], answer))
+        })
+        .await
+    }
+
+    /// Carries out an action. The caller is authorized before an invalid body is reported.
+    async fn act(&self, Target { job, precondition }: Target, action: Answer<Action>) -> Acted {
+        let edit = self.edit(precondition)?;
+        let id = self.job_to_change(job).await?;
+        let action = action?;
+        self.change(move |jobs, now| {
+            let answer = jobs.act(now, id, action, &edit)?;
             Ok((vec![actions::describe(action, id)], answer))
         })
         .await
     }
 
-    /// Checks the target of a rollback. An earlier version may use secrets that have been deleted,
-    /// or that the caller may not use.
-    async fn check_rollback(&self, id: JobId, version: Option<u32>) -> Result<(), Box<Reply>> {
-        let access = self.access();
-        let target = self.ask(move |jobs, _| {
-            let spec = jobs.rollback_spec(id, version);
-            spec.map(|spec| {
-                access.check_user(owners::of_spec(&spec))?;
-                access.check_spec(jobs, &spec).map(|()| spec)
-            })
-        });
-        let target = target.await?.transpose()?;
-        target.map_or(Ok(()), |spec| self.check_secrets_exist(&spec))
-    }
-
-    /// Finds a job and checks that the caller may change it. The change then uses the ID, because
-    /// another job may take the name in the meantime.
-    pub(super) async fn job_to_change(
-        &self,
-        name: String,
-        action: Option<Action>,
-    ) -> Result<JobId, Box<Reply>> {
-        let (access, name) = (self.access(), self.qualify(name, acl::Action::RunTasks)?);
-        let found = self.ask(move |jobs, _| -> Result<JobId, Box<Reply>> {
-            let id = access
-                .find_to_change(jobs, &name)
-                .map_err(|it| refused(&it))?;
-            let team = jobs.spec(id).and_then(Spec::team);
-            let mut users = jobs.users_of(id, action).into_iter();
-            // Other actions start tasks, which a team may do only as its current users.
-            let only_stops = matches!(action, None | Some(Action::Pause | Action::Scale(0)));
-            users.try_for_each(|user| {
-                let owner = Owner { team, user: &user };
-                access.check_change(owner)?;
-                if only_stops {
-                    Ok(())
-                } else {
-                    access.check_user(owner)
-                }
-            })?;
-            Ok(id)
-        });
-        found.await?
+    /// Finds a job that the caller may change. The change then uses the ID, because another job may
+    /// take the name in the meantime.
+    pub(super) async fn job_to_change(&self, name: String) -> Answer<JobId> {
+        let name = self.qualify(name);
+        self.ask(move |jobs, _| jobs.find_to_change(&name)).await
     }
 }

@@ -1,78 +1,89 @@
 //! Requests that only read jobs.
 
-use caprock_auth::acl;
-use caprock_auth::policy::Denied;
-use caprock_http::Reply;
-use caprock_jobs::view::Filter;
-use caprock_jobs::{JobId, Jobs, Spec};
-use caprock_master_api::headers::WAIT;
+use std::num::NonZeroUsize;
 
-use super::parameters::{Parameters, word};
-use super::{Answered, Request, encode, refused, tags};
-use crate::access::owners;
+use caprock_jobs::JobId;
+use caprock_jobs::view::{Detail, Filter, State, Summary};
+use http::header::IF_NONE_MATCH;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{JobName, Request};
+use crate::api::{self, Answer, Json, NoQuery, Path, Query, Tagged};
 use crate::jobs::limits;
 
-const LIST_PARAMETERS: &[&str] = &[
-    "all", "state", "name", "user", "label", "limit", "after", WAIT,
-];
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ListQuery {
+    /// Includes finished jobs.
+    all: bool,
+    /// The job has one of these states.
+    #[schemars(with = "Vec<State>")]
+    state: Vec<String>,
+    /// The job has this name.
+    name: Option<String>,
+    /// The job has this user.
+    user: Option<String>,
+    /// This principal has submitted the job's current definition.
+    submitter: Option<String>,
+    /// The job has each of these labels: `KEY=VALUE` or `KEY`.
+    label: Vec<String>,
+    /// The size of a page. Only the last page is shorter.
+    limit: Option<NonZeroUsize>,
+    /// The ID of the last job of the previous page.
+    after: Option<JobId>,
+}
 
-impl Request<'_> {
-    pub(super) async fn list(&self) -> Answered {
-        let parameters = Parameters::of(self.parts, LIST_PARAMETERS)?;
-        parameters.number::<u64>(WAIT)?;
-        let states = parameters.all("state").flat_map(|list| list.split(','));
-        let states = states
-            .map(|it| word("state", it))
-            .collect::<Result<_, _>>()?;
+impl Request {
+    pub async fn list(self, Query(query): Query<ListQuery>) -> Answer<Tagged<Vec<Summary>>> {
+        let states = query.state.iter().flat_map(|list| list.split(','));
+        let states = states.map(|it| api::parse_parameter("state", it));
         let filter = Filter {
-            all: parameters.flag("all")?,
-            states,
-            name: parameters.text("name")?,
-            user: parameters.text("user")?,
-            labels: parameters.all("label").map(str::to_owned).collect(),
-            after: parameters.number("after")?,
-            limit: parameters.number("limit")?,
+            all: query.all,
+            states: states.collect::<Answer<_>>()?,
+            name: query.name,
+            user: query.user,
+            submitter: query.submitter,
+            labels: query.label,
+            after: query.after,
+            limit: query.limit,
         };
-        let (access, selection) = (self.access(), self.selection.clone());
-        let is_visible = move |spec: &Spec| {
-            selection.lists(spec.team()) && access.may_see(owners::of_spec(spec))
-        };
-        let jobs = self
-            .ask(move |jobs, _| jobs.select(&filter, is_visible))
-            .await?;
-        Ok(tags::tagged(&self.parts.headers, None, encode(&jobs)))
+        let selection = self.selection.clone();
+        let jobs = self.ask(move |jobs, _| Ok(jobs.select(&filter, |team| selection.lists(team))));
+        let jobs = jobs.await?;
+        Ok(Tagged {
+            json: Json::of(&jobs),
+            tagged_part: None,
+            revision: None,
+        })
     }
 
-    pub(super) async fn show(&self, name: String) -> Answered {
-        Parameters::of(self.parts, &[WAIT])?.number::<u64>(WAIT)?;
-        let detail = self.view(name, |jobs, id| jobs.detail(&id.to_string()));
-        let mut detail = detail.await?.map_err(|refusal| refused(&refusal))?;
-        limits::annotate(self.master, &mut detail);
-        let revision = detail.revision.as_deref();
-        Ok(tags::tagged(&self.parts.headers, revision, encode(&detail)))
-    }
-
-    /// Finds a job, and reads it if the caller may see it.
-    pub(super) async fn view<T: Send + 'static>(
-        &self,
-        name: String,
-        read: impl FnOnce(&Jobs, JobId) -> T + Send + 'static,
-    ) -> Result<T, Box<Reply>> {
-        let (access, name) = (self.access(), self.qualify(name, acl::Action::ViewTasks)?);
-        let principal = self.principal.clone();
-        let viewed = self.ask(move |jobs, _| -> Result<T, Box<Reply>> {
-            let id = access.find(jobs, &name).map_err(|it| refused(&it))?;
-            let owner = jobs.spec(id).map(owners::of_spec);
-            match owner.filter(|owner| !access.may_see(*owner)) {
-                None => Ok(read(jobs, id)),
-                Some(owner) => {
-                    Err(
-                        Denied::in_team(principal.as_deref(), acl::Action::ViewTasks, owner.team)
-                            .into(),
-                    )
-                }
-            }
+    pub async fn show(
+        self,
+        Path(JobName { job }): Path<JobName>,
+        _: Query<NoQuery>,
+    ) -> Answer<Tagged<Detail>> {
+        let name = self.qualify(job);
+        // The outlook changes with other jobs, and is expensive. Without it in the tag, thousands
+        // of clients can wait for their own jobs without waking each other.
+        let is_waiting = self.parts.headers.contains_key(IF_NONE_MATCH);
+        let read = self.ask(move |jobs, _| {
+            let job = jobs.find(&name)?;
+            let detail = job.detail()?;
+            let summary = (!is_waiting).then(|| job.with_outlook(detail.summary.clone()));
+            Ok((detail, summary.filter(|it| it.position.is_some())))
         });
-        viewed.await?
+        let (mut detail, with_outlook) = read.await?;
+        limits::annotate(&self.master, &mut detail);
+        let tagged_part = with_outlook.map(|summary| {
+            let without = Json::of(&detail);
+            detail.summary = summary;
+            without
+        });
+        Ok(Tagged {
+            json: Json::of(&detail),
+            tagged_part,
+            revision: detail.revision,
+        })
     }
 }

@@ -1,18 +1,20 @@
 //! Submissions and their plans.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use caprock_auth::acl::Owner;
 use caprock_http::problem::ErrorCode;
 use caprock_http::{Reply, reply};
+use caprock_jobs::access::Judge;
 use caprock_jobs::api::Submitted;
-use caprock_jobs::registry::AgentTracker;
+use caprock_jobs::plan::Plan;
 use caprock_jobs::spec::say_unknown;
-use caprock_jobs::{JobId, Spec, Submission};
+use caprock_jobs::{Either, JobId, Spec};
 use caprock_model::team;
 
-use super::{Answered, Request, refused, unmet};
-use crate::access::owners;
-use crate::access::selection::check_exists;
+use super::{Request, rejected};
+use crate::access::check_exists;
+use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
 use crate::job_file::Found;
 use crate::jobs::{limits, networks};
 use crate::secrets::{SecretStore, environments};
@@ -21,15 +23,23 @@ use crate::secrets::{SecretStore, environments};
 /// displace too much of the history.
 const RECORDED_JOBS_MAX: usize = 1_000;
 
-impl Request<'_> {
+/// One job, or a list of jobs that are accepted together or not at all.
+type Definitions = Body<Either<Spec, Vec<Spec>>>;
+
+impl Request {
     /// Parses a submission, and makes the checks that do not need the runner's state.
     fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
         let mut specs = specs(body)?;
-        let access = self.access();
+        let judge = Judge {
+            rights: &self.caller,
+            registry: &self.master.published.registry(),
+            root_submissions: self.master.config.root_submissions,
+        };
         for spec in &mut specs {
             self.assign_team(spec)?;
-            access.check_user(owners::of_spec(spec))?;
-            self.check_secrets_exist(spec)?;
+            judge
+                .check_owner(spec.owner())
+                .map_err(|it| rejected(&it.into()))?;
         }
         self.check_revision()?;
         Ok(specs)
@@ -47,9 +57,8 @@ impl Request<'_> {
             )));
         }
         let name = spec.team.as_deref().map_or(selected, team::stored);
-        let acls = self.master.acls.common();
-        check_exists(acls.teams(), name)?;
-        let team = acls.teams().get(name);
+        check_exists(self.caller.teams(), name)?;
+        let team = self.caller.teams().get(name);
         spec.team = name.map(str::to_owned);
         if let Some(team) = team {
             spec.role = spec.role.take().or_else(|| team.roles.first().cloned());
@@ -60,102 +69,52 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Checks that the job's secrets exist. A secret that the caller may not use is left to the
-    /// access check, so that the response does not reveal whether it exists.
-    pub(super) fn check_secrets_exist(&self, spec: &Spec) -> Result<(), Box<Reply>> {
-        let (registry, acls) = (self.master.published.registry(), &self.master.acls);
-        let mut missing = spec.secret_names().filter(|(_, name)| {
-            let name = spec.qualified_secret(name);
-            registry.secret(&name).is_none()
-                && acls.may_use_secret(self.principal.as_deref(), &name)
-        });
-        missing.next().map_or(Ok(()), |(field, name)| {
-            let name = spec.qualified_secret(name);
-            Err(invalid(format!(
-                "job '{}': {field}: there is no secret '{name}'; create it with 'caprock secret \
-                 set {name}'",
-                spec.name
-            )))
-        })
-    }
-
-    pub(super) async fn plan(&self, body: &Bytes) -> Answered {
-        let (precondition, mut specs) = (self.precondition()?, self.admit(body)?);
+    pub async fn plan(
+        self,
+        _: Query<NoQuery>,
+        MayCreate(Condition(precondition)): MayCreate,
+        body: Definitions,
+    ) -> Answer<Json<Vec<Plan>>> {
+        let mut specs = self.admit(body.bytes())?;
         specs.iter_mut().for_each(Spec::hide_environment);
-        let (mut jobs, now) = self.ask(|jobs, now| (jobs.clone(), now)).await?;
-        let access = self.access();
-        let mut hidden = Vec::new();
-        access.check_specs(&jobs, &specs)?;
-        jobs.check_submission(&specs, &precondition)
-            .map_err(|it| unmet(&it))?;
-        for spec in &specs {
-            let (mut users, team) = (jobs.users_of_replaced(spec).into_iter(), spec.team());
-            hidden.push(users.any(|user| !access.may_see(Owner { team, user })));
-        }
+        let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
         let network = |spec: &Spec| spec.own_network().map(str::to_owned);
         let networks: Vec<Option<String>> = specs.iter().map(network).collect();
         let published = &self.master.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
-        let (submitted, principal) = (specs.clone(), self.principal.clone());
+        let submitted = specs.clone();
         let planned = tokio::task::spawn_blocking(move || {
-            // An idle runner does not track which agents are silent.
-            AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
-            jobs.plan_as(now, principal, specs)
+            forecast.plan((&registry, &view), specs, &precondition)
         });
         let planned = planned
             .await
             .map_err(|error| Box::new(reply::unfinished(&error)))?;
-        let mut plans = planned.map_err(|refusal| refused(&refusal))?;
-        let request = (&**self.master, self.principal.as_deref(), self.parts);
+        let mut plans = planned.map_err(|it| rejected(&it))?;
+        let request = (&*self.master, &self.caller, &*self.parts);
         Box::pin(networks::check(request, &mut plans, &networks)).await;
         for (plan, spec) in plans.iter_mut().zip(&submitted) {
             let agents = plan.starts.iter().map(|agent| agent.agent_id.as_str());
-            let note = limits::note(self.master, spec, agents);
+            let note = limits::note(&self.master, spec, agents);
             plan.notes.extend(note);
         }
-        for (plan, _) in plans.iter_mut().zip(hidden).filter(|(_, hidden)| *hidden) {
-            plan.changes.clear();
-            plan.notes
-                .push("the changes are hidden by the ACL action 'view_tasks'".to_owned());
-        }
-        Ok(self.json(&plans))
+        Ok(Json::of(&plans))
     }
 
-    pub(super) async fn submit(&self, secrets: &SecretStore, body: &Bytes) -> Answered {
-        let (precondition, mut specs) = (self.precondition()?, self.admit(body)?);
-        let stored = environments::store(secrets, self.principal.as_deref(), &mut specs).await?;
-        let warning = stored.warning.clone();
-        let submission = Submission {
-            specs,
-            principal: self.principal.clone(),
-            key: self.stored_key()?,
-        };
-        let access = self.access();
+    pub async fn submit(
+        self,
+        State(secrets): State<Arc<SecretStore>>,
+        _: Query<NoQuery>,
+        MayCreate(Condition(precondition)): MayCreate,
+        body: Definitions,
+    ) -> Answer<Json<Submitted>> {
+        let mut specs = self.admit(body.bytes())?;
+        let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
+        let (warning, edit) = (stored.warning.clone(), self.edit(precondition)?);
         self.change(move |jobs, now| {
-            access.check_specs(jobs, &submission.specs)?;
-            // The receipt of a late retry has expired. Others may have changed its jobs since.
-            let is_retry = jobs.has_submitted(&submission.key);
-            if !is_retry {
-                jobs.check_submission(&submission.specs, &precondition)
-                    .map_err(|it| unmet(&it))?;
-            }
-            let specs = submission.specs.iter();
-            let count_changes = specs.filter_map(|spec| jobs.count_change(spec)).collect();
-            let ids = jobs.submit(now, submission).map_err(|it| refused(&it))?;
-            let texts = describe_submission(&ids);
-            let is_lasting = |spec: &Spec| spec.service.is_some() || spec.schedule.is_some();
-            let lasting = ids
-                .iter()
-                .filter(|id| !is_retry && jobs.spec(**id).is_some_and(is_lasting));
-            let revisions = lasting.filter_map(|id| jobs.revision(*id)).collect();
+            let answer = jobs.submit(now, specs, &edit)?;
             Ok((
-                texts,
-                Submitted {
-                    ids,
-                    count_changes,
-                    revisions,
-                    warning,
-                },
+                describe_submission(&answer.ids),
+                Submitted { warning, ..answer },
             ))
         })
         .await
