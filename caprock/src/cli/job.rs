@@ -6,7 +6,7 @@ mod sourced;
 use std::time::Duration;
 
 use caprock_jobs::Order;
-use caprock_jobs::spec::IndexSet;
+use caprock_jobs::spec::{IndexSet, Span};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use http::HeaderValue;
@@ -57,6 +57,9 @@ pub enum JobCommand {
         /// Include finished jobs
         #[arg(long)]
         all: bool,
+        /// List only the jobs whose current definition this principal has submitted
+        #[arg(long, value_name = "PRINCIPAL")]
+        submitter: Option<String>,
         #[command(flatten)]
         query: QueryFlags,
     },
@@ -95,6 +98,20 @@ pub enum JobCommand {
         index: Option<IndexSet>,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Keep a batch job from starting tasks until it is released
+    ///
+    /// Its running tasks continue, and the jobs that depend on it keep waiting.
+    Hold(ActionTarget),
+    /// Let a batch job that is on hold start tasks; it returns to its place in the queue
+    Release(ActionTarget),
+    /// Give a batch job another priority or time limit
+    #[command(after_help = UPDATE_HELP)]
+    Update {
+        #[command(flatten)]
+        target: ActionTarget,
+        #[command(flatten)]
+        fields: Sourced<UpdateFlags>,
     },
     /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
     Wait {
@@ -142,6 +159,20 @@ pub enum JobCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Move a service or a schedule to another team, with its routes and volumes
+    ///
+    /// The job keeps its ID and its user, and gets the team's role. Its instances are replaced as in
+    /// an update. The team must have that user and the job's secrets. Only an administrator may
+    /// move a job.
+    Move {
+        #[command(flatten)]
+        target: ActionTarget,
+        /// Name of the new team
+        #[arg(value_parser = super::team_name, value_name = "NEW_TEAM")]
+        new_team: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Let an instance whose agent is unavailable start elsewhere with empty volumes
     ///
     /// Its old volumes stay on that agent until `caprock volume destroy` deletes them.
@@ -171,7 +202,7 @@ pub enum JobCommand {
         /// Order of the queue
         #[arg(value_enum)]
         order: Option<Policy>,
-        /// Start later jobs early if that does not delay the first waiting job
+        /// Start later jobs early if that delays no job that has booked room
         #[arg(long, value_name = "on|off", value_parser = on_or_off)]
         backfill: Option<bool>,
         #[command(flatten)]
@@ -205,6 +236,23 @@ pub struct Condition {
     #[arg(long, value_name = "REVISION", value_parser = NonEmptyStringValueParser::new())]
     pub if_revision: Vec<String>,
 }
+
+#[derive(Debug, Default, Args)]
+pub struct UpdateFlags {
+    /// New priority; higher values go first
+    #[arg(long, allow_negative_numbers = true)]
+    pub priority: Option<i32>,
+    /// New time limit of each task; running tasks get a shorter limit, but not a longer one
+    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    pub time_limit: Option<Span>,
+}
+
+const UPDATE_HELP: &str = "\
+The job keeps its ID and the jobs that depend on it. A shorter limit may let it start earlier:
+  caprock job update 17 --time-limit 30m
+A job that has failed at its limit can run again with a longer one:
+  caprock job update 17 --time-limit 8h && caprock job retry 17
+To change a service or a schedule, submit it again.";
 
 pub type Wait = Sourced<WaitFlags>;
 
@@ -240,9 +288,11 @@ pub struct PlanFlags {
 }
 
 const POLICY_HELP: &str = "\
-Jobs with a higher --priority go first under every policy. The expected duration of a job is its
---duration, else the mean of earlier jobs with its name, else its --time-limit.
-  caprock job policy sjf --backfill on";
+Jobs with a higher --priority go first under every policy. For sjf, the length of a job is its
+--duration, else the mean of its owner's earlier jobs with its name, else its --time-limit.
+Backfill is on by default, and relies on the --time-limit first.
+  caprock job policy sjf
+  caprock job policy --backfill off";
 
 /// Orders of the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -142,12 +142,9 @@ impl Accounts {
         self.book.quotas.prepare(&self.book.dimensions);
     }
 
-    /// Charges amounts to a role's quota or refunds them, without changing its share.
-    pub fn change_quota(&mut self, role: &Role, amounts: &Quantities, is_taken: bool) {
-        let top = self.book.require_top(role);
-        let amounts = self.book.dimensions.vector(amounts);
-        self.book.quotas.transfer(top, &amounts, is_taken);
-        self.book.quotas.prepare(&self.book.dimensions);
+    /// Adds amounts that a role is going to get to its share, but not to its quota.
+    pub fn expect(&mut self, role: &Role, amounts: &Quantities) {
+        self.book.shift_share(role, amounts, 1);
     }
 
     /// Compares two roles by their weighted shares. The lesser one is served first.
@@ -185,6 +182,33 @@ impl Accounts {
             None => book.precedes(role, wanted, holder),
         };
         self.holders.iter().filter(yields).cloned().collect()
+    }
+
+    /// Returns the roles in which frameworks want offers, each with whether a job in `role` gets
+    /// these amounts before them. Only what they use counts here, and not what they are offered.
+    pub fn frameworks(&self, role: &Role, wanted: &Quantities) -> Vec<(Role, bool)> {
+        let wanting: Vec<_> = self.roles.iter().filter(|it| it.1.frameworks > 0).collect();
+        if wanting.is_empty() {
+            return Vec::new();
+        }
+        let mut book = self.book.clone();
+        for (holder, usage) in &self.roles {
+            if let Some(offered) = &usage.offered {
+                book.shift_share(holder, offered, -1);
+            }
+        }
+        let is_behind = |other: &Role, usage: &RoleUsage| {
+            if other != role {
+                return book.precedes(role, wanted, other);
+            }
+            let offered = usage.offered.clone().unwrap_or_default();
+            let others = usage.allocated.clone() - &usage.allocated_to_jobs - &offered;
+            let share = |amounts| book.dimensions.share_of(amounts);
+            share(&usage.allocated_to_jobs) < share(&others) / usage.frameworks as f64
+        };
+        let each = wanting.into_iter();
+        each.map(|(other, usage)| (other.clone(), is_behind(other, usage)))
+            .collect()
     }
 
     /// Returns what a role is offered beyond the share of the scarcest wanted resource in its
@@ -295,16 +319,21 @@ impl Accounts {
         for role in roles {
             deficit += &self.missing(role);
         }
-        deficit -= &self.book.free();
+        deficit - &self.available()
+    }
+
+    /// Returns the unreserved amounts that are free, or offered to roles without a guarantee.
+    pub fn available(&self) -> Quantities {
+        let mut available = self.book.free();
         for holder in &self.holders {
             let has_guarantee = self
                 .quota(holder)
                 .is_some_and(|it| !it.guarantees.is_empty());
             let offered = self.roles.get(holder).and_then(|it| it.offered.as_ref());
             if let Some(offered) = offered.filter(|_| !has_guarantee) {
-                deficit -= offered;
+                available += offered;
             }
         }
-        deficit
+        available
     }
 }

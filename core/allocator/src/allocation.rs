@@ -70,7 +70,7 @@ pub enum Reason {
     TaskFailed,
     /// Only shared volumes are free, and the framework already holds an offer for them.
     AlreadyOffered,
-    /// The agent is kept for a job for which tasks were evicted there.
+    /// A waiting job has booked the free resources.
     Earmarked,
 }
 
@@ -144,9 +144,7 @@ impl fmt::Display for Reason {
             }
             Reason::Constraints => "the framework's offer constraints exclude the agent",
             Reason::TaskFailed => "a task of the framework has just failed on the agent",
-            Reason::Earmarked => {
-                "the agent is kept for a job: tasks were evicted, or a gang is starting"
-            }
+            Reason::Earmarked => "a waiting job has booked the free resources",
             Reason::AlreadyOffered => {
                 "only shared volumes are free, and the framework already has an offer for them"
             }

@@ -86,12 +86,6 @@ impl Book {
         number
     }
 
-    /// Returns the top-level node of a role, adding the role if it is new.
-    pub(crate) fn require_top(&mut self, role: &Role) -> u32 {
-        let number = self.require(role);
-        self.roles[number as usize].top
-    }
-
     /// Adds amounts to a role's share, or subtracts them if `sign` is negative.
     pub(crate) fn shift_share(&mut self, role: &Role, amounts: &Quantities, sign: i64) {
         let number = self.require(role);

@@ -48,6 +48,8 @@ pub(crate) struct Cycle<'a> {
     random: Random,
     walk: Walk,
     portions: Portions,
+    /// Whether the bookings of jobs have reduced the current portions.
+    is_booked: bool,
     /// The remaining resources of each candidate.
     rest: Vec<Resources>,
     prospects: Vec<Prospect>,
@@ -97,6 +99,7 @@ impl<'a> Cycle<'a> {
             random: Random::new(seed),
             walk: Walk::default(),
             portions: Portions::default(),
+            is_booked: false,
             rest: candidates.iter().map(free).collect(),
             prospects: vec![Prospect::Refused; candidates.len()],
             grants: Vec::new(),
@@ -304,9 +307,16 @@ impl<'a> Cycle<'a> {
     /// Recomputes the resources available to the role, and returns whether there are any.
     fn restart_portions(&mut self, role: u32, at: usize) -> bool {
         let state = &self.book.roles[role as usize];
-        let free = self.rest[at].available_to(&state.role);
+        let mut free = self.rest[at].available_to(&state.role);
         if free.is_empty() {
             return false;
+        }
+        let unbooked = self.unbooked(&state.role, at).filter(|it| *it != free);
+        self.is_booked = unbooked.is_some();
+        if let Some(unbooked) = unbooked {
+            free = unbooked;
+            // The agent must not sleep, because an unmet guarantee may exempt the role at any time.
+            self.prospects[at] = Prospect::Granted;
         }
         self.portions.restart(free);
         let (subject, allowance) = (self.subject(role), &mut self.portions.allowance);
@@ -314,6 +324,22 @@ impl<'a> Cycle<'a> {
             .quotas
             .allow(subject, &self.book.dimensions, allowance);
         true
+    }
+
+    /// Returns the role's free resources without the booked ones, or `None` if nothing is booked.
+    fn unbooked(&self, role: &Role, at: usize) -> Option<Resources> {
+        let bookings = self.restrictions.booked(&self.candidates[at].supply.id);
+        if bookings.is_empty() {
+            return None;
+        }
+        let mut rest = self.rest[at].clone();
+        for booked in bookings {
+            let is_owed = !booked.precedes_guarantees && self.book.is_owed(role, &booked.amounts);
+            if !is_owed && !booked.exempt.contains(role) {
+                rest -= booked.part_of(&rest);
+            }
+        }
+        Some(rest.available_to(role))
     }
 
     fn subject(&self, role: u32) -> Subject {
@@ -338,9 +364,11 @@ impl<'a> Cycle<'a> {
             dimensions: &self.book.dimensions,
         };
         let minimum = client.min_allocatable.as_deref();
-        let mut offered =
-            self.portions
-                .offer(client.capabilities, minimum, &terms, &mut self.random)?;
+        let offer = (self.portions).offer(client.capabilities, minimum, &terms, &mut self.random);
+        let mut offered = offer.map_err(|reason| match reason {
+            Reason::BelowMinimum | Reason::NotUnderstood if self.is_booked => Reason::Earmarked,
+            reason => reason,
+        })?;
         if agent.lends_idle {
             offered = lending::trim(&offered);
             if !is_allocatable(&offered, minimum.unwrap_or(terms.min_allocatable)) {

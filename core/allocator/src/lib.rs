@@ -28,13 +28,15 @@
 //! `condition`, `entitlement`, `portions`, `lending` and `restrictions` decide what may be offered.
 //! `policy` and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain`
 //! are the entry points that run a cycle. `awake` tracks the agents that are worth a visit.
-//! `accounts` and `vacancy` apply the same rules to the claims of jobs.
+//! `accounts` and `vacancy` apply the same rules to the claims of jobs, and `booked` withholds what
+//! waiting jobs need.
 
 mod accounts;
 mod allocation;
 mod allocator;
 mod awake;
 mod book;
+mod booked;
 mod clients;
 mod condition;
 mod cycle;
@@ -59,6 +61,7 @@ mod vacancy;
 pub use accounts::{Accounts, RoleUsage, Shortage};
 pub use allocation::{Allocation, Grant, JobsTurn, Reason, Tally};
 pub use allocator::Allocator;
+pub use booked::Booked;
 pub use condition::{AgentCondition, AgentFacts};
 pub use entitlement::is_allocatable;
 pub use explain::{Explanation, Verdict, explain};

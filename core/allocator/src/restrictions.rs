@@ -4,6 +4,7 @@
 use caprock_model::{AgentId, FrameworkId, Quantities, Resource, Resources, Role};
 
 use crate::allocation::Reason;
+use crate::booked::Booked;
 
 /// The caller's knowledge of frameworks and agents. The default methods impose no restrictions.
 pub trait Restrictions {
@@ -25,10 +26,10 @@ pub trait Restrictions {
         false
     }
 
-    /// Returns whether the agent is kept for a job, and so is offered to no framework.
-    fn is_kept(&self, agent: &AgentId) -> bool {
+    /// Returns what waiting jobs have booked on the agent.
+    fn booked(&self, agent: &AgentId) -> &[Booked] {
         let _ = agent;
-        false
+        &[]
     }
 
     /// Returns the roles whose waiting jobs have not had their turn on the agent, each with the
@@ -97,9 +98,6 @@ pub(crate) fn reason_against(
     }
     if known.has_to_wait(framework, agent) {
         return Some(Reason::TaskFailed);
-    }
-    if known.is_kept(agent) {
-        return Some(Reason::Earmarked);
     }
     // A shared volume stays free while it is offered, so it does not justify another offer to a
     // framework that already holds one for it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_allocator::Restrictions;
+use caprock_allocator::{Booked, Restrictions};
 use caprock_model::{AgentId, AgentTraits, FrameworkId, Resources, Role};
 
 use crate::view::ClusterView;
@@ -52,8 +52,8 @@ impl Restrictions for Known<'_> {
         !waiting.is_empty() && waiting.contains(&(framework.clone(), agent.clone()))
     }
 
-    fn is_kept(&self, agent: &AgentId) -> bool {
-        self.cluster.kept.contains(agent)
+    fn booked(&self, agent: &AgentId) -> &[Booked] {
+        self.cluster.booked.get(agent).map_or(&[], Vec::as_slice)
     }
 
     fn has_refused(

@@ -114,10 +114,12 @@ fn waiting_jobs(cluster: &ClusterView, role: &Role) -> String {
         return String::new();
     }
     let text = " Jobs are waiting in this role; 'caprock job list' says why.".to_owned();
-    match cluster.kept.len() {
+    let booked = cluster.booked.values();
+    match booked
+        .filter(|all| all.iter().any(|it| it.role == *role))
+        .count()
+    {
         0 => text,
-        agents => format!(
-            "{text} Agents kept for a gang, or for a job for which tasks were evicted: {agents}."
-        ),
+        agents => format!("{text} Agents on which they have booked resources: {agents}."),
     }
 }

@@ -65,7 +65,7 @@ pub fn simulate(
     if start.forget_refusals {
         before.refusals.clear();
         before.turns.clear();
-        before.kept.clear();
+        before.booked.clear();
     }
     let mut after = before.clone();
     for set in sets {

@@ -27,7 +27,7 @@ fn cluster() -> ClusterView {
         refusals: Vec::new(),
         turns: BTreeMap::new(),
         waiting: BTreeSet::new(),
-        kept: BTreeSet::new(),
+        booked: BTreeMap::new(),
         job_roles: BTreeSet::new(),
         options: Options::default(),
     };

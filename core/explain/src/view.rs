@@ -31,8 +31,8 @@ pub struct ClusterView {
     /// The frameworks that are throttled on an agent because a task failed there right after
     /// launch.
     pub waiting: BTreeSet<(FrameworkId, AgentId)>,
-    /// The agents that are kept for jobs.
-    pub kept: BTreeSet<AgentId>,
+    /// What waiting jobs have booked on each agent.
+    pub booked: BTreeMap<AgentId, Vec<caprock_allocator::Booked>>,
     /// The roles in which jobs are waiting.
     pub job_roles: BTreeSet<Role>,
     /// The allocation options.

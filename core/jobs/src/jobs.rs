@@ -6,7 +6,7 @@
 //! | Part | Owns |
 //! |---|---|
 //! | [`JobTable`] | the jobs, by ID, name and idempotency key |
-//! | `ready::Queue` | the runs that wait |
+//! | `ready::Queue` | the runs that wait, the estimates of their durations, and the plan |
 //! | `services::Services` | the timers of updates, the volumes and the routes of services |
 //! | `schedules::Schedules` | the next starts, and the unfinished runs of each schedule |
 //! | `history::History` | which finished jobs keep their details or their outcomes |
@@ -14,6 +14,7 @@
 pub mod access;
 mod accounting;
 mod actions;
+mod agenda;
 mod agents;
 mod arrays;
 mod assignments;
@@ -22,6 +23,7 @@ mod classes;
 mod downtime;
 mod drain_plan;
 mod end;
+mod estimates;
 mod eviction;
 mod explain;
 mod fairness;
@@ -33,6 +35,7 @@ mod lanes;
 mod launch;
 mod names;
 mod need;
+mod outlook;
 mod pauses;
 mod phases;
 mod plan;
@@ -50,6 +53,7 @@ mod spread;
 mod status;
 mod submit;
 mod table;
+mod time_limits;
 mod wall_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,19 +74,19 @@ use crate::task::{self, Place};
 use crate::usage::Ledger;
 
 pub use actions::Action;
+pub use agenda::Booking;
 pub use drain_plan::{Displaced, Fate};
+pub(crate) use estimates::Learnt;
 pub(crate) use explain::Explainer;
 pub(crate) use fairness::Average;
+pub use outlook::{Obstacle, Outlook};
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
 pub use room::QueueLimits;
-pub(crate) use services::{Claim, FAILURES_MAX};
+pub(crate) use services::{Claim, FAILURES_MAX, FormerVolumes};
 pub use sizes::split_write;
 pub use submit::{Refusal, Submission};
 pub(crate) use table::JobTable;
-
-/// Maximum number of job names with a remembered duration.
-const LEARNT_MAX: usize = 1_000;
 
 /// The records that have to be written.
 type Changed = BTreeSet<Key>;
@@ -119,20 +123,11 @@ pub(crate) struct Common {
     pub led_at: Option<Millis>,
 }
 
-/// The mean duration of earlier runs of jobs with one name.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Learnt {
-    pub runs: u32,
-    pub mean: DurationMs,
-    pub at: Millis,
-}
-
 /// The state of the job runner.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     common: Common,
     pub(crate) jobs: JobTable,
-    learnt: BTreeMap<String, Learnt>,
     fairness: fairness::Fairness,
     ledger: Ledger,
     downtime: downtime::Downtime,
@@ -147,7 +142,7 @@ pub struct Jobs {
     roles: roles::Roles,
     sizes: sizes::Sizes,
     limits: QueueLimits,
-    teams: Arc<Teams>,
+    pub(crate) teams: Arc<Teams>,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
@@ -212,7 +207,7 @@ impl Jobs {
 
     /// Records that the subscription has ended. Nothing is placed until the next one.
     pub(crate) fn unsubscribed(&mut self) {
-        self.queue.is_open = false;
+        self.queue.close();
     }
 
     /// Records why the runner cannot launch tasks, for the status of waiting jobs.
@@ -273,7 +268,7 @@ impl Jobs {
             self.schedules.next_start().map(|at| self.steady_time(at)),
             self.services.next_wakeup().map(|at| now.max(at)),
             self.hosts.next_lost,
-            self.needs_round().then_some(now),
+            self.queue.needs_round().then_some(now),
             (self.hosts.are_known && self.hosts.have_changed).then_some(now),
         ];
         let next = times.into_iter().flatten().min();
@@ -312,7 +307,7 @@ impl Jobs {
                 .withdrawn()
                 .contains(agent)
                 .then(|| b"{}".to_vec()),
-            Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
+            Key::Learnt(name) => self.queue.estimates.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
             Key::Claim(name, index) => self.services.volumes.get(name, *index).map(Stored::encode),
@@ -423,7 +418,7 @@ impl Jobs {
 
     /// Removes a run from the queue.
     fn dequeue(&mut self, id: JobId, index: Index) {
-        self.remove_ready(id, index);
+        self.queue.remove(&self.jobs, id, index);
         if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
             self.queue.delayed.remove(&(at, id, index));
         }

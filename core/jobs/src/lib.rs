@@ -18,7 +18,7 @@
 //!
 //! Reading order: [`spec`] and `check` (what users submit), [`job`] (its state), `record` (the
 //! stored format), `jobs` (the state machine), `jobs/round` (placement and eviction), [`session`]
-//! (its steps in a leader), [`view`] (API responses).
+//! (its steps in a leader), [`view`] (API responses), [`access`] (who may see and change a job).
 
 pub mod api;
 pub mod bare;
@@ -28,6 +28,7 @@ pub mod cluster;
 mod constraint;
 mod contact;
 mod cron;
+mod default_name;
 mod faults;
 mod fields;
 pub mod hold;
@@ -40,6 +41,7 @@ mod named_ports;
 mod options;
 pub mod plan;
 pub mod queue;
+mod reason;
 mod record;
 pub mod registry;
 mod revision;
@@ -57,11 +59,11 @@ pub use check::{Problem, check};
 pub use cron::schedule_warning;
 pub use fields::Either;
 pub use job::{Index, JobId, Phase};
-pub use jobs::split_write;
 pub use jobs::{
     Action, Effects, Jobs, KnownTask, QueueLimits, Record, Refusal, RestoreError, Submission,
 };
-pub use jobs::{Displaced, Fate};
+pub use jobs::{Booking, Displaced, Fate, Obstacle, Outlook};
+pub use jobs::{access, split_write};
 pub use queue::{Order, Rules};
 pub use schema::json_schema;
 pub use spec::{Spec, read};

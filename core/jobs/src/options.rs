@@ -316,7 +316,11 @@ impl TryFrom<String> for Pool {
 impl Pool {
     /// Returns the resources that belong to this pool.
     pub(crate) fn select(self, resources: &Resources) -> Resources {
-        resources.filter(|entry| entry.is_unreserved() == (self == Self::Unreserved))
+        resources.filter(|entry| self.includes(entry))
+    }
+
+    pub(crate) fn includes(self, entry: &caprock_model::Resource) -> bool {
+        entry.is_unreserved() == (self == Self::Unreserved)
     }
 }
 

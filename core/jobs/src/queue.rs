@@ -22,12 +22,20 @@ pub enum Order {
 }
 
 /// The policy of the queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
 #[schemars(rename = "QueuePolicy")]
 pub struct Rules {
-    #[serde(default)]
     pub order: Order,
-    /// Whether later jobs may pass one that waits, if they do not delay it (EASY backfill).
-    #[serde(default)]
+    /// Whether later jobs may pass one that waits, if they do not delay it.
     pub backfill: bool,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self {
+            order: Order::default(),
+            backfill: true,
+        }
+    }
 }

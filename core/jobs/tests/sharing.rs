@@ -666,6 +666,167 @@ fn preemptible_task_cannot_outlast_the_grace_period_of_evictions() {
     assert_eq!(cpus(&rig, "a"), 2.0);
 }
 
+/// Returns the offers that frameworks have received since the last call.
+fn new_offers(rig: &mut ClusterRig) -> Vec<Offer> {
+    let offers = rig.events.drain(..).filter_map(|it| it.offers.clone());
+    offers.flat_map(|it| it.offers).collect()
+}
+
+fn subscribe(rig: &mut ClusterRig, role: &str) -> Scheduler {
+    rig.leader.subscribe(FrameworkInfo {
+        id: None,
+        roles: vec![role.to_owned()],
+        ..with_capabilities(&[Type::MultiRole])
+    })
+}
+
+/// Lets a framework answer each offer for some seconds, with a task of one CPU if that fits. Its
+/// tasks take `first` seconds and then one more each, so that no two end at the same time.
+fn keep_busy(rig: &mut ClusterRig, scheduler: &Scheduler, first: usize, seconds: usize) {
+    for _ in 0..seconds * 10 {
+        rig.run(0.1);
+        for offer in new_offers(rig) {
+            let number = rig.processes.len();
+            let mut info = task(&format!("busy.{}", rig.leader.fresh()));
+            let one = Resources::parse("cpus:1", "*")
+                .unwrap()
+                .allocated_to("busy");
+            (info.agent_id, info.resources) = (offer.agent_id.clone(), one.to_protos());
+            info.command.as_mut().unwrap().value = Some((first + number % 4).to_string());
+            let operation = Operation {
+                r#type: Some(operation::Type::Launch as i32),
+                launch: Some(operation::Launch {
+                    task_infos: vec![info],
+                }),
+                ..Operation::default()
+            };
+            let operations = Vec::from_iter((offered(&offer).0 >= 1.0).then_some(operation));
+            rig.leader.accept(scheduler, &[&offer], operations);
+        }
+    }
+}
+
+#[test]
+fn large_job_starts_beside_a_framework_that_keeps_the_cluster_busy() {
+    for job in [firm("lab", 1, 3.0), gang("lab", 4, 1.0)] {
+        let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+        let scheduler = subscribe(&mut rig, "busy");
+        keep_busy(&mut rig, &scheduler, 30, 60);
+        rig.submit(job);
+        keep_busy(&mut rig, &scheduler, 30, 40);
+        assert!(cpus(&rig, "lab") >= 3.0, "{:#?}", rig.processes);
+    }
+}
+
+#[test]
+fn nothing_is_booked_beside_the_lasting_tasks_of_a_framework() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    start(
+        &mut rig,
+        Spec {
+            command: "9".to_owned(),
+            ..firm("a", 1, 3.0)
+        },
+    );
+    let lasting = framework(&mut rig, "web", &[]);
+    launch(&mut rig, &lasting, "web");
+    start(&mut rig, firm("large", 1, 4.0));
+    let role = Some("large".to_owned());
+    start(
+        &mut rig,
+        Spec {
+            role,
+            ..firm("small", 1, 1.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "web"), cpus(&rig, "small")), (1.0, 1.0));
+}
+
+#[test]
+fn long_queue_does_not_book_what_a_framework_with_a_lower_share_would_get() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    for seconds in 10..14 {
+        let command = seconds.to_string();
+        rig.submit(Spec {
+            command,
+            max_running: 1,
+            ..firm("b", 100, 1.0)
+        });
+    }
+    rig.submit(Spec {
+        command: "10".to_owned(),
+        ..firm("b", 100, 1.0)
+    });
+    rig.run(2.0);
+    let scheduler = subscribe(&mut rig, "busy");
+    keep_busy(&mut rig, &scheduler, 900, 40);
+    assert_eq!((cpus(&rig, "busy"), cpus(&rig, "b")), (2.0, 2.0));
+}
+
+#[test]
+fn guarantee_of_a_framework_is_freed_and_kept_on_an_agent_that_it_can_be_offered() {
+    let agents = ["cpus:2;mem:2048", "cpus:2;mem:2048;gpus:1"];
+    let mut rig = ClusterRig::new(&agents, &Lending::default());
+    rig.guarantee("a", "cpus:2");
+    start(&mut rig, spot("b", 4, 1.0));
+    let scheduler = subscribe(&mut rig, "a");
+    let mut most: f64 = 0.0;
+    for _ in 0..60 {
+        rig.run(1.0);
+        for offer in new_offers(&mut rig) {
+            most = most.max(offered(&offer).0);
+            rig.leader.accept(&scheduler, &[&offer], Vec::new());
+        }
+    }
+    assert_eq!((most, cpus(&rig, "b"), stopped(&rig).len()), (2.0, 2.0, 2));
+}
+
+#[test]
+fn job_within_its_guarantee_passes_the_earlier_jobs_of_its_role() {
+    for backfill in [false, true] {
+        let order = Order::Fcfs;
+        let mut rig = ClusterRig::new(&[AGENT], &idle());
+        rig.runner
+            .jobs
+            .set_rules(Rules { order, backfill })
+            .unwrap();
+        rig.guarantee("a", "cpus:2");
+        start(&mut rig, spot("b", 4, 1.0));
+        start(&mut rig, firm("a", 1, 3.0));
+        start(&mut rig, firm("a", 1, 1.0));
+        assert_eq!(cpus(&rig, "a"), 1.0);
+
+        let mut rig = ClusterRig::new(&["cpus:1;mem:2048;gpus:1"; 2], &Lending::default());
+        rig.runner
+            .jobs
+            .set_rules(Rules { order, backfill })
+            .unwrap();
+        start(
+            &mut rig,
+            Spec {
+                gpus: 1,
+                ..spot("b", 2, 1.0)
+            },
+        );
+        rig.guarantee("a", "gpus:2");
+        start(&mut rig, firm("a", 1, 1.0));
+        let id = start(
+            &mut rig,
+            Spec {
+                gpus: 1,
+                ..firm("a", 1, 1.0)
+            },
+        );
+        rig.run(RECLAIM);
+        assert_eq!(
+            detail(&rig, id).summary.state,
+            State::Running,
+            "{:#?}",
+            rig.processes
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 

@@ -74,7 +74,8 @@ use caprock_registry::Registry;
 pub use allocate::explain::{cluster_view_of, task_facts};
 pub use caprock_model::scheduler_view::MOVED;
 pub use claims::{
-    AgentState, ClaimRefusal, Demand, JobCall, Offered, ResourceClaim, Share, Stock, Supply,
+    AgentState, ClaimRefusal, Demand, JobCall, Offered, Reach, ResourceClaim, Share, Stock, Supply,
+    VolumeMove, Window,
 };
 pub use config::Config;
 pub use effect::{Effect, Effects, Reply, SubscribeError};

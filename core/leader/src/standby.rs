@@ -54,7 +54,7 @@ impl Standby {
         });
         state.agents.recover(seen.as_ref(), registry, &changed);
         state.windows.follow(seen.as_ref(), registry, &changed);
-        state.refresh_allocator(registry);
+        state.refresh_allocator(registry, None);
         // Tasks that the journal has missed only wait for their agent's regular turn.
         let tasks = seen.and_then(|seen| registry.task_changes_since(&seen));
         self.in_flight.extend(tasks.into_iter().flatten());

@@ -20,7 +20,7 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         "--export applies only to scripts: pass --env NAME=VALUE"
     );
     if let Some(command) = &flags.command {
-        let mut spec = Spec::new(&name_of(command), command);
+        let mut spec = Spec::new(&Spec::default_name(command), command);
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
         return Ok(vec![spec]);
@@ -188,18 +188,6 @@ fn flag_of(field: &str) -> Option<String> {
     let all = <DefinitionFlags as clap::Args>::augment_args(clap::Command::new("job"));
     let mut known = all.get_arguments().filter_map(clap::Arg::get_long);
     known.any(|long| long.starts_with(&flag)).then_some(flag)
-}
-
-/// Derives a job name from the first word of a command.
-fn name_of(command: &str) -> String {
-    let program = command.split_whitespace().next().unwrap_or_default();
-    let program = program.rsplit('/').next().unwrap_or_default();
-    let fits = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let name: String = program.chars().take_while(fits).take(64).collect();
-    match name.chars().any(|c| c.is_ascii_alphabetic()) {
-        true => name,
-        false => "job".to_owned(),
-    }
 }
 
 #[cfg(test)]

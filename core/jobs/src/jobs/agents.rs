@@ -49,7 +49,7 @@ impl Jobs {
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(super) fn review_agents(&mut self, now: Millis) {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
-        self.queue.is_due = true;
+        self.queue.wake();
         (self.services.volumes).review(&self.hosts, false, &mut self.changed);
         // After a restore, a job with a task can fail for its dependency, and be deleted.
         let with_tasks = self.live.iter().map(|(id, _)| *id);
@@ -62,6 +62,7 @@ impl Jobs {
                 self.review_run(now, id, index);
             }
             self.review_uncounted_failure(now, id);
+            self.enforce_shortened_limit(now, id);
             self.wake_service(id);
             self.settle(now, id);
         }

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::Quantities;
 
+use super::estimates;
 use crate::job::{Job, JobId};
+use crate::spec::Spec;
 use crate::task;
 
 /// Everything that the place of a job in the queue and its choice of agents depend on.
@@ -21,17 +23,17 @@ pub(super) enum Class {
         demand: Quantities,
         constraints: Vec<String>,
         preemptible: bool,
-        /// The declared duration and the time limit.
-        durations: [Option<i64>; 2],
-        /// The job's name, if durations were measured for it.
+        /// The declared duration, the time limit and the grace period.
+        durations: [Option<i64>; 3],
+        /// The name under which durations were measured for it, if any were.
         measured_as: Option<String>,
     },
 }
 
 impl Class {
-    pub fn of(job: &Job, is_measured: bool) -> Self {
-        let spec = &job.spec;
-        if spec.gang
+    /// Returns whether more than its size and its constraints decides where a task can run.
+    pub fn is_special(spec: &Spec) -> bool {
+        spec.gang
             || spec.one_per_agent
             || spec.every_agent
             || spec.is_stateful()
@@ -39,26 +41,35 @@ impl Class {
             || spec.whole_resources().next().is_some()
             || spec.resource_pool.is_some()
             || !task::fixed_ports(spec).is_empty()
-        {
+    }
+
+    pub fn of(job: &Job, is_measured: bool) -> Self {
+        let spec = &job.spec;
+        if Self::is_special(spec) {
             return Self::Alone(job.id);
         }
         Self::Shared {
             priority: spec.priority,
-            owner: job.owner().into_owned(),
+            owner: job.member().into_owned(),
             demand: task::demand(spec),
             constraints: spec.constraints.clone(),
             preemptible: spec.preemptible,
-            durations: [spec.duration, spec.time_limit].map(|span| Some(span?.0.0)),
-            measured_as: is_measured.then(|| spec.qualified_name()),
+            durations: [spec.duration, spec.time_limit, spec.stop_grace]
+                .map(|span| Some(span?.0.0)),
+            measured_as: is_measured.then(|| name(job)),
         }
     }
+}
+
+fn name(job: &Job) -> String {
+    estimates::name(job).unwrap_or_default()
 }
 
 /// The ready batch jobs by class.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Classes {
     members: BTreeMap<Class, BTreeSet<JobId>>,
-    /// The class of each job, by its name and ID.
+    /// The class of each job, by the name of its estimate and its ID.
     by_job: BTreeMap<(String, JobId), Class>,
 }
 
@@ -70,12 +81,11 @@ impl Classes {
             .entry(class.clone())
             .or_default()
             .insert(job.id);
-        self.by_job
-            .insert((job.spec.qualified_name(), job.id), class);
+        self.by_job.insert((name(job), job.id), class);
     }
 
     pub fn remove(&mut self, job: &Job) {
-        if let Some(class) = self.by_job.remove(&(job.spec.qualified_name(), job.id))
+        if let Some(class) = self.by_job.remove(&(name(job), job.id))
             && let Some(members) = self.members.get_mut(&class)
             && members.remove(&job.id)
             && members.is_empty()

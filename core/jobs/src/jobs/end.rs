@@ -6,7 +6,7 @@ use caprock_model::exit::ExitReport;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
-use super::{Jobs, LEARNT_MAX, Learnt, gangs};
+use super::{Jobs, gangs};
 use crate::faults::{self, Fault};
 use crate::job::{Ended, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
@@ -23,8 +23,6 @@ const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
 const PAUSE: DurationMs = DurationMs::from_secs(1);
 /// The failure count of an instance is reset after it has run this long.
 pub(super) const STEADY: DurationMs = DurationMs::from_secs(60);
-/// The window of the moving average of durations.
-const RUNS_LEARNT: u32 = 10;
 /// The number of earlier attempts that a run remembers, and also the number of agents on which its
 /// attempts failed.
 const ATTEMPTS_KEPT: usize = 5;
@@ -135,6 +133,7 @@ impl Jobs {
         let explained = self.end_by_prologue(id, index, end);
         let end = explained.as_ref().unwrap_or(end);
         let excused = self.end_by_eviction(id, index, task, end);
+        let excused = excused.or_else(|| self.end_by_time_limit(now, id, task, end));
         let excused = excused.or_else(|| self.end_by_peer(id, task, end));
         let end = excused.as_ref().unwrap_or(end);
         self.continue_run(now, id, index, task, end);
@@ -214,7 +213,8 @@ impl Jobs {
             run.outcome = outcome;
             run.not_before = None;
             if outcome == Some(Outcome::Succeeded) && !is_service {
-                self.learn(end.exited_at(now, task).unwrap_or(now), id, task);
+                let ended_at = end.exited_at(now, task).unwrap_or(now);
+                (self.queue).learn(&self.jobs, (id, task), ended_at, &mut self.changed);
             }
             return self.settle(now, id);
         }
@@ -243,13 +243,12 @@ impl Jobs {
             return;
         }
         self.dequeue(id, index);
-        if let Some(run) = self.run_mut(id, index) {
-            (run.outcome, run.not_before) = (Some(Outcome::Succeeded), None);
-            if let Some(last) = &mut run.last {
-                last.state = end.state.as_str_name().to_owned();
-                (last.message, last.ended_at) = (end.message.clone(), now);
-                last.exit = end.exit;
-            }
+        let run = &mut self.jobs[(id, index)];
+        (run.outcome, run.not_before) = (Some(Outcome::Succeeded), None);
+        if let Some(last) = &mut run.last {
+            last.state = end.state.as_str_name().to_owned();
+            (last.message, last.ended_at) = (end.message.clone(), now);
+            last.exit = end.exit;
         }
         self.changed.insert(Key::Run(id, index));
         self.settle(now, id);
@@ -270,56 +269,6 @@ impl Jobs {
         if at <= now || self.jobs.get(&id).is_some_and(|job| job.spec.gang) {
             self.make_ready(id, index);
         }
-    }
-
-    fn learn(&mut self, now: Millis, id: JobId, task: &Live) {
-        let job = self.jobs.get(&id);
-        let Some(job) = job.filter(|_| task.seen_whole && task.running_since.is_some()) else {
-            return;
-        };
-        let name = job.spec.qualified_name();
-        if !self.learnt.contains_key(&name) {
-            self.regroup(&name, true);
-        }
-        let took = task.ran_for(now);
-        let learnt = self.learnt.entry(name.clone()).or_insert(Learnt {
-            runs: 0,
-            mean: DurationMs::ZERO,
-            at: now,
-        });
-        learnt.runs = learnt.runs.saturating_add(1);
-        let weight = i64::from(learnt.runs.min(RUNS_LEARNT));
-        learnt.mean = learnt.mean + DurationMs((took - learnt.mean).0 / weight);
-        learnt.at = now;
-        self.changed.insert(Key::Learnt(name));
-        if self.learnt.len() > LEARNT_MAX {
-            let oldest = self.learnt.iter().min_by_key(|(_, learnt)| learnt.at);
-            if let Some(name) = oldest.map(|(name, _)| name.clone()) {
-                self.learnt.remove(&name);
-                self.regroup(&name, false);
-                self.changed.insert(Key::Learnt(name));
-            }
-        }
-    }
-
-    /// Returns the expected duration of a run: the declared duration if there is one, otherwise the
-    /// measured duration, otherwise the time limit.
-    pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
-        let spec = &self.jobs.get(&id)?.spec;
-        let learnt = self
-            .learnt
-            .get(&spec.qualified_name())
-            .map(|learnt| learnt.mean);
-        let declared = spec.duration.map(|duration| duration.0);
-        let limit = spec.time_limit.map(|limit| limit.0);
-        declared.or(learnt).or(limit)
-    }
-
-    /// Returns the mean of all measured durations, used for jobs without an estimate.
-    pub(super) fn typical(&self) -> DurationMs {
-        let count = i64::try_from(self.learnt.len()).unwrap_or(i64::MAX).max(1);
-        let sum: i64 = self.learnt.values().map(|learnt| learnt.mean.0).sum();
-        DurationMs(sum / count)
     }
 }
 

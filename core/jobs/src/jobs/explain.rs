@@ -9,21 +9,26 @@ use caprock_leader::AgentState;
 use caprock_model::{Quantities, Ranges, Resources, Role};
 
 use super::need::{Form, Need, used_by_batch};
+use super::outlook::{Obstacle, Outlook, Outlooks};
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
 use crate::job::{Index, Job, JobId};
 use crate::queue::Order;
+use crate::reason::{Reader, Reason};
 
 /// Jobs with equal values here wait for the same reason.
 type Shape = (Quantities, Ranges, Vec<String>, Role, bool);
-/// Why no agent suits a run, as an error, or else what the suitable agents lack at present.
-type Finding = Result<String, String>;
+/// Why no agent suits a run, as an error, or else what the suitable agents lack at present. They
+/// lack nothing if only the plan keeps the run from starting.
+type Finding = Result<Option<String>, String>;
 /// The usage of the users who wait in each role and at each priority.
 type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<Cow<'a, str>, f64>>;
 
 /// Explains any number of jobs, and examines the agents once for each shape of job.
 pub(crate) struct Explainer<'a> {
     jobs: &'a Jobs,
+    reader: Reader<'a>,
+    outlooks: Outlooks<'a>,
     accounts: OnceCell<Accounts>,
     services: OnceCell<BTreeMap<&'a str, Resources>>,
     known: RefCell<BTreeMap<Shape, Finding>>,
@@ -35,12 +40,37 @@ impl<'a> Explainer<'a> {
     pub fn new(jobs: &'a Jobs) -> Self {
         Self {
             jobs,
+            reader: Reader::Cluster,
+            outlooks: Outlooks::new(jobs),
             accounts: OnceCell::new(),
             services: OnceCell::new(),
             known: RefCell::default(),
             rivals: OnceCell::new(),
             victims: OnceCell::new(),
         }
+    }
+
+    /// Leaves the roles and jobs that a reader may not see unnamed.
+    pub fn for_reader(self, reader: Reader<'a>) -> Self {
+        Self { reader, ..self }
+    }
+
+    /// Renders a reason that involves another owner's role or job.
+    pub fn say(&self, reason: Reason<'_>) -> String {
+        reason.render(self.jobs, self.reader)
+    }
+
+    /// Returns what a job can expect, or `None` if it has no run that is ready to start.
+    pub fn outlook(&self, job: &Job) -> Option<Outlook> {
+        self.outlooks.of(job.id)
+    }
+
+    pub fn may_name_job(&self, id: JobId) -> bool {
+        self.reader.sees_job(self.jobs, id)
+    }
+
+    pub fn may_name_role(&self, role: &str) -> bool {
+        self.reader.sees_role(self.jobs, role)
     }
 
     /// Returns the reason why the runner cannot launch any task.
@@ -81,11 +111,7 @@ impl<'a> Explainer<'a> {
             .get_or_init(|| self.jobs.victims())
             .get(&job.id)
         {
-            let each = victims
-                .iter()
-                .map(|(id, tasks)| format!("{tasks} of job {id}"));
-            let each = each.collect::<Vec<_>>().join(", ");
-            return Some(format!("waiting for evicted tasks to exit: {each}"));
+            return Some(self.say(Reason::Evicting(victims)));
         }
         if let Some(full) = self.jobs.lack_of_space(job).of_run(job, *index) {
             return Some(full.to_string());
@@ -146,10 +172,26 @@ impl<'a> Explainer<'a> {
 
     /// Adds the job's place in the queue to a finding, if that matters.
     fn describe(&self, job: &Job, finding: Finding) -> String {
+        let finding = finding.map(|lack| lack.unwrap_or_else(|| self.obstacle(job)));
         match finding.map(|lack| (lack, self.users_ahead(job))) {
             Err(text) | Ok((text, 0)) => text,
             Ok((lack, 1)) => format!("{lack}; 1 user with less recent usage goes first"),
             Ok((lack, users)) => format!("{lack}; {users} users with less recent usage go first"),
+        }
+    }
+
+    /// Names what the plan has in the way of a job that fits into the free resources.
+    fn obstacle(&self, job: &Job) -> String {
+        let outlook = self.outlook(job);
+        match outlook.and_then(|it| it.obstacle) {
+            Some(Obstacle::Ahead(id)) => self.say(Reason::BookedBy(id)),
+            Some(Obstacle::Guarantee(role)) => self.say(Reason::KeptFor(role.as_str())),
+            Some(Obstacle::Maintenance(hostname)) => {
+                format!("it would not finish before the maintenance of {hostname}")
+            }
+            Some(Obstacle::Running(_) | Obstacle::Limit(_) | Obstacle::Frameworks) | None => {
+                "waiting to be placed".to_owned()
+            }
         }
     }
 
@@ -164,14 +206,14 @@ impl<'a> Explainer<'a> {
             let waiting = jobs.queue.batch.values().flat_map(|it| it.lanes.all());
             for job in waiting.filter_map(|id| jobs.jobs.get(&id)) {
                 let users = rivals.entry((jobs.role_of(&job.spec), job.spec.priority));
-                let share = usage.get(&*job.owner()).copied().unwrap_or(0.0);
-                users.or_default().insert(job.owner(), share);
+                let share = usage.get(&*job.member()).copied().unwrap_or(0.0);
+                users.or_default().insert(job.member(), share);
             }
             rivals
         });
         let users = rivals.get(&(jobs.role_of(&job.spec), job.spec.priority));
         users.map_or(0, |users| {
-            let own = users.get(&*job.owner());
+            let own = users.get(&*job.member());
             users.values().filter(|share| Some(*share) < own).count()
         })
     }
@@ -206,9 +248,9 @@ impl<'a> Explainer<'a> {
             ));
         }
         let (limit, headroom) = self.shortage(need, hosts);
-        Ok(limit.unwrap_or_else(|| match unused < need.tasks {
-            true => format!("{needs}, and the agents have room for {unused}"),
-            false => headroom.unwrap_or_else(|| self.rival(need, hosts)),
+        Ok(limit.or_else(|| match unused < need.tasks {
+            true => Some(format!("{needs}, and the agents have room for {unused}")),
+            false => headroom.or_else(|| self.rival(need, hosts)),
         }))
     }
 
@@ -295,16 +337,14 @@ impl<'a> Explainer<'a> {
             let others = accounts.guaranteed().map(|(other, _)| other);
             let mut others = others.filter(|other| other.as_str() != role.top_level());
             let owner = others.find(|other| !accounts.missing(other).of(&it.name).is_zero())?;
-            Some(format!(
-                "the guarantee of role '{owner}' keeps the free {} unused",
-                it.name
-            ))
+            let (role, resource) = (owner.as_str(), it.name.as_str());
+            Some(self.say(Reason::Guarantee { role, resource }))
         });
         (limit, headroom)
     }
 
-    /// Names who comes first, for a run that fits into what no task uses.
-    fn rival(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> String {
+    /// Names the framework that comes first, for a run that fits into what no task uses.
+    fn rival(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
         let yielding = self.accounts().yielding(&need.role, &need.demand);
         let (mut slots, mut holder) = (0, None);
         for host in hosts {
@@ -317,17 +357,12 @@ impl<'a> Explainer<'a> {
             }
             slots += need.slots_on(&vacancy);
         }
-        match holder.filter(|_| slots < need.tasks) {
-            Some(role) => format!(
-                "the unused resources are offered to a framework in role '{role}', which is within \
-                 its fair share"
-            ),
-            None => "waiting for earlier jobs in the queue".to_owned(),
-        }
+        let role = holder.filter(|_| slots < need.tasks)?;
+        Some(self.say(Reason::OfferedTo(role.as_str())))
     }
 
     /// Names what keeps a run from starting on agents that suit it.
-    fn lack(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> String {
+    fn lack(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
         let lacks = |form| {
             hosts
                 .iter()
@@ -339,21 +374,21 @@ impl<'a> Explainer<'a> {
             return self.rival(need, hosts);
         }
         let (limit, headroom) = self.shortage(need, hosts);
-        if let Some(limit) = limit {
+        if limit.is_some() {
             return limit;
         }
         let mut lacking = BTreeSet::new();
         for lack in lacks(Form::Regular) {
             if lack.is_empty() {
-                return headroom.unwrap_or_else(|| self.rival(need, hosts));
+                return headroom.or_else(|| self.rival(need, hosts));
             }
             lacking.extend(lack.iter().map(|(name, _)| name.to_string()));
         }
         let lacking = Vec::from_iter(lacking).join(", ");
-        format!(
+        Some(format!(
             "no agent has room for {}: not enough free {lacking}",
             need.demand
-        )
+        ))
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::DurationMs;
 
+use super::estimates;
 use crate::job::{Job, JobId};
 use crate::queue::Order;
 
@@ -25,7 +26,7 @@ enum Lane {
 }
 
 /// The priority, the duration if it differs within the lane, and the ID.
-type Position = (Reverse<i32>, DurationMs, JobId);
+pub(super) type Position = (Reverse<i32>, DurationMs, JobId);
 
 /// The lanes of all policies, so that the policy can change at any time.
 #[derive(Clone, Debug, Default)]
@@ -53,12 +54,18 @@ impl Lanes {
 
     /// Returns the jobs of each lane of a policy.
     pub fn of(&self, order: Order) -> impl Iterator<Item = impl Iterator<Item = JobId>> {
+        let lanes = self.positions(order);
+        lanes.map(|members| members.iter().map(|(.., id)| *id))
+    }
+
+    /// Returns the same with the priorities, and the durations that differ within a lane.
+    pub fn positions(&self, order: Order) -> impl Iterator<Item = &BTreeSet<Position>> {
         let lanes = match order {
             Order::Fcfs => self.0.range(..=Lane::All),
             Order::Sjf => self.0.range(Lane::Declared..=Lane::Unknown),
             Order::Fair => self.0.range(Lane::Owner(String::new())..),
         };
-        lanes.map(|(_, members)| members.iter().map(|(.., id)| *id))
+        lanes.map(|(_, members)| members)
     }
 
     /// Returns all jobs by priority, and then in the order of their submission.
@@ -67,16 +74,19 @@ impl Lanes {
     }
 }
 
-/// Returns a job's place under each policy. The duration follows `Jobs::expected`.
+/// Returns a job's place under each policy. The duration follows `Estimates::expected`.
 fn places(job: &Job, is_measured: bool) -> [(Lane, Position); 3] {
     let spec = &job.spec;
     let at = |duration| (Reverse(spec.priority), duration, job.id);
     let by_id = at(DurationMs::ZERO);
     let shortest_first = match (spec.duration, is_measured, spec.time_limit) {
         (Some(span), ..) | (None, false, Some(span)) => (Lane::Declared, at(span.0)),
-        (None, true, _) => (Lane::Measured(spec.qualified_name()), by_id),
+        (None, true, _) => (
+            Lane::Measured(estimates::name(job).unwrap_or_default()),
+            by_id,
+        ),
         (None, false, None) => (Lane::Unknown, by_id),
     };
-    let owner = Lane::Owner(job.owner().into_owned());
+    let owner = Lane::Owner(job.member().into_owned());
     [(Lane::All, by_id), shortest_first, (owner, by_id)]
 }

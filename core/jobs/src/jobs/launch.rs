@@ -1,9 +1,10 @@
 //! Runs a round when one is due, and turns its decisions into claims, evictions and a demand.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_leader::{Demand, JobCall, ResourceClaim, Share, Supply};
+use caprock_allocator::Booked;
+use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
 use caprock_model::{AgentId, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 
@@ -20,7 +21,8 @@ impl Jobs {
     pub fn set_supply(&mut self, supply: Arc<Supply>) {
         let before = std::mem::replace(&mut self.hosts.supply, supply);
         self.hosts.have_changed |= before.revision != self.hosts.supply.revision;
-        self.queue.is_due |= before.serial != self.hosts.supply.serial;
+        self.queue
+            .wake_if(before.serial != self.hosts.supply.serial);
     }
 
     /// Sets the agents without contact. The caller does that regularly, so it also makes a round
@@ -28,31 +30,28 @@ impl Jobs {
     pub fn set_silence(&mut self, silence: Silence) {
         self.hosts.have_changed |= self.hosts.silence != silence;
         self.hosts.silence = silence;
-        self.queue.is_due = true;
+        self.queue.wake();
     }
 
     /// Returns whether waiting runs have not seen this supply.
     pub(crate) fn waits_for(&self, supply: &Supply) -> bool {
-        self.queue.is_open
+        self.queue.is_open()
             && !self.queue.ready.is_empty()
             && supply.serial != self.hosts.supply.serial
     }
 
-    pub(super) fn needs_round(&self) -> bool {
-        self.queue.is_due && self.queue.is_open
-    }
-
     /// Places the queue if anything has changed since the last round.
     pub(super) fn place_queue(&mut self, now: Millis) {
-        if !self.needs_round() {
+        if !self.queue.needs_round() {
             return;
         }
         if self.queue.ready.is_empty() && self.evictions.lowest_priority().is_none() {
-            self.queue.is_due = false;
-            return self.announce(BTreeSet::new(), true);
+            self.queue.set_due(false);
+            return self.announce(BTreeMap::new(), true);
         }
         let decisions = round::run(self, now);
         let mut is_complete = !decisions.is_cut;
+        (self.queue.agenda).adopt(now, decisions.notes, decisions.is_cut);
         let mut claims = Claims::default();
         for start in decisions.starts {
             let first = self.jobs.get(&start.job).zip(start.tasks.first());
@@ -65,45 +64,27 @@ impl Jobs {
         }
         self.claims
             .extend(claims.all.into_iter().map(JobCall::Claim));
-        let queue = &mut self.queue;
-        queue
-            .outbid_since
-            .retain(|id, _| decisions.outbid.contains(id));
-        for id in decisions.outbid {
-            queue.outbid_since.entry(id).or_insert(now);
-        }
-        let mut kept = decisions.kept;
-        if !decisions.is_cut {
-            (queue.senior, self.evictions.claimants) = (decisions.senior, decisions.claimants);
-        } else if let Some(demand) = &queue.demand {
+        let mut booked = decisions.booked;
+        if decisions.is_cut {
             self.evictions.claimants.extend(decisions.claimants);
-            kept.extend(demand.kept.iter().cloned());
+            booked.extend(self.queue.booked());
+        } else {
+            self.evictions.claimants = decisions.claimants;
         }
-        queue.is_due = !is_complete;
         // A role that the framework does not have yet is placed when it has been added.
-        self.queue.is_due |= self.add_roles();
-        self.announce(kept, is_complete);
+        let lacks_roles = self.add_roles();
+        self.queue.set_due(!is_complete || lacks_roles);
+        self.announce(booked, is_complete);
         for (run, eviction) in decisions.evictions {
             self.evict_with_gang(now, run, &eviction);
         }
     }
 
     /// Tells the leader what the queue waits for, unless it knows that.
-    fn announce(&mut self, mut kept: BTreeSet<AgentId>, has_seen_all: bool) {
-        let (roles, before) = (self.waiting_roles(), self.queue.demand.as_ref());
-        let seen = match (roles.is_empty(), has_seen_all) {
-            (true, _) => 0,
-            (false, true) => self.hosts.supply.serial,
-            (false, false) => before.map_or(0, |it| it.seen),
-        };
-        if let Some(before) = before.filter(|_| faults::is(Fault::KeepAgents)) {
-            kept.extend(before.kept.iter().cloned());
-        }
-        let demand = Demand { roles, kept, seen };
-        if before != Some(&demand) {
-            self.claims.push(JobCall::Demand(demand.clone()));
-            self.queue.demand = Some(demand);
-        }
+    fn announce(&mut self, booked: BTreeMap<AgentId, Vec<Booked>>, has_seen_all: bool) {
+        let (roles, seen) = (self.waiting_roles(), self.hosts.supply.serial);
+        let demand = (self.queue).announce(roles, booked, has_seen_all.then_some(seen));
+        self.claims.extend(demand.map(JobCall::Demand));
     }
 
     fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
@@ -210,7 +191,7 @@ impl Jobs {
     /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so
     /// their IDs stay unused. The next round waits until the supply has changed.
     pub fn claim_refused(&mut self, tasks: &[String]) {
-        let was_due = self.queue.is_due;
+        let was_due = self.queue.needs_round();
         for id in tasks
             .iter()
             .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))
@@ -228,12 +209,8 @@ impl Jobs {
                 self.make_ready(job, index);
             }
         }
-        self.announce(self.kept_agents(), true);
-        self.queue.is_due = was_due;
-    }
-
-    fn kept_agents(&self) -> BTreeSet<AgentId> {
-        (self.queue.demand.as_ref()).map_or_else(BTreeSet::new, |it| it.kept.clone())
+        self.announce(self.queue.booked(), true);
+        self.queue.set_due(was_due);
     }
 }
 
@@ -249,7 +226,7 @@ impl Claims {
         let agent = start
             .tasks
             .first()
-            .filter(|_| !is_gang)
+            .filter(|_| !is_gang && !start.takes_any_offer)
             .map(|it| it.1.clone());
         let at = match agent {
             Some(agent) => *self
@@ -262,6 +239,7 @@ impl Claims {
             self.all.push(ResourceClaim {
                 role: start.role.clone(),
                 shares: BTreeMap::new(),
+                takes_any_offer: start.takes_any_offer,
             });
         }
         &mut self.all[at]

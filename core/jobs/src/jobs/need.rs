@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::{Holder, Vacancy};
 use caprock_model::lending::as_revocable;
-use caprock_model::{DurationMs, Name, Quantities, Ranges, Resources, Role, Scalar};
+use caprock_model::{Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
 
 use super::Jobs;
 use crate::cluster::{Host, attribute};
@@ -21,6 +21,15 @@ pub(super) enum Form {
     Regular,
     /// At least its CPUs or its memory are revocable.
     Borrowed,
+}
+
+impl Form {
+    pub fn of(resources: &Resources) -> Self {
+        match resources.iter().any(Resource::is_revocable) {
+            true => Self::Borrowed,
+            false => Self::Regular,
+        }
+    }
 }
 
 /// How undesirable an agent is for a run. Earlier fields weigh more.
@@ -68,11 +77,15 @@ pub(super) struct Need<'a> {
     pub demand: Quantities,
     /// The number of tasks that have to start together.
     pub tasks: usize,
-    /// The expected duration of a batch task, if it is known.
-    pub expected: Option<DurationMs>,
     /// The only agent that it can run on.
     pub only: Option<&'a str>,
     pub fixed_ports: Ranges,
+    /// The ports that are assigned to other teams.
+    foreign_ports: Ranges,
+    /// The agents on which a service of another team keeps one of the fixed ports.
+    pub without_its_ports: BTreeSet<&'a str>,
+    /// Whether its volumes have yet to be renamed, after a move to another team.
+    awaits_volumes: bool,
     pub constraints: Constraints,
     pub siblings: Siblings<'a>,
     /// The agents on which earlier attempts have failed, the oldest first.
@@ -101,14 +114,17 @@ impl<'a> Need<'a> {
             index,
             demand: task::demand(spec),
             tasks: if spec.gang { job.runs.len() } else { 1 },
-            expected: jobs.expected(job.id).filter(|_| !job.is_service()),
             only: None,
             fixed_ports: task::fixed_ports(spec),
+            foreign_ports: jobs.teams.ports_of_others(spec.team()),
+            without_its_ports: BTreeSet::new(),
+            awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),
             siblings: Siblings::default(),
             avoided: Vec::new(),
             whole: None,
         };
+        need.without_its_ports = jobs.agents_with_kept_ports(job, &need.fixed_ports);
         need.grow_to_an_agent(jobs);
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
@@ -172,6 +188,8 @@ impl<'a> Need<'a> {
         self.only = jobs.pin(job, index).map(String::as_str);
         if self.spec.is_stateful() {
             self.demand = jobs.demand(self.spec, index);
+            let claim = jobs.binding_claim(self.spec, index);
+            self.awaits_volumes = claim.is_some_and(|it| it.former.is_some());
         }
         // A single crash does not justify violating the spread of a service.
         let run = job.runs.get(index.position());
@@ -201,7 +219,7 @@ impl<'a> Need<'a> {
     }
 
     /// Returns whether an agent can take only one task of the job.
-    fn is_exclusive(&self) -> bool {
+    pub fn is_exclusive(&self) -> bool {
         self.spec.one_per_agent || self.spec.every_agent || !self.fixed_ports.is_empty()
     }
 
@@ -232,6 +250,7 @@ impl<'a> Need<'a> {
             && self.siblings.awaited.contains(host.id.as_str());
         self.only.is_none_or(|only| only == host.id.as_str())
             && !would_displace
+            && !self.without_its_ports.contains(host.id.as_str())
             && (self.whole.as_ref())
                 .is_none_or(|size| *size == self.whole_part(&self.capacity_of(host)))
             && self.constraints.matches(&host.stock.info)
@@ -280,8 +299,16 @@ impl<'a> Need<'a> {
         }
     }
 
+    /// Returns whether a task could use an entry of an agent's resources, once it is free.
+    pub fn can_use(&self, entry: &Resource) -> bool {
+        entry.is_available_to(&self.role)
+            && !entry.is_indivisible()
+            && !entry.is_shared()
+            && (self.spec.resource_pool).is_none_or(|pool| pool.includes(entry))
+    }
+
     fn usable(&self, room: &Resources) -> Resources {
-        let divisible = task::divisible(room);
+        let divisible = task::without_ports(task::divisible(room), &self.foreign_ports);
         match self.spec.resource_pool {
             Some(pool) => pool.select(&divisible),
             None => divisible,
@@ -328,7 +355,10 @@ impl<'a> Need<'a> {
 
     /// Chooses the resources of the task with this index in a room on an agent.
     pub fn allot(&self, index: Index, host: Host<'_>, room: &Resources) -> Option<Allotment> {
-        let room = room.allocated_to(&self.role);
+        if self.awaits_volumes {
+            return None;
+        }
+        let room = task::without_ports(room.allocated_to(&self.role), &self.foreign_ports);
         let (mut free, mut vacant) = (task::divisible(&room), room.persistent_volumes());
         let before = &free + &vacant;
         let instance = (self.spec, index, self.role.as_str());

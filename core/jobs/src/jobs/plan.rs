@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_access::Rights;
 use caprock_allocator::Holder;
 use caprock_leader::{JobCall, Stock};
 use caprock_model::Millis;
@@ -13,6 +14,7 @@ use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{Index, JobId, Phase, Run};
 use crate::plan::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
+use crate::reason::Reader;
 use crate::session::task_ids;
 use crate::spec::Spec;
 
@@ -30,24 +32,25 @@ impl Jobs {
     /// # Errors
     /// The submission would be rejected.
     pub fn plan(self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
-        self.plan_as(now, None, specs)
+        self.plan_as(now, &Rights::default(), specs)
     }
 
-    /// Works like [`Jobs::plan`] for the submission of a principal, whose share then applies.
+    /// Works like [`Jobs::plan`] for the submission of a caller, whose share then applies. The
+    /// plan names only the jobs and roles that the caller may see.
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub fn plan_as(
+    pub(super) fn plan_as(
         mut self,
         now: Millis,
-        principal: Option<String>,
+        rights: &Rights,
         specs: Vec<Spec>,
     ) -> Result<Vec<Plan>, Refusal> {
         self.begin_planning(now);
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
         let submission = Submission {
             specs,
-            principal,
+            principal: rights.principal().map(str::to_owned),
             ..Submission::default()
         };
         let ids = self.submit(now, submission)?;
@@ -64,11 +67,19 @@ impl Jobs {
         let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
         let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
         let mut evicted = self.evicted_by_job();
-        let explainer = Explainer::new(&self);
+        let reader = Reader::Caller(rights);
+        let explainer = Explainer::new(&self).for_reader(reader);
         for (id, plan) in ids.iter().zip(&mut plans) {
             plan.starts = self.by_agent(starts.remove(id));
             plan.stops = self.by_agent(stops.remove(id));
             plan.evicts = evicted.remove(id).unwrap_or_default();
+            let hidden = plan
+                .evicts
+                .extract_if(.., |it| !reader.sees_job(&self, it.job));
+            if let tasks @ 1.. = hidden.map(|it| it.tasks).sum::<usize>() {
+                plan.notes
+                    .push(format!("it would evict tasks of other owners ({tasks})"));
+            }
             let Some(job) = self.jobs.get(id) else {
                 continue;
             };
@@ -105,7 +116,8 @@ impl Jobs {
 
     /// Turns this runner into one that only simulates.
     pub(super) fn begin_planning(&mut self, now: Millis) {
-        (self.planning, self.hosts.are_known, self.queue.is_open) = (true, true, true);
+        (self.planning, self.hosts.are_known) = (true, true);
+        self.queue.open();
         self.evictions.since.get_or_insert(now);
         self.calls.clear();
         self.claims.clear();
@@ -229,9 +241,12 @@ impl Jobs {
                 changed |= !std::mem::replace(&mut task.stable, true);
             }
             self.wake_service(*id);
-            changed |= self.promote(*id).is_ok();
+            if self.jobs[id].check_promotion().is_ok() {
+                self.change_service(*id, |versions| versions.skip_canaries());
+                changed = true;
+            }
         }
-        self.queue.is_due = true;
+        self.queue.wake();
         self.tick(now);
         let mut updates = self.grant_claims();
         let kills = std::mem::take(&mut self.calls)

@@ -1,14 +1,20 @@
-//! The queue: the runs that wait, and the indexes that let a round stop long before its end.
+//! The queue: the runs that wait, the indexes that let a round stop long before its end, the
+//! estimates by which it is ordered, and the memory of its plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_allocator::Booked;
 use caprock_leader::Demand;
-use caprock_model::{Millis, Quantities, Scalar};
+use caprock_model::{AgentId, DurationMs, Millis, Quantities, Role, Scalar};
 
+use super::agenda::Agenda;
 use super::classes::{Class, Classes};
+use super::estimates::{self, Estimates};
 use super::lanes::Lanes;
-use super::{Jobs, runs_of};
-use crate::job::{Index, Job, JobId};
+use super::{Changed, JobTable, Jobs, runs_of};
+use crate::faults::{self, Fault};
+use crate::job::{Index, Job, JobId, Live};
+use crate::record::Key;
 use crate::task;
 
 /// The resources by which a round tells that an agent is full.
@@ -24,16 +30,14 @@ pub(super) struct Queue {
     pub delayed: BTreeSet<(Millis, JobId, Index)>,
     /// The batch jobs with runs in `ready`, by the role that they name.
     pub batch: BTreeMap<Option<String>, BatchJobs>,
+    pub estimates: Estimates,
+    pub agenda: Agenda,
     /// Whether the runner is subscribed and knows its tasks.
-    pub is_open: bool,
+    is_open: bool,
     /// Whether the next tick has to place the queue.
-    pub is_due: bool,
-    /// The large job that waited at the head of all roles. It stays there until it has started.
-    pub senior: Option<JobId>,
-    /// Since when each job has waited for resources that are offered to a framework.
-    pub outbid_since: BTreeMap<JobId, Millis>,
+    is_due: bool,
     /// What the leader was last told; `None` if that is not known.
-    pub demand: Option<Demand>,
+    demand: Option<Demand>,
 }
 
 /// The ready batch jobs of one role.
@@ -78,35 +82,103 @@ impl Queue {
     pub fn has_ready(&self, id: JobId) -> bool {
         self.ready.range(runs_of(id)).next().is_some()
     }
-}
 
-impl Jobs {
-    pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
-        if self.run(id, index).is_none_or(|run| run.live.is_some()) || self.is_held(id) {
+    /// Lets rounds begin. The leader is told the demand again.
+    pub fn open(&mut self) {
+        (self.is_open, self.is_due, self.demand) = (true, true, None);
+    }
+
+    pub fn close(&mut self) {
+        self.is_open = false;
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Makes a round due.
+    pub fn wake(&mut self) {
+        self.is_due = true;
+    }
+
+    pub fn wake_if(&mut self, has_changed: bool) {
+        self.is_due |= has_changed;
+    }
+
+    pub fn needs_round(&self) -> bool {
+        self.is_due && self.is_open
+    }
+
+    /// Records whether another round has to follow at once.
+    pub fn set_due(&mut self, is_due: bool) {
+        self.is_due = is_due;
+    }
+
+    /// Adds a run that has no task.
+    pub fn insert(&mut self, job: &Job, index: Index) {
+        let is_first = !self.has_ready(job.id);
+        self.ready.insert((job.id, index));
+        self.is_due = true;
+        if job.is_service() {
             return;
         }
-        let is_first = !self.queue.has_ready(id);
-        self.queue.ready.insert((id, index));
-        self.queue.is_due = true;
-        let Some(job) = self.jobs.get(&id).filter(|job| !job.is_service()) else {
-            return;
-        };
-        let batch = self.queue.batch.entry(job.spec.role.clone()).or_default();
+        let batch = self.batch.entry(job.spec.role.clone()).or_default();
         if is_first {
-            batch.insert(job, self.learnt.contains_key(&job.spec.qualified_name()));
+            batch.insert(job, self.estimates.measured(job).is_some());
         }
         if (job.runs.get(index.position())).is_some_and(|run| !run.failed_on.is_empty()) {
-            batch.classes.insert(job, Class::Alone(id));
+            batch.classes.insert(job, Class::Alone(job.id));
         }
     }
 
+    /// Removes a run if it is ready.
+    pub fn remove(&mut self, jobs: &JobTable, id: JobId, index: Index) {
+        if !self.ready.remove(&(id, index)) {
+            return;
+        }
+        self.agenda.forget(id, index);
+        if self.has_ready(id) {
+            return;
+        }
+        // The job may have held back others.
+        self.is_due = true;
+        let job = &jobs[&id];
+        if let Some(batch) = self.batch.get_mut(&job.spec.role) {
+            batch.remove(job);
+            if batch.classes.iter().len() == 0 {
+                self.batch.remove(&job.spec.role);
+            }
+        }
+    }
+
+    /// Learns from a batch task that has succeeded, if this leader has seen all of it.
+    pub fn learn(
+        &mut self,
+        jobs: &JobTable,
+        (id, task): (JobId, &Live),
+        ended_at: Millis,
+        changed: &mut Changed,
+    ) {
+        let is_timed = task.seen_whole && task.running_since.is_some();
+        let Some(name) = estimates::name(&jobs[&id]).filter(|_| is_timed) else {
+            return;
+        };
+        if self.estimates.get(&name).is_none() {
+            self.regroup(jobs, &name, true);
+        }
+        let took = task.ran_for(ended_at);
+        if let Some(forgotten) = self.estimates.learn(&name, took, ended_at) {
+            self.regroup(jobs, &forgotten, false);
+            changed.insert(Key::Learnt(forgotten));
+        }
+        changed.insert(Key::Learnt(name));
+    }
+
     /// Regroups the ready jobs of a name whose measured duration is new, or was forgotten.
-    pub(super) fn regroup(&mut self, name: &str, is_measured: bool) {
-        for batch in self.queue.batch.values_mut() {
+    fn regroup(&mut self, jobs: &JobTable, name: &str, is_measured: bool) {
+        for batch in self.batch.values_mut() {
             for (id, is_shared) in batch.classes.with_name(name) {
-                let Some(job) = self.jobs.get(&id) else {
-                    continue;
-                };
+                let job = &jobs[&id];
                 batch.lanes.insert(job, is_measured);
                 if is_shared {
                     batch.classes.insert(job, Class::of(job, is_measured));
@@ -115,20 +187,57 @@ impl Jobs {
         }
     }
 
-    pub(super) fn remove_ready(&mut self, id: JobId, index: Index) {
-        if !self.queue.ready.remove(&(id, index)) || self.queue.has_ready(id) {
-            return;
+    /// Returns the amounts that the leader was last told to keep from frameworks.
+    pub fn booked(&self) -> BTreeMap<AgentId, Vec<Booked>> {
+        (self.demand.as_ref()).map_or_else(BTreeMap::new, |it| it.booked.clone())
+    }
+
+    /// Returns the demand that the leader has to be told, unless it knows it. `seen` is the supply
+    /// on which the whole queue was placed, if any.
+    pub fn announce(
+        &mut self,
+        roles: BTreeSet<Role>,
+        mut booked: BTreeMap<AgentId, Vec<Booked>>,
+        seen: Option<u64>,
+    ) -> Option<Demand> {
+        let seen = seen.or(self.demand.as_ref().map(|before| before.seen));
+        let seen = seen.filter(|_| !roles.is_empty()).unwrap_or(0);
+        if roles.is_empty() {
+            booked.clear();
         }
-        // The job may have held back others.
-        self.queue.is_due = true;
-        if let Some(job) = self.jobs.get(&id)
-            && let Some(batch) = self.queue.batch.get_mut(&job.spec.role)
-        {
-            batch.remove(job);
-            if batch.classes.iter().len() == 0 {
-                self.queue.batch.remove(&job.spec.role);
-            }
+        if faults::is(Fault::KeepAgents) {
+            booked.extend(self.booked());
         }
+        let demand = Some(Demand {
+            roles,
+            booked,
+            seen,
+        });
+        if demand == self.demand {
+            return None;
+        }
+        self.demand.clone_from(&demand);
+        demand
+    }
+}
+
+impl Jobs {
+    pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
+        if self.run(id, index).is_some_and(|run| run.live.is_none()) && !self.is_held(id) {
+            self.queue.insert(&self.jobs[&id], index);
+        }
+    }
+
+    /// Returns the likely duration of a job's runs.
+    pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
+        self.queue.estimates.expected(self.jobs.get(&id)?)
+    }
+
+    /// Returns the ready batch jobs of a role.
+    pub(super) fn batch_in<'a>(&'a self, role: &str) -> impl Iterator<Item = &'a BatchJobs> {
+        let all = self.queue.batch.iter();
+        all.filter(move |(named, _)| named.as_deref().unwrap_or(self.default_role()) == role)
+            .map(|(_, batch)| batch)
     }
 
     pub(super) fn ready_services(&self) -> impl Iterator<Item = &Job> {

@@ -76,7 +76,7 @@ impl Jobs {
     /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
     pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
         // The last demand may not have reached the leader.
-        (self.queue.is_open, self.queue.is_due, self.queue.demand) = (true, true, None);
+        self.queue.open();
         self.hosts.are_known = true;
         self.kill_stray_sidecars(&tasks);
         self.clear_strays();
@@ -132,7 +132,8 @@ impl Jobs {
         self.repeat_task_cancellations(now);
         self.resume_evictions(now);
         self.stop_partial_gangs(now);
-        self.queue.is_due |= (self.services.volumes).review(&self.hosts, true, &mut self.changed);
+        let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
+        self.queue.wake_if(has_changed);
         self.review_agents(now);
     }
 

@@ -146,7 +146,7 @@ impl Jobs {
             Key::Held(subject, id) => self.hold.insert(*subject, *id, Stored::decode(value)?),
             Key::ClaimedVolumes => self.hold.claimed_volumes = serde_json::from_slice(value)?,
             Key::Learnt(name) => {
-                self.learnt.insert(name.clone(), Learnt::decode(value)?);
+                (self.queue.estimates).restore(name.clone(), Learnt::decode(value)?);
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::Jobs;
 use super::end::End;
+use super::time_limits::EXCEEDED;
 use crate::job::{Index, JobId, Killed, Live, Run};
 use crate::task;
 
@@ -101,7 +102,7 @@ impl Jobs {
         task: &str,
         end: &End,
     ) {
-        self.queue.is_due = true;
+        self.queue.wake();
         // The instances of `every_agent` services wait for the other tasks of a draining agent.
         let is_draining = |run: &Run| run.tasks().any(|it| it.task == task && it.draining);
         self.hosts.have_changed |= self.run(job, index).is_some_and(is_draining);
@@ -151,9 +152,7 @@ impl Jobs {
         self.kill(&task.task, &task.agent.id);
         self.hosts.have_changed |= task.lost_since().is_some();
         (task.killed, task.stable) = (Some(Killed::Replaced), false);
-        if let Some(run) = self.run_mut(id, index) {
-            run.stopping.push(task);
-        }
+        self.jobs[(id, index)].stopping.push(task);
     }
 
     pub(super) fn kill(&mut self, task: &str, agent: &str) {
@@ -178,7 +177,7 @@ fn message(status: &TaskStatus) -> String {
     let text = truncated(status.message(), SHORT_TEXT_BYTES).into_owned();
     let reason = status.reason.map(|_| status.reason());
     match reason {
-        Some(Reason::MaxCompletionTimeReached) => "it exceeded its time limit".to_owned(),
+        Some(Reason::MaxCompletionTimeReached) => EXCEEDED.to_owned(),
         _ if status.healthy == Some(false) => format!("it was unhealthy: {text}"),
         Some(reason) if text.is_empty() => reason.as_str_name().to_owned(),
         _ => text,

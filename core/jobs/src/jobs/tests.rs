@@ -1,7 +1,9 @@
 //! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
+mod access;
 mod accounting;
 mod arrays;
+mod bookings;
 mod canaries;
 mod contacts;
 mod containers;
@@ -15,10 +17,12 @@ mod limits;
 mod long_queues;
 mod losses;
 mod outcomes;
+mod owners;
 mod placement;
 mod plans;
 mod preemption;
 mod programs;
+mod queued;
 mod rank_zero;
 mod records;
 mod roles;

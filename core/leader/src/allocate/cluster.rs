@@ -16,7 +16,7 @@ use caprock_registry::{Agent, Framework, Quota, Registry};
 
 use super::Policy;
 use crate::agents::{Agents, Peer};
-use crate::claims::{AgentState, Offered, Stock};
+use crate::claims::{AgentState, Offered, Stock, Window};
 use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Sessions;
 use crate::offers::{Offers, for_frameworks, free_on};
@@ -30,7 +30,7 @@ pub(crate) struct Cluster<'a> {
     sessions: &'a Sessions,
     pub policy: &'a Policy,
     /// The master's region, if configured.
-    region: Option<&'a str>,
+    pub region: Option<&'a str>,
 }
 
 /// An agent's offerable resources, with its capacity if the placement policy needs it.
@@ -163,6 +163,13 @@ impl<'a> Cluster<'a> {
             freed_ports: agent.freed_ports.clone(),
             used_by_jobs,
             is_shared: used_by(false).next().is_some(),
+            framework_cpus: used_by(false).map(|(_, used)| used.cpus()).sum(),
+            released_at: None,
+            maintenance: self
+                .registry
+                .maintenance()
+                .window_of(agent)
+                .map(Window::from),
             turn: None,
         }
     }

@@ -16,7 +16,8 @@ impl LeaderState {
         let mut mirror = self.allocation.mirror.clone();
         let (agents, frameworks) = (self.agents.touched(), self.sessions.touched());
         let touched = self.offers.touched().clone();
-        mirror.refresh(&cluster, touched.and(agents.clone(), frameworks.clone()));
+        let touched = touched.and(agents.clone(), frameworks.clone());
+        mirror.refresh(&cluster, touched, None);
         mirror.follow_revivals(self.filters.revivals());
         let whole = cluster.whole();
         let mut found = Vec::new();

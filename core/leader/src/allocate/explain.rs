@@ -105,7 +105,7 @@ impl LeaderState {
             offers: self.offers.iter().map(offer_view).collect(),
             refusals: self.refusals(now),
             turns: turns.collect(),
-            kept: self.allocation.jobs.demand.kept.clone(),
+            booked: self.allocation.jobs.demand.booked.clone(),
             job_roles: self.allocation.jobs.demand.roles.clone(),
             waiting: waiting
                 .map(|(framework, agent)| (framework.clone(), agent.clone()))

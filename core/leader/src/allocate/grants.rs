@@ -78,7 +78,7 @@ impl LeaderState {
             events.entry(framework.id.clone()).or_default().push(offer);
         }
         if !events.is_empty() {
-            self.refresh_allocator(registry);
+            self.refresh_allocator(registry, Some(cx.now));
         }
         for (framework, offers) in events {
             self.sessions.send(cx, &framework, event::offers(offers));

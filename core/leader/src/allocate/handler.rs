@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use caprock_allocator::{Grant, JobsTurn, Placement};
-use caprock_model::{AgentId, DurationMs};
+use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::Registry;
 
@@ -53,7 +53,7 @@ impl AllocationHandler<'_> {
     /// Runs the periodic allocation, which lifts crash loop throttling and visits every agent on
     /// which something might be granted.
     pub fn run_at_interval(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
-        self.refresh(cx.registry);
+        self.refresh(cx.registry, Some(cx.now));
         let allocation = &mut *self.allocation;
         allocation.wake_at = None;
         allocation.is_settled = true;
@@ -71,7 +71,7 @@ impl AllocationHandler<'_> {
     }
 
     fn run(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
-        self.refresh(cx.registry);
+        self.refresh(cx.registry, Some(cx.now));
         let allocation = &mut *self.allocation;
         if (allocation.jobs.stream).is_some_and(|it| self.sessions.framework_of(it).is_none()) {
             allocation.set_job_demand(cx, None, Demand::default());
@@ -122,7 +122,7 @@ impl AllocationHandler<'_> {
         cx: &StepContext<'_>,
         agents: impl Iterator<Item = &'i AgentId>,
     ) -> Vec<Grant> {
-        self.refresh(cx.registry);
+        self.refresh(cx.registry, Some(cx.now));
         let allocation = &mut *self.allocation;
         if !allocation.mirror.is_wanted() {
             return Vec::new();
@@ -197,8 +197,8 @@ impl AllocationHandler<'_> {
         }
     }
 
-    /// Tells the allocator what has changed since its last run.
-    pub fn refresh(&mut self, registry: &Registry) {
+    /// Tells the allocator what has changed since its last run. A standby has no `now`.
+    pub fn refresh(&mut self, registry: &Registry, now: Option<Millis>) {
         let (agents, frameworks) = (self.agents.take_touched(), self.sessions.take_touched());
         let touched = self.offers.take_touched().and(agents, frameworks);
         let Allocation { mirror, policy, .. } = &mut *self.allocation;
@@ -210,7 +210,7 @@ impl AllocationHandler<'_> {
             policy,
             self.master,
         );
-        mirror.refresh(&cluster, touched);
+        mirror.refresh(&cluster, touched, now);
         mirror.follow_revivals(self.filters.revivals());
     }
 }

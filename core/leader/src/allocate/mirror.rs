@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_allocator::{Allocator, Options, RoleUsage};
-use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resources, Role};
+use caprock_proto::mesos::v1::maintenance::Schedule;
 use caprock_registry::{Framework, JournalMark, Map, Quota};
 
 use super::cluster::{Cluster, Touched, held_by, quota_of};
 use super::restrictions::Constraints;
-use crate::claims::{Stock, Supply};
+use crate::claims::{Reach, Stock, Supply};
 
 /// Amounts by role.
 type ByRole = Vec<(Role, Quantities)>;
@@ -58,6 +59,8 @@ pub(super) struct Mirror {
     /// The position up to which registry changes have been processed.
     mark: JournalMark,
     revivals: u64,
+    /// The schedule from which the supply has its maintenance windows.
+    schedule: Arc<Schedule>,
     total: Quantities,
     agents: BTreeMap<AgentId, AgentPart>,
     frameworks: BTreeMap<FrameworkId, FrameworkPart>,
@@ -80,6 +83,7 @@ impl Mirror {
             options,
             mark: JournalMark::default(),
             revivals: 0,
+            schedule: Arc::default(),
             total: Quantities::new(),
             agents: BTreeMap::new(),
             frameworks: BTreeMap::new(),
@@ -102,7 +106,7 @@ impl Mirror {
     }
 
     /// Applies the changes since the last refresh.
-    pub fn refresh(&mut self, cluster: &Cluster<'_>, mut touched: Touched) {
+    pub fn refresh(&mut self, cluster: &Cluster<'_>, mut touched: Touched, now: Option<Millis>) {
         let changes = cluster.registry.changes_since(self.mark);
         let mut rules_changed = true;
         match changes {
@@ -130,9 +134,14 @@ impl Mirror {
         }
         self.mark = cluster.registry.journal_mark();
         self.changed_roles = touched.roles;
+        let schedule = &cluster.registry.maintenance().schedule;
+        if !Arc::ptr_eq(&self.schedule, schedule) {
+            self.schedule = Arc::clone(schedule);
+            touched.agents.extend(self.supply.agents.keys().cloned());
+        }
         let total = self.total.clone();
         for id in touched.agents.union(&touched.peers) {
-            self.refresh_supply(cluster, id);
+            self.refresh_supply(cluster, id, now);
         }
         // An offer changes none of these sums, and most changes are offers.
         for id in &touched.peers {
@@ -183,14 +192,17 @@ impl Mirror {
     }
 
     /// Tells the allocator and the job runner what is free on an agent.
-    fn refresh_supply(&mut self, cluster: &Cluster<'_>, id: &AgentId) {
+    fn refresh_supply(&mut self, cluster: &Cluster<'_>, id: &AgentId, now: Option<Millis>) {
         let agent = cluster.registry.agent(id);
         let offerable = agent.and_then(|agent| cluster.supply(agent));
         let old = self.supply.agents.get(id);
-        let stock = agent.map(|agent| Stock {
-            turn: old.and_then(|old| old.turn.clone()),
-            ..cluster.stock(agent, offerable.as_ref().map(|(it, _)| &it.available))
-        });
+        let free = offerable.as_ref().map(|(it, _)| &it.available);
+        let mut stock = agent.map(|agent| cluster.stock(agent, free));
+        if let Some((stock, old)) = stock.as_mut().zip(old) {
+            stock.turn.clone_from(&old.turn);
+            let has_released = stock.framework_cpus < old.framework_cpus;
+            stock.released_at = now.filter(|_| has_released).or(old.released_at);
+        }
         if old != stock.as_ref() {
             Arc::make_mut(&mut self.supply).set_stock(id, stock);
         }
@@ -261,6 +273,20 @@ impl Mirror {
         match known.filter(|_| !wanted.is_empty()) {
             Some(known) => self.update_demand(cluster, known, &wanted),
             None => self.constraints.forget(id),
+        }
+        let reach = known.filter(|_| !wanted.is_empty()).map(|known| Reach {
+            roles: wanted,
+            gets_gpu_agents: known.capabilities.gpu_resources || !self.options.filter_gpu_resources,
+            region: (cluster.region.filter(|_| !known.capabilities.region_aware)).map(Arc::from),
+            constraints: self.constraints.of(id),
+        });
+        if self.supply.frameworks.get(id) != reach.as_ref() {
+            let supply = Arc::make_mut(&mut self.supply);
+            supply.serial += 1;
+            match reach {
+                Some(reach) => supply.frameworks.insert_mut(id.clone(), reach),
+                None => drop(supply.frameworks.remove_mut(id)),
+            }
         }
     }
 

@@ -207,8 +207,8 @@ impl LeaderState {
     }
 
     /// Tells the allocator what has changed, without running it.
-    pub(crate) fn refresh_allocator(&mut self, registry: &Registry) {
-        self.allocation_handler().refresh(registry);
+    pub(crate) fn refresh_allocator(&mut self, registry: &Registry, now: Option<Millis>) {
+        self.allocation_handler().refresh(registry, now);
     }
 
     /// Runs the allocator if a requested run is due.

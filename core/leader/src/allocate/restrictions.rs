@@ -5,7 +5,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_allocator::Restrictions;
+use caprock_allocator::{Booked, Restrictions};
 use caprock_model::{
     AgentId, AgentTraits, FrameworkId, Millis, OfferConstraints, Quantities, Resources, Role,
 };
@@ -21,7 +21,7 @@ use crate::offers::turns::TurnsOnAgent;
 /// Compiled offer constraints, each stored with its source.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Constraints {
-    by_framework: BTreeMap<FrameworkId, (Arc<scheduler::OfferConstraints>, OfferConstraints)>,
+    by_framework: BTreeMap<FrameworkId, (Arc<scheduler::OfferConstraints>, Arc<OfferConstraints>)>,
 }
 
 impl Constraints {
@@ -36,10 +36,15 @@ impl Constraints {
             return false;
         }
         // Constraints were validated when they were accepted. Unparsable ones exclude nothing.
-        let parsed = OfferConstraints::parse(constraints).unwrap_or_default();
+        let parsed = Arc::new(OfferConstraints::parse(constraints).unwrap_or_default());
         self.by_framework
             .insert(framework.id.clone(), (Arc::clone(constraints), parsed));
         true
+    }
+
+    pub fn of(&self, framework: &FrameworkId) -> Option<Arc<OfferConstraints>> {
+        let compiled = self.by_framework.get(framework);
+        compiled.map(|(_, parsed)| Arc::clone(parsed))
     }
 
     pub fn forget(&mut self, framework: &FrameworkId) {
@@ -145,8 +150,12 @@ impl Restrictions for Known<'_> {
         filters.is_some_and(|filters| filters.refuse(framework, role, offered, self.now))
     }
 
-    fn is_kept(&self, agent: &AgentId) -> bool {
-        self.jobs.demand.kept.contains(agent)
+    fn booked(&self, agent: &AgentId) -> &[Booked] {
+        self.jobs
+            .demand
+            .booked
+            .get(agent)
+            .map_or(&[], Vec::as_slice)
     }
 
     fn waiting_jobs(&self, agent: &AgentId) -> &[(Role, Quantities)] {

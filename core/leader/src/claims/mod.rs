@@ -4,22 +4,25 @@
 //! ```text
 //!   allocator ──► Supply ──► job runner ──► ResourceClaim ──► judge ──► rescind, launch
 //!       ▲                        │
-//!       └─────── Demand ◄────────┘   waiting roles, kept agents, the supply that it has seen
+//!       └─────── Demand ◄────────┘   waiting roles, booked amounts, the supply that it has seen
 //! ```
 //!
 //! The runner decides on a copy that may be out of date, so the leader judges each claim again,
 //! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
 
+mod reach;
 mod supply;
 pub(crate) mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_allocator::Booked;
 use caprock_model::{AgentId, FrameworkId, Resource, Resources, Role};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::Operation;
 
-pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply};
+pub use reach::Reach;
+pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply, Window};
 
 use crate::call::Admitted;
 use crate::context::StepContext;
@@ -54,6 +57,8 @@ pub struct ResourceClaim {
     pub role: Role,
     /// What it takes from each agent.
     pub shares: BTreeMap<AgentId, Share>,
+    /// Whether the job has waited so long for several offers that all of them yield to it.
+    pub takes_any_offer: bool,
 }
 
 /// The part of a claim that is on one agent.
@@ -69,8 +74,8 @@ pub struct Share {
 pub struct Demand {
     /// The roles with waiting jobs.
     pub roles: BTreeSet<Role>,
-    /// The agents that must not be offered, because a job is about to start there.
-    pub kept: BTreeSet<AgentId>,
+    /// The amounts on each agent that must not be offered, because waiting jobs have booked them.
+    pub booked: BTreeMap<AgentId, Vec<Booked>>,
     /// The [`Supply::serial`] of which the runner has claimed all that it can use.
     pub seen: u64,
 }
@@ -164,7 +169,7 @@ impl LeaderState {
     /// not seen the supply.
     pub(crate) fn publish_supply(&mut self, cx: &mut StepContext<'_>) {
         if std::mem::take(&mut self.allocation.jobs.is_supply_outdated) {
-            self.refresh_allocator(cx.registry);
+            self.refresh_allocator(cx.registry, Some(cx.now));
         }
         let serial = self.allocation.supply().serial;
         let stream = self.allocation.jobs.stream_to_notify(serial);

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_allocator::{Accounts, Holder, RoleUsage, Vacancy};
-use caprock_model::{AgentId, Name, OfferId, Quantities, Resources, Role};
-use caprock_proto::mesos::v1::AgentInfo;
+use caprock_model::{
+    AgentId, DurationMs, FrameworkId, Millis, Name, OfferId, Quantities, Resources, Role, Scalar,
+};
+use caprock_proto::mesos::v1::{AgentInfo, Unavailability};
 use caprock_registry::{FreedPorts, Map};
 
-use super::ResourceClaim;
+use super::{Reach, ResourceClaim};
 
 /// All agents and roles. Versions share their unchanged parts, so a copy costs little.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +21,8 @@ pub struct Supply {
     pub revision: u64,
     pub agents: Map<AgentId, Stock>,
     pub roles: Map<Role, RoleUsage>,
+    /// The frameworks that want offers.
+    pub frameworks: Map<FrameworkId, Reach>,
     /// The scalar resources of all reachable agents.
     pub total: Quantities,
     /// The unreserved, regular amounts that could be offered.
@@ -59,8 +63,27 @@ pub struct Stock {
     pub used_by_jobs: Resources,
     /// Whether frameworks use any of its resources.
     pub is_shared: bool,
+    /// The CPUs that frameworks use, and the running time at which they last became fewer.
+    pub framework_cpus: Scalar,
+    pub released_at: Option<Millis>,
+    pub maintenance: Option<Window>,
     /// Set while a framework waits for the agent. Only the jobs of these roles come before it.
     pub turn: Option<Vec<Role>>,
+}
+
+/// The time for which an agent's maintenance is scheduled, on the wall clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub start: Millis,
+    pub end: Option<Millis>,
+}
+
+impl From<&Unavailability> for Window {
+    fn from(window: &Unavailability) -> Self {
+        let start = Millis::from(&window.start);
+        let end = window.duration.map(|it| start + DurationMs::from(&it));
+        Self { start, end }
+    }
 }
 
 /// An outstanding offer.
@@ -144,7 +167,10 @@ impl Supply {
     pub fn judge(&self, claim: &ResourceClaim) -> Result<Vec<(AgentId, Offered)>, ClaimRefusal> {
         let (role, mut accounts) = (&claim.role, self.accounts());
         let claimed: Resources = claim.shares.values().map(|it| &it.resources).sum();
-        let yielding = accounts.yielding(role, &claimed.quantities());
+        let yielding = match claim.takes_any_offer {
+            true => accounts.holders().iter().cloned().collect(),
+            false => accounts.yielding(role, &claimed.quantities()),
+        };
         let yields = |offer: &&Offered| yielding.contains(&offer.role);
         let mut rescinded: Vec<(AgentId, Offered)> = Vec::new();
         for (id, share) in &claim.shares {

@@ -33,7 +33,9 @@ impl WaitingJobs {
         let ended = self.turns.extract_if(.., is_over);
         let mut released: Vec<AgentId> = ended.map(|(agent, _)| agent).collect();
         self.passed.extend(released.iter().cloned());
-        released.extend(self.demand.kept.difference(&demand.kept).cloned());
+        let booked = self.demand.booked.iter();
+        let changed = booked.filter(|(agent, before)| demand.booked.get(*agent) != Some(*before));
+        released.extend(changed.map(|(agent, _)| agent.clone()));
         (self.stream, self.demand, self.is_notified) = (stream, demand, false);
         released
     }

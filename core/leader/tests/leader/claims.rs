@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use caprock_allocator::Booked;
 use caprock_core_testing::leader::caller;
 use caprock_leader::{
     AgentSessionId, Caller, Demand, Input, JobCall, Reply, RequestId, ResourceClaim, Share,
     SubscribeError,
 };
-use caprock_model::{AgentId, Resources};
+use caprock_model::{AgentId, Quantities, Resources};
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState};
@@ -92,15 +93,20 @@ impl Cluster {
             };
             shares.insert(agent, share);
         }
-        let role = "jobs".into();
-        self.send(JobCall::Claim(ResourceClaim { role, shares }), true)
+        let claim = ResourceClaim {
+            role: "jobs".into(),
+            shares,
+            takes_any_offer: false,
+        };
+        self.send(JobCall::Claim(claim), true)
     }
 
-    /// Says that jobs are waiting, that they have seen the supply, and that they keep these agents.
-    fn wait(&mut self, kept: &[usize]) {
+    /// Says that jobs are waiting, that they have seen the supply, and what they have booked on
+    /// the first agent.
+    fn wait(&mut self, booked: &[Booked]) {
         let demand = Demand {
             roles: ["jobs".into()].into(),
-            kept: kept.iter().map(|at| self.agents[*at].clone()).collect(),
+            booked: [(self.agents[0].clone(), booked.to_vec())].into(),
             seen: self.harness.leader.view().supply.serial,
         };
         assert_eq!(self.send(JobCall::Demand(demand), true), Reply::Accepted);
@@ -203,19 +209,35 @@ fn waiting_jobs_and_a_framework_take_turns_until_the_jobs_have_seen_the_supply()
 }
 
 #[test]
-fn kept_agent_is_not_offered_until_the_demand_changes_or_its_stream_ends() {
+fn booked_amounts_are_not_offered_until_the_demand_changes_or_its_stream_ends() {
+    let cpus_offered = |cluster: &Cluster, framework: &Scheduler| -> f64 {
+        let offers = cluster.harness.offers(framework.session).into_iter();
+        let each = offers.map(|it| Resources::from_protos(&it.resources).unwrap());
+        each.map(|it| it.cpus().to_f64()).sum()
+    };
+    let booked = [Booked {
+        role: "jobs".into(),
+        amounts: Quantities::parse("cpus:3").unwrap(),
+        ..Booked::default()
+    }];
     for closes in [false, true] {
         let mut cluster = Cluster::new(1);
-        cluster.wait(&[0]);
+        cluster.wait(&booked);
         let framework = cluster.framework();
+        // This ends the turn that the jobs get on the rest of the agent.
+        cluster.wait(&booked);
         cluster.harness.answers_pings = true;
         cluster.harness.pass(60_000);
-        assert_eq!(cluster.harness.offers(framework.session), []);
+        assert_eq!(cpus_offered(&cluster, &framework), 1.0);
         match closes {
             true => (cluster.harness).step(Input::SessionClosed(cluster.runner.session)),
             false => cluster.wait(&[]),
         }
         cluster.harness.pass(1_100);
-        assert_eq!(cluster.harness.offers(framework.session).len(), 1);
+        if !closes {
+            cluster.wait(&[]);
+            cluster.harness.pass(2);
+        }
+        assert_eq!(cpus_offered(&cluster, &framework), 4.0);
     }
 }

@@ -171,6 +171,6 @@ fn job_is_named_after_its_program() {
         ("42", "job"),
         ("'a b'", "job"),
     ] {
-        assert_eq!(name_of(command), name, "{command}");
+        assert_eq!(Spec::default_name(command), name, "{command}");
     }
 }

@@ -162,7 +162,7 @@ impl Jobs {
     pub(in crate::jobs) fn stray_ended(&mut self, job: JobId, task: &str) {
         let strays = self.hold.strays.get_mut(&job);
         if strays.is_some_and(|strays| strays.tasks.remove(task).is_some()) {
-            self.queue.is_due = true;
+            self.queue.wake();
             self.record_strays_of(job);
         }
     }
@@ -238,7 +238,7 @@ impl Jobs {
                 && strays.tasks.values().all(|stray| !stray.is_detached)
                 && successor.is_some_and(takes_over)
         };
-        let strays = self.hold.strays.iter().filter(|_| self.queue.is_open);
+        let strays = self.hold.strays.iter().filter(|_| self.queue.is_open());
         let replaced: Vec<JobId> = strays.filter(is_replaced).map(|(id, _)| *id).collect();
         for id in replaced {
             self.decide(Subject::Tasks, id, Decision::Proceed);

@@ -36,7 +36,8 @@ impl Jobs {
         }
         let awaited = awaited.map(|agent| &agent.info.hostname);
         if self.hold.awaited_agent.as_ref() != awaited {
-            (self.hold.awaited_agent, self.queue.is_due) = (awaited.cloned(), true);
+            self.hold.awaited_agent = awaited.cloned();
+            self.queue.wake();
         }
     }
 
@@ -87,9 +88,11 @@ impl Jobs {
             user: user.unwrap_or_else(|| UNKNOWN_USER.to_owned()),
             role: role.to_string(),
             created: true,
+            former: None,
         };
         let key = (name.to_owned(), index);
         (self.services.volumes).set(key, Some(claim), &mut self.changed);
-        (self.queue.is_due, self.hold.needs_reconciliation) = (true, true);
+        self.hold.needs_reconciliation = true;
+        self.queue.wake();
     }
 }

@@ -4,71 +4,83 @@
 //! placements themselves: each one counts towards its role's share and its owner's usage at once.
 //! Otherwise a role or a user who is slightly behind would get all free resources.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_allocator::Accounts;
-use caprock_model::{DurationMs, Quantities, Role};
+use caprock_model::{Quantities, Role};
 
-use super::{Round, Verdict};
-use crate::faults::{self, Fault};
+use super::booking::{Purpose, Shape};
+use super::keys::Key;
+use super::search::Search;
+use super::timetable::Barrier;
+use super::{Attempt, FORECAST_DEPTH, Round, Verdict};
 use crate::job::{Index, Job, JobId};
 use crate::jobs::Jobs;
 use crate::jobs::need::Need;
-use crate::queue::Order;
 use crate::task;
 
 /// A line is merged from its classes if it has no more than this many, or fewer than it has lanes.
 const CLASSES_MAX: usize = 64;
 /// Maximum number of rejected runs that are kept to reject larger runs without a search.
 const REJECTED_MAX: usize = 64;
-
-/// The priority, whether it is a batch run, its owner's usage or its duration, and the run.
-type Key = (Reverse<i32>, bool, u64, JobId, Index);
+/// Maximum numbers of batch runs and of instances for which a line books room.
+const BOOKINGS_MAX: [usize; 2] = [8, 64];
+/// Maximum number of runs that a line looks at only for the plan, when none of them can start.
+const LOOKS_MAX: usize = 4 * FORECAST_DEPTH;
 
 /// The remaining runs of a service, a lane or a class.
 struct Cursor<'a> {
     jobs: Box<dyn Iterator<Item = JobId> + 'a>,
     /// Whether no later job fits if one does not.
     is_class: bool,
+    /// Whether it has the runs of a claimant that go first while they are within the guarantee.
+    /// They may have passed earlier runs, which would otherwise take the room of their victims.
+    is_early: bool,
     job: &'a Job,
     runs: Box<dyn Iterator<Item = Index> + 'a>,
     index: Index,
 }
 
+/// Cursors in order: the early ones, and then by the keys of their next runs.
+type Cursors<'a> = BTreeMap<(bool, Key), Box<Cursor<'a>>>;
+
 /// The size of a run that has found no room, and what it was allowed to do.
 struct Rejected {
     demand: Quantities,
-    duration: DurationMs,
     kind: Kind,
+    barrier: Barrier,
 }
 
-/// Whether a job is a service, and its priority if it is preemptible.
-type Kind = (bool, Option<i32>);
+/// Whether a job is a service, its priority if it is preemptible, and whether it needs any or only
+/// what its role's guarantee lacks.
+type Kind = (bool, Option<i32>, [bool; 2]);
 
-fn kind(job: &Job) -> Kind {
+fn kind(round: &Round<'_>, role: &Role, job: &Job, demand: &Quantities) -> Kind {
+    let is_owed = round.accounts.is_owed(role, demand);
     (
         job.is_service(),
         job.spec.preemptible.then_some(job.spec.priority),
+        [is_owed, is_owed && round.is_within_guarantee(role, demand)],
     )
 }
 
 /// The waiting runs of one role.
 pub(super) struct Line<'a> {
     role: &'a Role,
-    cursors: BTreeMap<Key, Box<Cursor<'a>>>,
+    cursors: Cursors<'a>,
+    /// The runs that were served early.
+    served: BTreeSet<(JobId, Index)>,
     /// The cursors whose next run waits for the turn of the borrowers.
-    borrowers: BTreeMap<Key, Box<Cursor<'a>>>,
+    borrowers: Cursors<'a>,
     /// The claimants, and the senior job, that have not been served yet.
     claimants: BTreeSet<JobId>,
     senior: Option<JobId>,
     rejected: Vec<Rejected>,
-    /// Whether a batch run of this line holds room.
-    pub has_hold: bool,
-    /// The priority of the hold that has closed the last node with room to this line.
-    pub closed_by: Option<i32>,
-    /// The duration of the jobs that have no estimate, if the policy needs it.
-    typical: DurationMs,
+    /// The shapes of the runs that have booked room, and the numbers of batch runs and instances.
+    shapes: BTreeSet<Shape<'a>>,
+    bookings: [usize; 2],
+    looks: usize,
+    /// Without backfill: the priority of the run that waits for the last agent with room.
+    stopped_by: Option<i32>,
 }
 
 /// The lines of all roles.
@@ -81,14 +93,16 @@ impl<'a> Lines<'a> {
 
     /// Returns the line whose next run is served now. Jobs for which room is being freed go first,
     /// then the runs ahead of such jobs, then guarantees, the senior job, and the lowest share.
-    pub fn next(&mut self, accounts: &Accounts) -> Option<&mut Line<'a>> {
+    pub fn next(&mut self, round: &Round<'a>) -> Option<&mut Line<'a>> {
         if let [only] = &self.0[..] {
             let is_open = !only.cursors.is_empty();
             return self.0.first_mut().filter(|_| is_open);
         }
+        let accounts = &round.accounts;
+        let shares = round.planned.as_ref().unwrap_or(accounts);
         let has_guarantees = accounts.guaranteed().next().is_some();
         let ranked = self.0.iter_mut().filter_map(|line| {
-            let (key, head) = line.cursors.first_key_value()?;
+            let ((_, key), head) = line.cursors.first_key_value()?;
             let spec = head.job.target(head.index).0;
             let is_owed = has_guarantees && accounts.is_owed(line.role, &task::demand(spec));
             let is_claimant = line.claimants.contains(&head.job.id);
@@ -98,10 +112,10 @@ impl<'a> Lines<'a> {
                 !is_owed,
                 line.senior.is_none(),
             );
-            Some((rank, (key.0, key.3), line))
+            Some((rank, (key.priority, key.job), line))
         });
         let first = ranked.min_by(|one, other| {
-            let by_share = || accounts.order(one.2.role, other.2.role);
+            let by_share = || shares.order(one.2.role, other.2.role);
             (one.0.cmp(&other.0).then_with(by_share)).then(one.1.cmp(&other.1))
         });
         first.map(|(.., line)| line)
@@ -111,6 +125,9 @@ impl<'a> Lines<'a> {
     pub fn resume_borrowers(&mut self) {
         for line in &mut self.0 {
             line.cursors = std::mem::take(&mut line.borrowers);
+            // These runs may be ahead of those that were rejected.
+            line.rejected.clear();
+            line.stopped_by = None;
         }
     }
 }
@@ -141,6 +158,7 @@ impl<'a> Line<'a> {
         let mut line = Self {
             role,
             cursors: BTreeMap::new(),
+            served: BTreeSet::new(),
             borrowers: BTreeMap::new(),
             claimants: jobs
                 .evictions
@@ -149,23 +167,30 @@ impl<'a> Line<'a> {
                 .copied()
                 .filter(is_here)
                 .collect(),
-            senior: jobs.queue.senior.filter(is_here),
+            senior: jobs.queue.agenda.senior().filter(is_here),
             rejected: Vec::new(),
-            has_hold: false,
-            closed_by: None,
-            typical: if order == Order::Sjf {
-                jobs.typical()
-            } else {
-                DurationMs::ZERO
-            },
+            shapes: BTreeSet::new(),
+            bookings: [0; 2],
+            looks: 0,
+            stopped_by: None,
         };
+        if !round.accounts.missing(role).is_empty() {
+            for job in line.claimants.clone().iter().map(|id| &jobs.jobs[id]) {
+                let cursor = Box::new(Cursor {
+                    jobs: Box::new(std::iter::empty()),
+                    is_class: true,
+                    is_early: true,
+                    job,
+                    runs: Box::new(jobs.startable(job, role)),
+                    index: Index::MIN,
+                });
+                line.push_next(round, cursor);
+            }
+        }
         for job in jobs.ready_services() {
             line.add(round, Box::new([job.id].into_iter()), false);
         }
-        for (named, batch) in &jobs.queue.batch {
-            if named.as_deref().unwrap_or(jobs.default_role()) != role.as_str() {
-                continue;
-            }
+        for batch in jobs.batch_in(role) {
             let classes = batch.classes.iter();
             if classes.len() <= CLASSES_MAX.max(batch.lanes.of(order).count()) {
                 classes.for_each(|it| line.add(round, Box::new(it.iter().copied()), true));
@@ -188,6 +213,7 @@ impl<'a> Line<'a> {
             let cursor = Box::new(Cursor {
                 jobs: ids,
                 is_class,
+                is_early: false,
                 job,
                 runs: Box::new(jobs.startable(job, role)),
                 index: Index::MIN,
@@ -198,52 +224,38 @@ impl<'a> Line<'a> {
 
     fn push_next(&mut self, round: &mut Round<'a>, mut cursor: Box<Cursor<'a>>) {
         if cursor.advance(round.jobs, self.role) {
-            self.cursors.insert(self.key(round, &cursor), cursor);
+            let key = round.keys.of(cursor.job, cursor.index);
+            self.cursors.insert((!cursor.is_early, key), cursor);
         }
-    }
-
-    fn key(&self, round: &mut Round<'a>, cursor: &Cursor<'a>) -> Key {
-        let (job, jobs) = (cursor.job, round.jobs);
-        let by_policy = match (jobs.rules().order, &mut round.shares) {
-            (Order::Sjf, _) if !job.is_service() => jobs
-                .expected(job.id)
-                .unwrap_or(self.typical)
-                .0
-                .unsigned_abs(),
-            // The bits of numbers that are not negative have the same order as the numbers.
-            (Order::Fair, Some(shares)) if !faults::is(Fault::IgnoreUsage) => {
-                let owner = shares.owner(job.owner());
-                shares.share(owner).abs().to_bits()
-            }
-            _ => 0,
-        };
-        let priority = Reverse(job.target(cursor.index).0.priority);
-        (priority, !job.is_service(), by_policy, job.id, cursor.index)
     }
 
     /// Serves the first run of the line.
     pub fn serve(&mut self, round: &mut Round<'a>, may_borrow: bool) {
-        let Some((key, mut cursor)) = self.cursors.pop_first() else {
+        let Some(((is_late, key), mut cursor)) = self.cursors.pop_first() else {
             return;
         };
-        let current = self.key(round, &cursor);
+        let (job, current) = (cursor.job, round.keys.of(cursor.job, cursor.index));
         if current != key {
-            // The owner's usage has grown since.
-            self.cursors.insert(current, cursor);
+            // The user's usage has grown since.
+            self.cursors.insert((is_late, current), cursor);
             return;
         }
-        let job = cursor.job;
-        if self.is_hopeless(round, job) {
+        if cursor.is_early {
+            return self.serve_early(round, cursor, key);
+        }
+        if self.served.contains(&(job.id, cursor.index)) {
+            self.push_next(round, cursor);
+            return self.pass(job);
+        }
+        let Some(verdict) = self.judge(round, (job, cursor.index, key), may_borrow) else {
             self.senior.take_if(|id| *id == job.id);
             return;
-        }
-        let verdict = match self.is_rejected(round, job) {
-            true => Verdict::Waits,
-            false => round.decide(self, (job, cursor.index), may_borrow),
         };
+        let is_forecast = round.forecast.is_some();
+        let has_room = verdict == Verdict::Placed || (verdict == Verdict::Booked && is_forecast);
         if verdict == Verdict::Borrows {
-            self.borrowers.insert(key, cursor);
-        } else if verdict == Verdict::Placed || round.jobs.pin(job, cursor.index).is_some() {
+            self.borrowers.insert((is_late, key), cursor);
+        } else if has_room || round.jobs.pin(job, cursor.index).is_some() {
             self.push_next(round, cursor);
         } else if !cursor.is_class {
             // Of a job's other runs, only instances of another version or on their own agent can
@@ -257,12 +269,123 @@ impl<'a> Line<'a> {
             };
             self.push_next(round, cursor);
         }
-        // The line loses its precedence when it has passed the jobs that gave it that.
-        let next = self.cursors.first_key_value().map(|(key, _)| key.3);
+        self.pass(job);
+        self.senior.take_if(|_| verdict == Verdict::Placed);
+    }
+
+    /// The line loses its precedence when it has passed the jobs that gave it that.
+    fn pass(&mut self, job: &Job) {
+        let next = self.cursors.first_key_value().map(|((_, key), _)| key.job);
         if next != Some(job.id) {
             self.claimants.remove(&job.id);
         }
         self.senior.take_if(|id| *id == job.id);
+    }
+
+    fn serve_early(&mut self, round: &mut Round<'a>, cursor: Box<Cursor<'a>>, key: Key) {
+        let (job, index) = (cursor.job, cursor.index);
+        if !round.is_within_guarantee(self.role, &Need::new(round.jobs, job, index).total()) {
+            return;
+        }
+        let attempt = Attempt::Start { may_borrow: true };
+        self.served.insert((job.id, index));
+        if round.decide(self, (job, index, key), attempt) == Verdict::Placed {
+            self.push_next(round, cursor);
+        }
+    }
+
+    /// Decides what becomes of a run. Returns `None` if the rest of its cursor does not matter.
+    fn judge(
+        &mut self,
+        round: &mut Round<'a>,
+        run: (&'a Job, Index, Key),
+        may_borrow: bool,
+    ) -> Option<Verdict> {
+        let (job, index, _) = run;
+        let (is_forecast, is_hopeless) = (round.forecast.is_some(), self.is_hopeless(round, job));
+        self.looks += usize::from(is_forecast || is_hopeless);
+        let is_full = self.is_full(round, job) || self.looks > LOOKS_MAX;
+        if is_full && (is_forecast || is_hopeless) {
+            return None;
+        }
+        // Where no job can start, the plan matters only to frameworks and to the order of the
+        // roles.
+        if is_hopeless && !is_forecast && !round.concerns_frameworks(self.role, (job, index)) {
+            let is_needed = round.has_rival_roles || self.senior.is_some();
+            if round.decisions.notes.senior.is_some() || !is_needed {
+                return None;
+            }
+            if !round.could_book(job, index) {
+                return Some(Verdict::Waits);
+            }
+            round.decisions.notes.senior = Some(job.id);
+            return None;
+        }
+        // A forecast repeats the search, to learn what is in the way.
+        let is_rejected = self
+            .rejection(round, job)
+            .is_some_and(|it| !is_forecast || it.first.is_none());
+        Some(match is_hopeless || is_rejected {
+            true if self.may_book(round, job, index) => round.decide(self, run, Attempt::Book),
+            true => Verdict::Waits,
+            false => round.decide(self, run, Attempt::Start { may_borrow }),
+        })
+    }
+
+    fn is_full(&self, round: &Round<'a>, job: &Job) -> bool {
+        let kind = usize::from(job.is_service());
+        match round.forecast {
+            Some(_) => self.bookings.iter().sum::<usize>() >= FORECAST_DEPTH,
+            None => self.bookings[kind] >= BOOKINGS_MAX[kind],
+        }
+    }
+
+    fn may_book(&self, round: &Round<'a>, job: &'a Job, index: Index) -> bool {
+        // An instance that is being replaced still runs, and the update can stop it to make room.
+        let is_replacement = job
+            .runs
+            .get(index.position())
+            .is_some_and(|it| !it.previous.is_empty());
+        !is_replacement
+            && !self.is_full(round, job)
+            && (round.forecast.is_some() || !self.shapes.contains(&round.shape(job, index)))
+    }
+
+    /// Books room for a run that cannot start, unless it is too far back in the line.
+    pub fn book(
+        &mut self,
+        round: &mut Round<'a>,
+        search: &Search<'a>,
+        purpose: Purpose,
+    ) -> Verdict {
+        let (job, index) = (search.need.job, search.need.index);
+        if !self.may_book(round, job, index) || !round.book(search, purpose) {
+            return Verdict::Waits;
+        }
+        self.shapes.insert(round.shape(job, index));
+        self.bookings[usize::from(job.is_service())] += 1;
+        if self.stopped_by.is_none() && self.has_no_open_agent(round) {
+            self.stopped_by = Some(search.need.spec.priority);
+        }
+        Verdict::Booked
+    }
+
+    /// Without backfill: returns whether earlier runs of the line wait for every agent with room.
+    fn has_no_open_agent(&self, round: &mut Round<'a>) -> bool {
+        if round.timetable.strict.is_empty() || !round.accounts.missing(self.role).is_empty() {
+            return false;
+        }
+        let mut position = 0;
+        while let Some(node) = round.nodes.next_roomy(&mut position) {
+            let node = &round.nodes[node];
+            let waits =
+                |need: &Need<'_>| need.role == *self.role && round.could_use(need, node.host);
+            let has_loans = !node.vacancy.lending.oversubscribed.is_empty();
+            if has_loans || !round.timetable.strict.iter().any(|(_, need)| waits(need)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns whether a job may need the room of tasks that are exiting, or can be evicted.
@@ -270,34 +393,43 @@ impl<'a> Line<'a> {
         !self.claimants.is_empty() || round.may_evict(self.role, job)
     }
 
-    /// Returns whether neither this job nor a later one of its cursor can get any room.
+    /// Returns whether neither this job nor a later one of its cursor can start.
     fn is_hopeless(&self, round: &mut Round<'a>, job: &Job) -> bool {
         let lowest = round.jobs.evictions.lowest_priority();
-        let is_closed = self.closed_by.is_some_and(|priority| {
+        let is_stopped = self.stopped_by.is_some_and(|priority| {
             !job.is_service() && lowest.is_none_or(|lowest| lowest >= priority)
         });
-        (is_closed || round.nodes.next_roomy(&mut 0).is_none())
-            && self.senior != Some(job.id)
-            && !self.may_evict(round, job)
+        // A forecast goes on, to learn what is in the way.
+        let is_stopped = is_stopped && round.forecast.is_none();
+        (is_stopped || round.nodes.next_roomy(&mut 0).is_none()) && !self.may_evict(round, job)
     }
 
-    /// Returns whether a job is certain not to fit, because an easier one did not.
-    fn is_rejected(&self, round: &Round<'_>, job: &Job) -> bool {
+    /// If a job is certain not to fit because an easier one did not, returns what stopped that one.
+    fn rejection(&self, round: &Round<'_>, job: &Job) -> Option<&Barrier> {
         if self.rejected.is_empty() || job.is_service() || self.claimants.contains(&job.id) {
-            return false;
+            return None;
         }
-        let duration = round.jobs.expected(job.id).unwrap_or(DurationMs(i64::MAX));
-        let (demand, kind) = (task::demand(&job.spec), kind(job));
-        let mut rejected = self.rejected.iter();
-        rejected.any(|it| it.kind == kind && duration >= it.duration && demand.contains(&it.demand))
+        let (demand, length) = (
+            task::demand(&job.spec),
+            round.jobs.queue.estimates.length(job),
+        );
+        let kind = kind(round, self.role, job, &demand);
+        let easier = self
+            .rejected
+            .iter()
+            .filter(|it| it.kind == kind && demand.contains(&it.demand));
+        easier
+            .map(|it| &it.barrier)
+            .find(|barrier| round.stops(barrier, length))
     }
 
-    pub fn note_rejected(&mut self, need: &Need<'_>) {
+    pub fn note_rejected(&mut self, round: &Round<'a>, search: &Search<'a>) {
+        let need = &search.need;
         if !need.is_constrained() && !need.spec.gang && self.rejected.len() < REJECTED_MAX {
             self.rejected.push(Rejected {
                 demand: need.demand.clone(),
-                duration: need.expected.unwrap_or(DurationMs(i64::MAX)),
-                kind: kind(need.job),
+                kind: kind(round, self.role, need.job, &need.demand),
+                barrier: search.barrier.borrow().clone(),
             });
         }
     }

@@ -5,7 +5,7 @@ use std::ops::Index;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_leader::Stock;
-use caprock_model::{Millis, Name, Quantities, Resources, Role, Scalar};
+use caprock_model::{Name, Quantities, Resources, Role, Scalar};
 
 use crate::cluster::Host;
 use crate::jobs::Jobs;
@@ -21,8 +21,6 @@ pub(super) struct Node<'a> {
     pub leaving: Resources,
     /// What runs get when those tasks have exited.
     pub promised: Resources,
-    /// The batch tasks that this round starts, each with its expected end.
-    pub started: Vec<(Option<Millis>, Resources)>,
     /// The share of its most used resource.
     pub load: f64,
     pub has_gpus: bool,
@@ -39,7 +37,6 @@ impl<'a> Node<'a> {
                 .collect(),
             leaving: Resources::new(),
             promised: Resources::new(),
-            started: Vec::new(),
             load: 0.0,
             has_gpus: !host.stock.total.gpus().is_zero(),
         };
@@ -150,8 +147,9 @@ pub(super) struct Nodes<'a> {
     by_id: BTreeMap<&'a str, usize>,
     /// Amounts that every ready run needs.
     pub smallest: Quantities,
-    /// The nodes that had those amounts, of which the first `filled` no longer have them.
-    roomy: Vec<usize>,
+    /// The agents that had those amounts, of which the first `filled` no longer have them. Each has
+    /// its node once a run might fit on it.
+    roomy: Vec<(Host<'a>, Option<usize>)>,
     filled: usize,
     /// The agents that have not been examined for `roomy`.
     rest: Box<dyn Iterator<Item = Host<'a>> + 'a>,
@@ -211,15 +209,24 @@ impl<'a> Nodes<'a> {
     /// Returns the first node from a position on that may have room for any run, and moves the
     /// position past it.
     pub fn next_roomy(&mut self, position: &mut usize) -> Option<usize> {
+        self.next_for(position, &Quantities::new())
+    }
+
+    /// Does the same, but skips the agents that never had these amounts during the round.
+    pub fn next_for(&mut self, position: &mut usize, wanted: &Quantities) -> Option<usize> {
         *position = self.filled.max(*position);
         loop {
             if *position == self.roomy.len() {
                 let host = self.rest.find(|it| may_have(it.stock, &self.smallest))?;
-                let node = self.add(host);
-                self.roomy.push(node);
+                self.roomy.push((host, None));
             }
-            let node = self.roomy[*position];
+            let (host, node) = self.roomy[*position];
             *position += 1;
+            if node.is_none() && !may_have(host.stock, wanted) {
+                continue;
+            }
+            let node = node.unwrap_or_else(|| self.add(host));
+            self.roomy[*position - 1].1 = Some(node);
             if self.nodes[node].may_have(&self.smallest) {
                 return Some(node);
             }

@@ -4,17 +4,22 @@
 //! the most loaded one, which keeps other agents free for large jobs. As in Borg and Kubernetes,
 //! the search ends once it has enough good agents, so its cost does not grow with the cluster.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::{Holder, cap_unreserved};
 use caprock_model::{Name, Resources, Role, Scalar};
 
+use super::keys::Key;
 use super::nodes::common;
+use super::timetable::{Barrier, Party, charged};
 use super::victims::Options;
 use super::{Round, Start, Verdict};
+use crate::cluster::Host;
 use crate::faults::{self, Fault};
 use crate::job::Index;
 use crate::jobs::need::{Allotment, Form, Need, Penalty};
+use crate::task;
 
 /// A search ends after this many agents without a drawback.
 const GOOD_NODES: usize = 64;
@@ -41,12 +46,16 @@ struct Candidates {
 /// The needs of a run, and what is known about the nodes for its job.
 pub(super) struct Search<'a> {
     pub need: Need<'a>,
+    pub party: Party<'a>,
     /// The roles whose offers yield to the run. They are fixed before its first task is placed.
     pub yielding: BTreeSet<Role>,
     candidates: BTreeMap<Form, Candidates>,
     /// The lowest penalty of a node that was passed over because of a framework.
     missed: Option<Penalty>,
     pub options: Options,
+    /// The tasks of the run that have been placed, before it is known whether all of them fit.
+    pub trial: Vec<(Host<'a>, Resources)>,
+    pub barrier: RefCell<Barrier>,
 }
 
 /// One task that was placed.
@@ -67,14 +76,17 @@ struct Terms {
     allowance: BTreeMap<Name, Scalar>,
 }
 
-/// How undesirable a node is: the penalty, whether it has GPUs that the run would strand, whether
-/// an offer has to be rescinded, and its load.
+/// How undesirable a node is: the penalty, whether it has GPUs that the run would strand or
+/// maintenance that may interrupt it, whether an offer has to be rescinded, and its load.
 type Rank = (Penalty, bool, bool, i64);
 
 impl<'a> Search<'a> {
-    pub fn new(need: Need<'a>) -> Self {
+    pub fn new(need: Need<'a>, party: Party<'a>) -> Self {
         Self {
             need,
+            party,
+            trial: Vec::new(),
+            barrier: RefCell::default(),
             yielding: BTreeSet::new(),
             candidates: BTreeMap::new(),
             missed: None,
@@ -83,14 +95,24 @@ impl<'a> Search<'a> {
     }
 
     /// Continues with another run of the job.
-    pub fn turn_to(&mut self, round: &Round<'a>, index: Index) {
+    pub fn turn_to(&mut self, round: &Round<'a>, index: Index, key: Key) {
         self.need.turn_to(round.jobs, index);
+        let has_guarantee = !round.guarantee_of(&self.need.role).is_zero();
+        self.party.is_owed =
+            has_guarantee && round.is_within_guarantee(&self.need.role, &self.need.total());
+        self.party.key = key;
         self.yielding = round.accounts.yielding(&self.need.role, &self.need.demand);
         // Each of these runs has its own agent or its own size.
         if self.need.only.is_some() || self.need.spec.is_stateful() {
             self.candidates.clear();
             self.options = Options::default();
         }
+    }
+
+    /// Replaces the roles whose offers the run may take, and returns the previous ones.
+    pub fn widen(&mut self, yielding: BTreeSet<Role>) -> BTreeSet<Role> {
+        self.candidates.clear();
+        std::mem::replace(&mut self.yielding, yielding)
     }
 }
 
@@ -115,7 +137,7 @@ impl<'a> Round<'a> {
         if waits {
             return Some(Verdict::Waits);
         }
-        self.commit(search, placed?, form);
+        self.commit(search, placed?);
         Some(Verdict::Placed)
     }
 
@@ -141,12 +163,13 @@ impl<'a> Round<'a> {
         if search.need.tasks > 1 && !self.may_fit_gang(&search.need) {
             return None;
         }
+        search.trial.clear();
         let roles = match reach {
             Reach::Yielding => search.yielding.clone(),
             Reach::All => self.accounts.holders().iter().cloned().collect(),
         };
         let mut terms = Terms {
-            allowance: self.allowance(&search.need, &roles),
+            allowance: self.allowance(search, &roles),
             form,
             reach,
             roles,
@@ -166,6 +189,7 @@ impl<'a> Round<'a> {
             if search.need.tasks > 1 {
                 let host = self.nodes[node].host;
                 search.need.count(host.id, Some(host));
+                search.trial.push((host, allotment.claimed.clone()));
             }
             placed.push(Placed {
                 index,
@@ -181,7 +205,7 @@ impl<'a> Round<'a> {
     fn may_fit_gang(&mut self, need: &Need<'a>) -> bool {
         let (mut position, mut slots) = (0, 0);
         while slots < need.tasks {
-            let Some(node) = self.nodes.next_roomy(&mut position) else {
+            let Some(node) = self.nodes.next_for(&mut position, &need.demand) else {
                 return false;
             };
             let node = &self.nodes[node];
@@ -195,7 +219,8 @@ impl<'a> Round<'a> {
     }
 
     /// Returns what quota allows of the resources of which it may not allow all that a run needs.
-    fn allowance(&self, need: &Need<'_>, roles: &BTreeSet<Role>) -> BTreeMap<Name, Scalar> {
+    fn allowance(&self, search: &Search<'a>, roles: &BTreeSet<Role>) -> BTreeMap<Name, Scalar> {
+        let need = &search.need;
         let mut total = need.total();
         if faults::is(Fault::ChargeWholeAgents) {
             total = self.jobs.hosts.supply.total.clone();
@@ -207,6 +232,10 @@ impl<'a> Round<'a> {
                 let allowed = allowance.entry(shortage.name).or_insert(shortage.allowed);
                 *allowed = shortage.allowed.min(*allowed);
             }
+        }
+        for (name, left) in self.booked_quota(search, self.now) {
+            let allowed = allowance.entry(name).or_insert(left);
+            *allowed = left.min(*allowed);
         }
         allowance
     }
@@ -220,16 +249,14 @@ impl<'a> Round<'a> {
         index: Index,
     ) -> Option<(usize, Allotment)> {
         loop {
-            let ranked = self.rank(&search.need, candidates);
+            let ranked = self.rank(search, candidates);
             if ranked.is_empty() {
                 return None;
             }
             let mut unfit = BTreeSet::new();
             let mut found = None;
             for (rank, node) in ranked {
-                found = self
-                    .fit(&search.need, node, terms, index)
-                    .map(|it| (node, it));
+                found = self.fit(search, node, terms, index).map(|it| (node, it));
                 if found.is_some() {
                     break;
                 }
@@ -246,8 +273,9 @@ impl<'a> Round<'a> {
     }
 
     /// Adds candidates until there are enough, and returns them with the best first.
-    fn rank(&mut self, need: &Need<'a>, candidates: &mut Candidates) -> Vec<(Rank, usize)> {
-        let mut ranked = Vec::new();
+    fn rank(&mut self, search: &Search<'a>, candidates: &mut Candidates) -> Vec<(Rank, usize)> {
+        let (need, mut ranked) = (&search.need, Vec::new());
+        let is_open_ended = search.party.length.stated().is_none();
         let (mut good, mut has_unpenalized) = (0, false);
         let is_possible = |round: &Self, node: usize| {
             let node = &round.nodes[node];
@@ -265,7 +293,7 @@ impl<'a> Round<'a> {
                         self.nodes.find(only)
                     }
                     Some(_) => None,
-                    None => self.nodes.next_roomy(&mut candidates.position),
+                    None => self.nodes.next_for(&mut candidates.position, &need.demand),
                 };
                 let Some(node) = next else { break };
                 if !is_possible(self, node) || !need.suits(self.nodes[node].host) {
@@ -278,7 +306,8 @@ impl<'a> Round<'a> {
             let load = (node.load * 1e9) as i64;
             let rank = (
                 need.penalty(node.host),
-                node.has_gpus && need.spec.gpus == 0,
+                (node.has_gpus && need.spec.gpus == 0)
+                    || (is_open_ended && self.window_of(node.host).is_some()),
                 node.needs_offers(&need.demand),
                 if is_service { load } else { -load },
             );
@@ -291,14 +320,23 @@ impl<'a> Round<'a> {
         ranked
     }
 
-    fn fit(&self, need: &Need<'a>, at: usize, terms: &Terms, index: Index) -> Option<Allotment> {
-        let node = &self.nodes[at];
-        let is_withheld = terms.reach == Reach::Yielding && self.is_withheld(need, at);
-        if is_withheld || !self.holds_allow(need, at, terms.form) {
+    fn fit(
+        &self,
+        search: &Search<'a>,
+        at: usize,
+        terms: &Terms,
+        index: Index,
+    ) -> Option<Allotment> {
+        let (need, node) = (&search.need, &self.nodes[at]);
+        if terms.reach == Reach::Yielding && self.is_withheld(need, at) {
             return None;
         }
+        let booked_ports = self.booked_ports(&search.party, node.host, terms.form);
         let allot = |roles: &BTreeSet<Role>| {
             let mut room = need.room(&node.with_offers(roles), terms.form);
+            if let Some(ports) = &booked_ports {
+                room = task::without_ports(room, &ports.minus(&need.fixed_ports));
+            }
             if !node.promised.is_empty() {
                 room = common(&room, &need.room(&node.later(roles), terms.form));
             }
@@ -308,7 +346,13 @@ impl<'a> Round<'a> {
             need.allot(index, node.host, &room)
         };
         let has_offers = node.offers.iter().any(|it| terms.roles.contains(&it.0));
-        allot(&BTreeSet::new()).or_else(|| has_offers.then(|| allot(&terms.roles))?)
+        let allotment =
+            allot(&BTreeSet::new()).or_else(|| has_offers.then(|| allot(&terms.roles))?)?;
+        let claimed = &allotment.claimed;
+        let is_allowed = self.admits(search, (node.host, terms.form), self.now, Some(claimed))
+            && (self.owed.is_empty()
+                || self.leaves_guarantees(search, node.host, charged(claimed)));
+        is_allowed.then_some(allotment)
     }
 
     /// Returns whether a framework has the next turn on a node.
@@ -322,10 +366,15 @@ impl<'a> Round<'a> {
     }
 
     /// Records the start of a run whose room was taken from the nodes.
-    fn commit(&mut self, search: &mut Search<'a>, placed: Vec<Placed>, form: Form) {
+    fn commit(&mut self, search: &mut Search<'a>, placed: Vec<Placed>) {
+        self.foretell(search, Some(self.now), None);
         let (need, mut tasks) = (&mut search.need, Vec::new());
         for task in placed {
             let (claimed, host) = (&task.allotment.claimed, self.nodes[task.node].host);
+            self.note_start(&search.party, host, claimed);
+            if let Some(planned) = &mut self.planned {
+                planned.expect(&need.role, &claimed.quantities());
+            }
             let later = self.future.as_mut().map(|future| &mut future.accounts);
             for accounts in [&mut self.accounts].into_iter().chain(later) {
                 for (holder, part) in &task.rescinded {
@@ -334,14 +383,8 @@ impl<'a> Round<'a> {
                 accounts.change(&need.role, claimed, Holder::Jobs, true);
             }
             self.note_loan(&need.role, claimed, true);
-            self.note_in_holds(need, task.node, form);
             if !need.job.is_service() {
-                let end = need.expected.map(|expected| self.now + expected);
-                self.nodes
-                    .change(task.node)
-                    .started
-                    .push((end, claimed.clone()));
-                self.note_usage(need);
+                self.keys.note_launch(need);
             }
             need.count(host.id, Some(host));
             tasks.push((task.index, host.id.clone(), task.allotment));
@@ -351,14 +394,7 @@ impl<'a> Round<'a> {
             job: need.job.id,
             role: need.role.clone(),
             tasks,
+            takes_any_offer: false,
         });
-    }
-
-    /// Counts one batch task towards its owner under the fair policy.
-    pub(super) fn note_usage(&mut self, need: &Need<'a>) {
-        if let Some(shares) = &mut self.shares {
-            let owner = shares.owner(need.job.owner());
-            shares.note_launch(owner, &need.demand);
-        }
     }
 }

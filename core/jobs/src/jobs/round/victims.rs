@@ -11,16 +11,21 @@ use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_model::{DurationMs, Quantities, Resource, Resources, Role};
 
 use super::Round;
+use super::amounts::Amounts;
 use super::grounds::Ground;
 use super::search::Search;
+use super::timetable::charged;
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId};
 use crate::jobs::need::{Form, Need, Penalty};
+use crate::reason::{Reader, Reason};
 
 /// How long a new leader waits for missing agents, which may have room, before it evicts.
 const SETTLE: DurationMs = DurationMs::from_secs(10);
 /// Maximum number of times that one round examines an agent for victims.
 const EXAMINATIONS_MAX: usize = 100_000;
+/// The usage, as a share of the cluster, at which the lost work of a user counts half.
+const LIGHT_USAGE: f64 = 0.01;
 
 /// A preemptible task, or a gang of them.
 #[derive(Debug)]
@@ -30,7 +35,9 @@ pub(super) struct Victim<'a> {
     /// The run and the number of its first task.
     index: Index,
     number: u32,
-    /// The CPU milliseconds that it would lose.
+    /// The CPU milliseconds that it would lose. Under the fair policy they count less the more its
+    /// user has used. The youngest tasks are otherwise those of the users who were just served
+    /// first.
     work: i64,
     /// The resources that it would free, each with its node, and their sum.
     tasks: Vec<(usize, Resources)>,
@@ -75,11 +82,7 @@ impl<'a> Round<'a> {
             return;
         }
         let jobs = self.jobs;
-        let services = jobs
-            .services
-            .unfinished
-            .iter()
-            .filter_map(|id| jobs.jobs.get(id));
+        let services = jobs.services.all(&jobs.jobs);
         let instances = services.flat_map(|job| job.live().map(move |it| (job, it.index, it)));
         let mut staying: BTreeMap<usize, Resources> = BTreeMap::new();
         let mut victims: Vec<Victim<'a>> = Vec::new();
@@ -96,7 +99,8 @@ impl<'a> Round<'a> {
             }
             let gang = victims.pop_if(|it| job.spec.gang && it.job.id == job.id);
             let mut victim = gang.unwrap_or_else(|| Victim::new(job, role, index, live.number));
-            victim.work += live.ran_for(self.now).0 * live.resources.cpus().0 / 1000;
+            let work = live.ran_for(self.now).0 * live.resources.cpus().0 / 1000;
+            victim.work += (work as f64 / (1.0 + self.keys.usage(job) / LIGHT_USAGE)) as i64;
             victim.add(node, live.resources.unallocated());
             victims.push(victim);
         }
@@ -155,49 +159,44 @@ impl<'a> Round<'a> {
         };
         let id = search.need.job.id;
         let is_claimant = self.jobs.evictions.claimants.contains(&id);
-        if is_claimant || !promise.victims.is_empty() || self.decisions.claimants.contains(&id) {
+        if is_claimant || !promise.victims.is_empty() {
             self.decisions.claimants.insert(id);
-            self.keep(&promise);
         }
+        self.book_promise(search, &promise);
         for (victim, ground) in promise.victims {
-            let cause = match ground {
-                Ground::Priority => "which has a higher priority".to_owned(),
-                Ground::Guarantee => {
-                    format!("whose role '{}' needs its guarantee", search.need.role)
-                }
-                Ground::Loan => "which needs the borrowed resources".to_owned(),
+            let reason = match ground {
+                Ground::Guarantee => Reason::EvictedForGuaranteeOf(id, search.need.role.as_str()),
+                Ground::Priority => Reason::EvictedForPriorityOf(id),
+                Ground::Loan => Reason::EvictedForLender(id),
             };
-            self.record(
-                victim,
-                (Some(id), None),
-                format!("evicted for job {id}, {cause}"),
-            );
+            self.record(victim, (Some(id), None), reason);
         }
         true
     }
 
-    /// Promises a gang resources that are offered to frameworks, which then get no further offers.
-    pub(super) fn promise_offered(&mut self, search: &mut Search<'a>) {
-        self.foresee();
-        search.yielding = self.accounts.holders().iter().cloned().collect();
-        if let Some(promise) = self.try_promise(search, (Form::Regular, false)) {
-            self.keep(&promise);
+    /// Enters a promise into the plan. If tasks were evicted for the run, no framework passes it.
+    fn book_promise(&mut self, search: &Search<'a>, promise: &Promise) {
+        let (need, mut start) = (&search.need, self.now);
+        for (node, claimed) in &promise.tasks {
+            let host = self.nodes[*node].host;
+            if self.forecast.is_some() {
+                let exiting = self.ends.on(host).filter(|task| task.is_killed);
+                start = exiting.fold(start, |start, task| start.max(task.end));
+            }
+            self.note_start(&search.party, host, claimed);
+            if self.decisions.claimants.contains(&need.job.id) {
+                let ranks = (BTreeSet::new(), true);
+                self.withhold(host.id, need, claimed.counts(), ranks, Form::of(claimed));
+            }
         }
+        self.foretell(search, Some(start), None);
     }
 
-    fn keep(&mut self, promise: &Promise) {
-        let agents = promise
-            .tasks
-            .iter()
-            .map(|(node, _)| self.nodes[*node].host.id.clone());
-        self.decisions.kept.extend(agents);
-    }
-
-    fn record(&mut self, victim: usize, heir: (Option<JobId>, Option<&Role>), reason: String) {
+    fn record(&mut self, victim: usize, heir: (Option<JobId>, Option<&Role>), reason: Reason<'_>) {
         let victim = &self.victims()[victim];
         let eviction = Eviction {
             number: victim.number,
-            reason,
+            reason: reason.render(self.jobs, Reader::Team(victim.job.spec.team())),
             for_job: heir.0,
             for_role: heir.1.map(Role::to_string),
             by_agent: false,
@@ -209,6 +208,11 @@ impl<'a> Round<'a> {
     /// Promises room to all tasks of a run, or changes nothing.
     fn try_promise(&mut self, search: &mut Search<'a>, way: (Form, bool)) -> Option<Promise> {
         let (form, evicts) = way;
+        let start = self.after_evictions(search.need.job);
+        if form == Form::Regular && !self.booked_quota(search, start).is_empty() {
+            return None;
+        }
+        search.trial.clear();
         let mut options = match search.options.0.remove(&form) {
             Some(options) => options,
             None => self.options(search, form),
@@ -289,8 +293,9 @@ impl<'a> Round<'a> {
                 let spared = self.spare(search, (form, &wanted), node, promise, for_room);
                 let claimed = spared.unwrap_or(claimed);
                 self.set_promised(&search.need, node, &claimed, true);
-                promise.tasks.push((node, claimed));
                 let host = self.nodes[node].host;
+                search.trial.push((host, claimed.clone()));
+                promise.tasks.push((node, claimed));
                 search.need.count(host.id, Some(host));
                 // An evicted gang has also made room on other nodes.
                 let victims = promise.victims[before..]
@@ -426,15 +431,21 @@ impl<'a> Round<'a> {
         self.future.as_mut()?.examinations += 1;
         let (need, node, future) = (&search.need, &self.nodes[at], self.future.as_ref()?);
         let is_open = need.suits(node.host) && need.is_apart(node.host);
-        if !is_open || !self.holds_allow(need, at, form) || self.is_exhausted() {
+        let start = self.after_evictions(need.job);
+        if !is_open || !self.admits(search, (node.host, form), start, None) || self.is_exhausted() {
             return None;
         }
+        let leaves_guarantees = |freed: Amounts| {
+            let taken = Amounts::of(&need.demand) - charged(&node.leaving) - freed;
+            form == Form::Borrowed || self.leaves_guarantees(search, node.host, taken.positive())
+        };
         let vacancy = node.later(&search.yielding);
         let room = need.room(&vacancy, form);
         let mut short = need.lack(&room);
         let penalty = need.penalty(node.host);
         if short.is_empty() {
-            return Some(((None, penalty, need.slots(&room), at), Vec::new()));
+            let choice = ((None, penalty, need.slots(&room), at), Vec::new());
+            return leaves_guarantees(Amounts::default()).then_some(choice);
         }
         let shortages = future
             .accounts
@@ -445,6 +456,9 @@ impl<'a> Round<'a> {
         let context = ((need, form), (wanted, &short));
         let victims = self.cheapest(context, at, &vacancy)?;
         let all = || victims.iter().map(|(victim, _)| &future.victims[*victim]);
+        if !leaves_guarantees(all().fold(Amounts::default(), |sum, it| sum + charged(&it.total))) {
+            return None;
+        }
         let needs_more = shortages.iter().any(|shortage| {
             !all().any(|it| shortage.is_eased_by(&need.role, &it.role, &it.total.charged()))
         });
@@ -548,9 +562,51 @@ impl<'a> Round<'a> {
         self.note_loan(&need.role, claimed, is_set);
     }
 
+    /// Evicts tasks beyond their role's guarantee from the agents that a guaranteed framework can
+    /// be offered, until its guarantee is free there.
+    fn free_guaranteed_agents(&mut self) {
+        for at in 0..self.owed.len() {
+            let owed = &self.owed[at];
+            let mut short = (-owed.margin).among(owed.missing).positive();
+            if short.is_zero() || self.jobs.evictions.lowest_priority().is_none() {
+                continue;
+            }
+            self.foresee();
+            let (owed, mut eligible) = (&self.owed[at], BTreeSet::new());
+            for node in self.nodes.all(None, |host| owed.includes(host)) {
+                short -= charged(&self.nodes[node].leaving);
+                eligible.insert(node);
+            }
+            let owner = owed.role.clone();
+            for position in 0..self.victims().len() {
+                let victim = &self.victims()[position];
+                let here = victim
+                    .tasks
+                    .iter()
+                    .filter(|(node, _)| eligible.contains(node));
+                let freed = here.fold(Amounts::default(), |sum, (_, it)| sum + charged(it));
+                let is_covered = || {
+                    let lacking = (-short).short_of(short.positive()).map(|(name, _)| name);
+                    let lacking = lacking.map(|name| (name, 1.0.into())).collect();
+                    let standing = self.standing_without(victim, &[]);
+                    standing.is_some_and(|it| it.covers(&victim.amounts(), &lacking))
+                };
+                let is_own = victim.role.top_level() == owner.as_str();
+                if victim.is_evicted || is_own || freed.among(short).is_zero() || is_covered() {
+                    continue;
+                }
+                short -= freed;
+                self.set_evicted(position, true);
+                let reason = Reason::EvictedForRole(owner.as_str());
+                self.record(position, (None, Some(&owner)), reason);
+            }
+        }
+    }
+
     /// Evicts tasks beyond their role's guarantee, until the frameworks that want offers can be
     /// offered their own. The allocator keeps the freed resources for those guarantees.
     pub(super) fn yield_to_frameworks(&mut self) {
+        self.free_guaranteed_agents();
         let guaranteed = self
             .accounts
             .guaranteed()
@@ -589,7 +645,7 @@ impl<'a> Round<'a> {
                 self.record(
                     at,
                     (None, Some(owner)),
-                    format!("evicted for the guarantee of role '{owner}'"),
+                    Reason::EvictedForRole(owner.as_str()),
                 );
             }
         }

@@ -117,7 +117,7 @@ fn gang_that_can_never_start_says_why_and_blocks_nothing() {
 }
 
 #[test]
-fn gang_keeps_its_agents_only_briefly_while_a_framework_holds_one() {
+fn gang_takes_the_offer_that_a_framework_keeps_for_too_long() {
     let mut world = World::new(&[1]);
     // With this task, the jobs have a higher share than the framework, whose offer therefore stays.
     world.submit("long", "ok 9000", |_| {});
@@ -128,21 +128,17 @@ fn gang_keeps_its_agents_only_briefly_while_a_framework_holds_one() {
     let id = gang(&mut world, "mpi", "ok 5", 4);
     let small = world.submit("small", "ok 1", |_| {});
     world.run(4);
-    assert_eq!((world.state(small), world.kept.len()), (State::Queued, 2));
+    assert_eq!((world.state(small), world.booked.len()), (State::Queued, 2));
     assert!(
         world
             .reason(id)
             .contains("offered to a framework in role 'other'")
     );
-    // The gang tries once more when the small job has left its room.
-    world.run(12);
-    assert_eq!(
-        (world.state(small), world.kept.len()),
-        (State::Succeeded, 0)
-    );
-    world.withheld.clear();
-    world.run(1);
-    assert_eq!(world.starts("mpi"), 4);
+    world.run(15);
+    assert_eq!((world.starts("mpi"), world.withheld.len()), (0, 1));
+    world.run(3);
+    assert_eq!((world.starts("mpi"), world.withheld.len()), (4, 0));
+    world.run_until_over(small);
 }
 
 #[test]
@@ -176,10 +172,10 @@ fn gang_keeps_its_room_during_its_backoff() {
         });
         world.crash("mpi.1.3.1");
         world.run(6);
-        assert_eq!(world.kept, ["a1", "a2"]);
+        assert_eq!(world.booked, ["a1", "a2"]);
         world.run(6);
         assert_eq!([world.starts("mpi"), world.starts("later")], [8, 0]);
-        assert!(world.kept.is_empty());
+        assert!(world.booked.is_empty());
     }
 }
 

@@ -40,13 +40,28 @@ fn full_cluster_leaves_the_tail_unexamined_but_honours_its_priorities() {
 }
 
 #[test]
-fn blocked_queue_leaves_the_tail_unexamined() {
+fn strict_order_leaves_the_tail_unexamined() {
     let mut world = World::new(&[3]);
+    let (order, backfill) = (Order::Fcfs, false);
+    world.jobs.set_rules(Rules { order, backfill }).unwrap();
     let examined = first_round(&mut world, |id, spec| {
         distinct(id, spec);
         spec.cpus = if id == 2 { 3.0 } else { 1.0 };
     });
     assert_eq!((running(&world), examined), (vec![1], 2));
+}
+
+#[test]
+fn jobs_that_are_too_long_to_pass_are_examined_once() {
+    let mut world = World::new(&[3]);
+    let examined = first_round(&mut world, |id, spec| {
+        distinct(id, spec);
+        spec.cpus = if id == 2 { 3.0 } else { 1.0 };
+        if id == 1 {
+            spec.duration = Some(Span::secs(700));
+        }
+    });
+    assert_eq!((running(&world), examined), (vec![1, 300], 4));
 }
 
 #[test]

@@ -60,11 +60,11 @@ fn victim_gets_its_grace_period_and_runs_again_without_a_retry() {
         "waiting for evicted tasks to exit: 1 of job 1"
     );
     assert_eq!(world.reason(victim), "tasks were evicted for job 2");
-    assert_eq!(world.kept, ["a1"]);
+    assert_eq!(world.booked, ["a1"]);
     // Many programs exit with an error when they are stopped.
     world.crash("spot.1.0.1");
     world.run(2);
-    assert_eq!((world.state(id), world.kept.len()), (State::Running, 0));
+    assert_eq!((world.state(id), world.booked.len()), (State::Running, 0));
     world.run_until_over(victim);
     assert_eq!(world.state(victim), State::Succeeded);
     assert_eq!(evictions(&world), [(id, 1)]);
@@ -114,6 +114,30 @@ fn one_young_task_loses_less_than_four_older_ones() {
     urgent(&mut world, 4.0, |_| {});
     world.run(1);
     assert_eq!(killed(&world), ["young.2.0.1"]);
+}
+
+#[test]
+fn fair_policy_spares_the_younger_task_of_a_user_with_less_usage() {
+    for (order, victim) in [(Order::Fcfs, "light"), (Order::Fair, "heavy")] {
+        let mut world = slow(&[8]);
+        world
+            .jobs
+            .set_rules(Rules {
+                order,
+                backfill: true,
+            })
+            .unwrap();
+        spot(&mut world, "heavy", 7, |spec| spec.user = "ann".to_owned());
+        spot(&mut world, "light", 1, |spec| spec.user = "ben".to_owned());
+        world.run(10);
+        urgent(&mut world, 1.0, |_| {});
+        world.run(1);
+        let killed = killed(&world);
+        assert!(
+            killed.len() == 1 && killed[0].starts_with(victim),
+            "{killed:?}"
+        );
+    }
 }
 
 #[test]
@@ -191,7 +215,7 @@ fn failover_before_the_kill_continues_the_same_eviction() {
     world.dies_after = Some(0);
     world.run(2);
     assert_eq!(
-        (killed(&world), &world.kept[..]),
+        (killed(&world), &world.booked[..]),
         (vec!["spot.1.0.1".to_owned()], &["a1".to_owned()][..])
     );
     // The victim's agent is the last to attach to the next leader.
@@ -244,7 +268,7 @@ fn cancelling_the_waiting_job_frees_its_agent() {
     world.run(2);
     world.jobs.cancel(world.now, &id.to_string()).unwrap();
     world.run(1);
-    assert!(world.kept.is_empty());
+    assert!(world.booked.is_empty());
     world.run_until_over(victim);
     assert_eq!(world.state(victim), State::Succeeded);
 }
@@ -313,6 +337,6 @@ proptest! {
                 prop_assert!(winner.map_or(job.spec.gang, is_justified), "{:?}", job);
             }
         }
-        prop_assert!(world.kept.is_empty());
+        prop_assert!(world.booked.is_empty());
     }
 }

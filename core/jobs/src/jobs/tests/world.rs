@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_allocator::{Holder, Quota, RoleUsage};
-use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply};
+use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply, Window};
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
@@ -45,6 +45,7 @@ pub struct Host {
     pub state: AgentState,
     pub conditions: Vec<String>,
     pub silent_since: Option<Millis>,
+    pub maintenance: Option<Window>,
 }
 
 pub struct World {
@@ -61,8 +62,8 @@ pub struct World {
     tasks: BTreeMap<String, Task>,
     /// Agents whose unused resources are offered to a framework that keeps its offers.
     pub withheld: BTreeSet<String>,
-    /// The agents that the runner keeps from frameworks.
-    pub kept: Vec<String>,
+    /// The agents on which the runner keeps amounts from frameworks.
+    pub booked: Vec<String>,
     /// The supply that the runner was given last.
     supply: Supply,
     serial: u64,
@@ -106,7 +107,7 @@ impl World {
             lost: BTreeSet::new(),
             tasks: BTreeMap::new(),
             withheld: BTreeSet::new(),
-            kept: Vec::new(),
+            booked: Vec::new(),
             supply: Supply::default(),
             serial: 0,
             started: Vec::new(),
@@ -278,6 +279,7 @@ impl World {
         stock.vacancy.unused -= plain(format!("cpus:{}", host.foreign.get("cpus")));
         Stock {
             state: host.state,
+            maintenance: host.maintenance,
             conditions: host.conditions.clone(),
             is_shared: !host.foreign.is_empty(),
             is_offerable: !self.lost.contains(id)
@@ -316,7 +318,7 @@ impl World {
         self.describe_agents();
         self.jobs.subscribed();
         self.dies_after = None;
-        self.kept.clear();
+        self.booked.clear();
         self.reconcile();
         for task in self.tasks.values_mut() {
             // Agents resend unacknowledged updates to the new leader.
@@ -524,8 +526,19 @@ impl World {
                 JobCall::Claim(claim) if self.launch(claim.clone()) => {}
                 JobCall::Claim(_) => return self.elect(),
                 JobCall::Ping(_) => {}
+                JobCall::MoveVolume(moved) => {
+                    let used = self.used(moved.agent.as_str()).unallocated();
+                    assert!(
+                        !used
+                            .iter()
+                            .any(|it| it.persistence_id() == moved.from.persistence_id())
+                    );
+                    let volumes = &mut self.agent(moved.agent.as_str()).volumes;
+                    volumes.remove(&moved.from);
+                    volumes.insert(&moved.to);
+                }
                 JobCall::Demand(it) => {
-                    self.kept = it.kept.iter().map(|id| id.to_string()).collect();
+                    self.booked = it.booked.keys().map(|id| id.to_string()).collect();
                 }
             }
         }
@@ -540,11 +553,10 @@ impl World {
 
     /// Launches a claim, agent by agent. Returns whether the leader has survived that.
     fn launch(&mut self, claim: ResourceClaim) -> bool {
-        assert_eq!(
-            self.current_supply().judge(&claim),
-            Ok(Vec::new()),
-            "{claim:?}"
-        );
+        for (agent, _) in self.current_supply().judge(&claim).unwrap() {
+            assert!(claim.takes_any_offer, "{claim:?}");
+            self.withheld.remove(agent.as_str());
+        }
         for (agent, share) in claim.shares {
             if !self.survives() {
                 return false;
