@@ -1,10 +1,10 @@
-//! The job runner without a leader or agents, for benchmarks of the queue. Claims are granted on a
-//! private supply, as in a plan.
+//! The job runner without a leader or agents, for benchmarks and simulations of the queue. Claims
+//! are granted on a private supply, as in a plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_allocator::Holder;
+use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_leader::{ClaimRefusal, JobCall, Stock, Supply};
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, TaskState, TaskStatus};
@@ -21,12 +21,17 @@ pub struct BareQueue {
 
 impl BareQueue {
     /// Gives jobs this many idle agents.
-    pub fn new(mut jobs: Jobs, now: Millis, agents: usize, each: &Resources) -> Self {
+    pub fn new(jobs: Jobs, now: Millis, agents: usize, each: &Resources) -> Self {
+        let idle = |_| Stock::idle(AgentInfo::default(), "agent:5051", each.clone());
+        Self::with_agents(jobs, now, (0..agents).map(idle))
+    }
+
+    /// Gives jobs these idle agents. Their IDs are `a000000`, `a000001`, and so on.
+    pub fn with_agents(mut jobs: Jobs, now: Millis, agents: impl Iterator<Item = Stock>) -> Self {
         let mut supply = Supply::default();
-        for number in 0..agents {
-            let stock = Stock::idle(AgentInfo::default(), "agent:5051", each.clone());
-            supply.total += &each.quantities();
-            supply.free += &each.charged();
+        for (number, stock) in agents.enumerate() {
+            supply.total += &stock.total.quantities();
+            supply.free += &stock.total.charged();
             supply.set_stock(&format!("a{number:06}").into(), Some(stock));
         }
         jobs.reconcile(now, Vec::new());
@@ -35,6 +40,20 @@ impl BareQueue {
             supply,
             running: BTreeMap::new(),
         }
+    }
+
+    /// Sets the quota of a role that has no tasks yet.
+    pub fn set_quota(&mut self, role: &str, quota: Quota) {
+        let usage = RoleUsage {
+            quota: Some(quota),
+            ..RoleUsage::default()
+        };
+        self.supply.roles.insert_mut(role.into(), usage);
+    }
+
+    /// Returns the agent of a running task.
+    pub fn agent_of(&self, task: &str) -> Option<&AgentId> {
+        self.running.get(task).map(|(agent, _)| agent)
     }
 
     /// Runs one round, and returns the IDs of the tasks that it starts.

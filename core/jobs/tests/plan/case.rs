@@ -1,0 +1,139 @@
+//! A random cluster and its workload. Times are seconds from the start.
+
+use caprock_jobs::spec::Span;
+use caprock_jobs::{Order, Rules, Spec};
+use proptest::option::weighted;
+use proptest::prelude::*;
+
+/// Only the first role may have a limit.
+pub const ROLES: [&str; 3] = ["a", "b", "c"];
+/// What the plan adds to a time limit: a second for the start, and the default grace period.
+const OVERHEAD: i64 = 4;
+
+#[derive(Clone, Debug)]
+pub struct Case {
+    pub rules: Rules,
+    pub agents: Vec<Agent>,
+    /// The CPUs that the first role may use.
+    pub limit: Option<i64>,
+    pub jobs: Vec<Work>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Agent {
+    pub cpus: i64,
+    pub rack: u8,
+    /// The start and the end of its maintenance.
+    pub window: Option<(i64, i64)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Work {
+    /// The time since the previous submission.
+    pub gap: i64,
+    pub role: usize,
+    pub user: u8,
+    pub priority: i32,
+    pub cpus: i64,
+    pub count: u32,
+    pub is_gang: bool,
+    /// Whether the tasks of a gang need an agent each.
+    pub is_apart: bool,
+    pub rack: Option<u8>,
+    /// The longest that a task runs, and whether that is its time limit.
+    pub seconds: i64,
+    pub has_limit: bool,
+    /// How much of that time its tasks take, in percent.
+    pub percent: i64,
+}
+
+impl Work {
+    pub fn spec(&self) -> Spec {
+        Spec {
+            role: Some(ROLES[self.role].to_owned()),
+            user: format!("user{}", self.user),
+            priority: self.priority,
+            cpus: self.cpus as f64,
+            count: self.count,
+            gang: self.is_gang,
+            one_per_agent: self.is_apart,
+            constraints: Vec::from_iter(self.rack.map(|rack| format!("rack == r{rack}"))),
+            time_limit: self.has_limit.then(|| Span::secs(self.seconds)),
+            // No duration is learnt for a job that is named after its command.
+            ..Spec::new("work", "work")
+        }
+    }
+
+    /// Returns the number of tasks that start together.
+    pub fn tasks(&self) -> i64 {
+        if self.is_gang { self.count.into() } else { 1 }
+    }
+
+    /// Returns the longest that a task can hold its CPUs.
+    pub fn span(&self) -> Option<i64> {
+        self.has_limit.then_some(self.seconds + OVERHEAD)
+    }
+
+    /// Returns how long the task with this number takes.
+    pub fn takes(&self, number: usize) -> i64 {
+        let percent = (self.percent + 17 * (number as i64 % 3)).min(100);
+        1 + (self.seconds + OVERHEAD - 1) * percent / 100
+    }
+}
+
+fn any_agent() -> impl Strategy<Value = Agent> {
+    let window = (10..300i64, 5..100i64).prop_map(|(start, length)| (start, start + length));
+    (2..=8i64, 0..2u8, weighted(0.3, window)).prop_map(|(cpus, rack, window)| Agent {
+        cpus,
+        rack,
+        window,
+    })
+}
+
+fn any_work() -> impl Strategy<Value = Work> {
+    let often = prop::bool::weighted;
+    let who = (0..12i64, 0..ROLES.len(), 0..2u8, often(0.12));
+    let size = (
+        prop_oneof![1..=2i64, 1..=8i64],
+        1..=4u32,
+        often(0.35),
+        often(0.3),
+    );
+    let time = (prop_oneof![2..20i64, 20..150i64], often(0.75), 5..130i64);
+    (who, size, weighted(0.3, 0..2u8), time).prop_map(|(who, size, rack, time)| Work {
+        gap: who.0,
+        role: who.1,
+        user: who.2,
+        priority: who.3.into(),
+        cpus: size.0,
+        count: size.1,
+        is_gang: size.2,
+        is_apart: size.2 && size.3,
+        rack,
+        seconds: time.0,
+        has_limit: time.1,
+        percent: time.2,
+    })
+}
+
+pub fn any_case() -> impl Strategy<Value = Case> {
+    let order = prop::sample::select(vec![Order::Fcfs, Order::Fcfs, Order::Sjf, Order::Fair]);
+    let rules =
+        (order, prop::bool::weighted(0.85)).prop_map(|(order, backfill)| Rules { order, backfill });
+    let agents = prop::collection::vec(any_agent(), 1..5);
+    let jobs = prop::collection::vec(any_work(), 3..15);
+    let kind = (1..=ROLES.len(), prop::bool::weighted(0.7));
+    let all = (rules, agents, weighted(0.25, 3..14i64), jobs, kind);
+    all.prop_map(|(rules, agents, limit, mut jobs, (roles, has_limits))| {
+        for work in &mut jobs {
+            work.role %= roles;
+            work.has_limit |= has_limits;
+        }
+        Case {
+            rules,
+            agents,
+            limit,
+            jobs,
+        }
+    })
+}
