@@ -1,6 +1,7 @@
 //! Replays a recorded workload through the real job runner, leader and agents, for two tenants who
 //! each have a guarantee of half the cluster: `cargo bench -p caprock-jobs --bench sharing`. A
-//! number as an argument limits the jobs, and the names of variants select them.
+//! number as an argument limits the jobs, and the names of variants select them. `seed=N` changes
+//! each run time by up to 1 %, which shows how much of a figure is chance.
 
 mod bound;
 mod report;
@@ -88,10 +89,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let lines = include_str!("../policies/gaia.txt")
         .lines()
         .filter(|it| !it.starts_with(';'));
-    let workload = lines
+    let mut workload = lines
         .take(most)
         .map(Work::parse)
         .collect::<Result<Vec<_>, _>>()?;
+    if let Some(seed) = std::env::args().find_map(|it| it.strip_prefix("seed=")?.parse().ok()) {
+        vary(&mut workload, seed);
+    }
     let mut reports = Vec::new();
     let is_named = |name: &str| std::env::args().any(|it| it == name);
     let runs_all = !VARIANTS.iter().any(|it| is_named(it.0));
@@ -102,6 +106,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     report::print(&reports);
     Ok(())
+}
+
+/// Changes each run time by up to 1 %, with a linear congruential generator.
+fn vary(workload: &mut [Work], mut state: u32) {
+    for work in workload {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        work.seconds += work.seconds * (i64::from(state >> 16) % 201 - 100) / 10_000;
+    }
 }
 
 fn replay(

@@ -41,10 +41,17 @@ impl Report {
         let (mut lost, mut useful, mut evictions) = (0.0, 0.0, 0);
         // A job's wait lasts until the start of the attempt that completes.
         let mut waits: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
+        let mut first_waits: BTreeMap<i64, BTreeMap<&str, f64>> = BTreeMap::new();
         for process in processes {
             let name = process.task.split('.').next().unwrap_or_default();
             let work = &workload[name.trim_start_matches('j').parse::<usize>()?];
             let seconds = (process.ends_at - process.started_at).seconds_f64();
+            let wait = (process.started_at - (start + work.submitted)).seconds_f64() / 60.0;
+            first_waits
+                .entry(work.user)
+                .or_default()
+                .entry(name)
+                .or_insert(wait);
             change(process.started_at, work, 1.0, -1.0);
             change(
                 process.ends_at,
@@ -61,11 +68,10 @@ impl Report {
             } else {
                 useful += seconds * work.cpus;
                 change(start + work.submitted, work, 0.0, 1.0);
-                let wait = process.started_at - (start + work.submitted);
                 waits
                     .entry((work.tenant(), work.user))
                     .or_default()
-                    .push(wait.seconds_f64() / 60.0);
+                    .push(wait);
             }
         }
         let end = changes.keys().last().copied().unwrap_or(start);
@@ -88,31 +94,30 @@ impl Report {
                 format!("{:.1} %", 100.0 * lost / useful),
             ),
         ];
-        for (title, only_lent) in [
-            ("Guarantees met within the grace period plus 1 s", false),
-            (
-                "The same while the other tenant exceeds its guarantee",
-                true,
+        let times = shortfalls(&changes);
+        let timely = times.iter().filter(|it| **it <= GRACE.seconds_f64() + 1.0);
+        let longest = times.iter().copied().fold(0.0, f64::max);
+        rows.push((
+            "Lent guarantees returned within the grace period plus 1 s",
+            format!(
+                "{} of {}; longest {longest:.0} s",
+                timely.count(),
+                times.len()
             ),
-        ] {
-            let times = shortfalls(&changes, only_lent);
-            let timely = times
-                .iter()
-                .filter(|it| **it <= GRACE.seconds_f64() + 1.0)
-                .count();
-            let longest = times.iter().copied().fold(0.0, f64::max);
-            rows.push((
-                title,
-                format!("{timely} of {}; longest {longest:.0} s", times.len()),
-            ));
-        }
-        let mut means: Vec<f64> = waits.values().map(|it| mean(it)).collect();
-        means.sort_by(f64::total_cmp);
-        rows.extend(
-            means
-                .get(means.len() / 2)
-                .map(|it| ("Mean wait of the median user", format!("{it:.0} min"))),
-        );
+        ));
+        let (unserved, due) = guaranteed_cpu_hours(&changes);
+        rows.push((
+            "Guaranteed CPU hours left unserved",
+            format!("{unserved:.0} of {due:.0}"),
+        ));
+        let all: Vec<f64> = waits.values().flatten().copied().collect();
+        rows.push(("Mean wait of all jobs", format!("{:.0} min", mean(&all))));
+        let by_user = waits.values().map(|it| mean(it));
+        rows.push(("Mean wait of the median user", median(by_user)));
+        let by_user = first_waits
+            .into_values()
+            .map(|it| mean(&Vec::from_iter(it.into_values())));
+        rows.push(("The same until the first attempt", median(by_user)));
         let rows = rows
             .into_iter()
             .map(|(title, value)| (title.to_owned(), value));
@@ -126,6 +131,12 @@ impl Report {
         });
         Ok(Self(rows.chain(users).collect()))
     }
+}
+
+fn median(minutes: impl Iterator<Item = f64>) -> String {
+    let mut minutes = Vec::from_iter(minutes);
+    minutes.sort_by(f64::total_cmp);
+    format!("{:.0} min", minutes.get(minutes.len() / 2).unwrap_or(&0.0))
 }
 
 fn mean(values: &[f64]) -> f64 {
@@ -175,20 +186,32 @@ fn bound(changes: &Changes, starts: &Starts, agent_cpus: usize) -> f64 {
     used.sum::<f64>() / least_capacity(&work, agent_cpus)
 }
 
+/// Returns the CPU hours that tenants asked for within their guarantees but did not get, and all
+/// that they asked for within them.
+fn guaranteed_cpu_hours(changes: &Changes) -> (f64, f64) {
+    let (mut unserved, mut all) = (0.0, 0.0);
+    for (seconds, loads) in periods(changes) {
+        for load in loads {
+            let due = GUARANTEE.min(load.used + load.waiting);
+            unserved += (due - load.used).max(0.0) * seconds / 3600.0;
+            all += due * seconds / 3600.0;
+        }
+    }
+    (unserved, all)
+}
+
 /// Returns for how many seconds a tenant lacked CPUs that were due to it, each time that this was
 /// so. Its demand is due up to its guarantee, less one task because tasks are indivisible.
-/// With `only_lent`, no more is due than the other tenant uses beyond its own guarantee.
-fn shortfalls(changes: &Changes, only_lent: bool) -> Vec<f64> {
+/// No more is due than the other tenant uses beyond its own guarantee.
+fn shortfalls(changes: &Changes) -> Vec<f64> {
     let mut all = Vec::new();
     for tenant in 0..TENANTS.len() {
         // Each open shortfall has the CPUs that still have to start, and its age.
         let (mut open, mut before) = (Vec::<(f64, f64)>::new(), Load::default());
         for (seconds, loads) in periods(changes) {
             let load = loads[tenant];
-            let mut due = load.waiting.min(GUARANTEE - TASK_CPUS_MAX - load.used);
-            if only_lent {
-                due = due.min(loads[1 - tenant].used - GUARANTEE - TASK_CPUS_MAX);
-            }
+            let lent = loads[1 - tenant].used - GUARANTEE;
+            let due = (load.waiting).min(lent.min(GUARANTEE - load.used) - TASK_CPUS_MAX);
             let started = (before.waiting - load.waiting).max(0.0);
             open.iter_mut()
                 .for_each(|(cpus, _)| *cpus = due.min(*cpus - started));
