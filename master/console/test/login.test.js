@@ -54,7 +54,8 @@ test("people and pipelines log in through a provider", async (context) => {
     .set("ann", ["shop", ...MANY_GROUPS])
     .set("ben", ["shop"])
     .set("cleo", ["shop"]);
-  await eventually(() => cluster.run(`team create shop --users ${USER}`));
+  // Its terminals run a script from the directory of the test.
+  await eventually(() => cluster.run(`team create shop --users ${USER} --relax all`));
   await cluster.run("team add shop group:shop ci:deploy");
 
   /** Starts a command of another user. @param {string} name @param {string} words */
@@ -182,7 +183,10 @@ test("people and pipelines log in through a provider", async (context) => {
 
   await step("terminals outlive their first token and its key", async () => {
     provider.rotateKey();
-    await inPipeline(provider.token(PIPELINE), "job list");
+    // Each master fetches the key when it first sees it.
+    for (const address of cluster.masters) {
+      await inPipeline(provider.token(PIPELINE), `job list --masters ${address}`);
+    }
     await eventually(async () => {
       await Promise.all([1, 2, 3].map(() => run("ann", "job list")));
       assert.ok(Date.now() > opened + MAX_AGE_MS + 1000);
