@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Reading order: `request`, `name`, `source`; `shared`, `pull`, `manifest`; `registry` with
-//! `logins` and `tls`; `local` and `archive`; `unpack`, `store`.
+//! `logins` and `tls`; `local` and `archive`; `unpack`, `store` with `readers`.
 //!
 //! [`Images::collect`] keeps every [`Image`] that is still referenced. Hold the value until the
 //! container's layers are recorded on disk, where `collect` also looks.
@@ -30,6 +30,7 @@ mod metrics;
 mod name;
 mod progress;
 mod pull;
+mod readers;
 mod registry;
 mod request;
 mod shared;
@@ -60,6 +61,7 @@ pub use store::Collected;
 
 use metrics::Counters;
 use pull::Puller;
+use readers::Readers;
 use registry::endpoint::Endpoint;
 use shared::{Pulls, Task};
 use store::{Lease, Record, Store};
@@ -154,7 +156,8 @@ impl Images {
         })
     }
 
-    /// Returns an image, and pulls it if needed. Concurrent requests share one pull.
+    /// Returns an image, and pulls it unless it is stored for the request's team. Concurrent
+    /// requests share one pull.
     ///
     /// `progress` receives lines of text for the user.
     pub async fn provide(
@@ -168,14 +171,20 @@ impl Images {
         })?;
         let key = self.key(&name);
         let store = &self.puller.store;
+        let team = Readers::team(request.team.as_deref());
         if !request.force_pull
-            && let Some((record, leases)) = store.image(&key)
+            && let Some((record, leases)) = store.image(&key, &team)
         {
             return Ok(Image::new(store, record, leases));
         }
         let began = Instant::now();
         let pull_secret = request.pull_secret.clone();
-        let task = Task { key, pull_secret };
+        let readers = pull_secret.as_ref().map_or(Readers::Everybody, |_| team);
+        let task = Task {
+            key,
+            pull_secret,
+            readers,
+        };
         let pull = self.pulls.join(task, &name, &self.puller, &self.counters);
         let image = pull.wait(&progress).await.map_err(|source| Error::Pull {
             name: name.to_string(),

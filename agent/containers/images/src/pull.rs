@@ -19,6 +19,7 @@ use crate::logins::{Login, Logins};
 use crate::manifest::{self, Document};
 use crate::name::Name;
 use crate::progress::Progress;
+use crate::readers::Readers;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::{Registry, Timeouts};
 use crate::source::{DefaultRegistry, Source};
@@ -79,6 +80,7 @@ impl Puller {
         key: &str,
         name: &Name,
         pull_secret: Option<&[u8]>,
+        readers: &Readers,
         begun: impl FnOnce(&str, Arc<Progress>),
     ) -> Result<(Record, Vec<Lease>), PullError> {
         let found = match &self.settings.registry {
@@ -88,7 +90,10 @@ impl Puller {
         let sizes = found.origin.sizes();
         let config = manifest::config(&found.config, sizes.len())?;
         let layers = config.rootfs.diff_ids;
-        let stored = layers.iter().map(|digest| self.store.layer(digest));
+        // Any image can list any digest, so another team's layer is downloaded again as a proof.
+        let stored = layers
+            .iter()
+            .map(|digest| self.store.layer(digest, readers));
         let stored: Vec<Option<Lease>> = stored.collect();
         let new = sizes
             .iter()
@@ -107,7 +112,7 @@ impl Puller {
             async move {
                 let lease = match stored {
                     Some(lease) => Ok(lease),
-                    None => self.layer(origin, number, digest, progress).await,
+                    None => self.layer(origin, number, digest, readers, progress).await,
                 };
                 progress.layer_done();
                 lease.map_err(|error| PullError::Layer {
@@ -128,6 +133,7 @@ impl Puller {
             digest: found.digest,
             layers,
             config: config.config.unwrap_or_default(),
+            readers: readers.clone(),
         };
         let kept = self.store.keep(record.clone());
         kept.map_err(|error| self.store_error(error))?;
@@ -232,21 +238,23 @@ impl Puller {
         origin: &Origin,
         number: usize,
         digest: &Digest,
+        readers: &Readers,
         progress: &Progress,
     ) -> Result<Lease, PullError> {
         let lock = self.layer_lock(digest);
         let _lock = lock.lock().await;
-        if let Some(lease) = self.store.layer(digest) {
+        if let Some(lease) = self.store.layer(digest, readers) {
             return Ok(lease);
         }
         let (store, digest) = (Arc::clone(&self.store), digest.clone());
+        let readers = readers.clone();
         let added = match origin {
             Origin::Registry(registry, layers) => {
                 let (pieces, taken) = mpsc::channel(PIECES);
                 let piece = Bytes::new();
                 let unpacking = blocking(move || {
                     let input = unpacked(Pieces { taken, piece });
-                    Ok(input.and_then(|input| store.add(&digest, input)))
+                    Ok(input.and_then(|input| store.add(&digest, input, readers)))
                 });
                 let downloading = registry.blob(&layers[number], pieces, progress);
                 let (downloaded, added) = tokio::join!(downloading, unpacking);
@@ -260,7 +268,7 @@ impl Puller {
                     let content = archive
                         .content(&name)
                         .and_then(|(content, _)| unpacked(content));
-                    Ok(content.and_then(|content| store.add(&digest, content)))
+                    Ok(content.and_then(|content| store.add(&digest, content, readers)))
                 });
                 let added = added.await?;
                 progress.received(size);

@@ -12,6 +12,9 @@ pub struct Request {
     pub name: String,
     /// A Docker configuration with a login that applies only to this image.
     pub pull_secret: Option<Vec<u8>>,
+    /// The team that needs the image, or `None` for the default team. What it pulls with a
+    /// `pull_secret` is stored for it alone.
+    pub team: Option<String>,
     /// Checks the registry even if the image is stored, because its tag may have moved.
     pub force_pull: bool,
 }
@@ -22,6 +25,7 @@ impl std::fmt::Debug for Request {
         f.debug_struct("Request")
             .field("name", &self.name)
             .field("pull_secret", &secret)
+            .field("team", &self.team)
             .field("force_pull", &self.force_pull)
             .finish()
     }
@@ -55,6 +59,7 @@ impl TryFrom<&v1::Image> for Request {
         Ok(Self {
             name: docker.name.clone(),
             pull_secret,
+            team: None,
             force_pull: !image.cached(),
         })
     }
@@ -89,6 +94,7 @@ mod tests {
         let expected = Request {
             name: "x".into(),
             pull_secret: Some(b"{}".to_vec()),
+            team: None,
             force_pull: true,
         };
         assert_eq!(request(&json), Ok(expected));

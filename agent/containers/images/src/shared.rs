@@ -14,6 +14,7 @@ use crate::metrics::Counters;
 use crate::name::Name;
 use crate::progress::Progress;
 use crate::pull::Puller;
+use crate::readers::Readers;
 
 /// The interval between progress lines.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -22,11 +23,13 @@ const INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Pulls(Arc<Mutex<HashMap<Task, Pull>>>);
 
-/// Requests share a pull if they have the same image key and the same login.
+/// Requests share a pull if they have the same image key, login and readers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Task {
     pub key: String,
     pub pull_secret: Option<Vec<u8>>,
+    /// The teams for which the image is stored.
+    pub readers: Readers,
 }
 
 /// A handle for waiting on a pull.
@@ -99,7 +102,7 @@ async fn run(
     };
     let secret = task.pull_secret.as_deref();
     let pulled = tokio::select! {
-        pulled = puller.pull(&task.key, name, secret, begun) => pulled,
+        pulled = puller.pull(&task.key, name, secret, &task.readers, begun) => pulled,
         never = report(steps, &progress) => match never {},
     };
     let bytes = progress.get().map_or(0, |progress| progress.bytes());

@@ -30,6 +30,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{self, Hasher};
+use crate::readers::Readers;
 use crate::unpack::unpack;
 
 pub use collect::Collected;
@@ -92,6 +93,8 @@ struct Metadata {
     /// The boot ID at the time of writing, until the layer is synced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     boot: Option<String>,
+    #[serde(default = "Readers::unrecorded")]
+    readers: Readers,
 }
 
 #[derive(Debug)]
@@ -110,6 +113,8 @@ pub struct Record {
     pub layers: Vec<Digest>,
     #[serde(default)]
     pub config: Config,
+    #[serde(default = "Readers::unrecorded")]
+    pub readers: Readers,
 }
 
 /// Keeps a layer from being collected.
@@ -212,10 +217,16 @@ impl Store {
         })
     }
 
-    /// Looks up an image by name, if all its layers are still stored.
-    pub fn image(self: &Arc<Self>, name: &str) -> Option<(Record, Vec<Lease>)> {
+    /// Looks up an image by name, if it and all its layers are stored for these readers.
+    pub fn image(self: &Arc<Self>, name: &str, readers: &Readers) -> Option<(Record, Vec<Lease>)> {
         let record = self.state().images.get(name)?.record.clone();
-        let leases = record.layers.iter().map(|digest| self.layer(digest));
+        if !record.readers.includes(readers) {
+            return None;
+        }
+        let leases = record
+            .layers
+            .iter()
+            .map(|digest| self.layer(digest, readers));
         let leases = leases.collect::<Option<Vec<_>>>()?;
         let now = SystemTime::now();
         if let Some(kept) = self.state().images.get_mut(name) {
@@ -229,8 +240,14 @@ impl Store {
         Some((record, leases))
     }
 
-    /// Stores the record of an image.
-    pub fn keep(&self, record: Record) -> io::Result<()> {
+    /// Stores the record of an image. Its earlier readers stay, unless its name has moved.
+    pub fn keep(&self, mut record: Record) -> io::Result<()> {
+        // The lock keeps concurrent pulls from dropping each other's readers.
+        let mut state = self.state();
+        let before = state.images.get(&record.name);
+        if let Some(before) = before.filter(|it| it.record.digest == record.digest) {
+            record.readers.add(&before.record.readers);
+        }
         let path = self.image_file(&record.name);
         let fresh = path.with_extension(self.fresh());
         let written = write_json(&fresh, &record).and_then(|()| fs::rename(&fresh, &path));
@@ -241,18 +258,18 @@ impl Store {
         written?;
         let used = SystemTime::now();
         let kept = Kept { record, used };
-        self.state().images.insert(kept.record.name.clone(), kept);
+        state.images.insert(kept.record.name.clone(), kept);
         Ok(())
     }
 
-    /// Leases a layer, if it is stored.
-    pub fn layer(self: &Arc<Self>, digest: &Digest) -> Option<Lease> {
+    /// Leases a layer, if it is stored for these readers.
+    pub fn layer(self: &Arc<Self>, digest: &Digest, readers: &Readers) -> Option<Lease> {
         let id = id(digest);
         // Check under the lock, because another thread may delete or restore the layer.
         let mut state = self.state();
         let layer = state.layers.get_mut(&id)?;
         layer.is_complete &= self.layers.join(&id).is_dir();
-        if !layer.is_complete {
+        if !layer.is_complete || !layer.metadata.readers.includes(readers) {
             return None;
         }
         layer.leases += 1;
@@ -261,8 +278,13 @@ impl Store {
         Some(Lease { store, id })
     }
 
-    /// Unpacks a layer, verifies its digest, and adds it to the store.
-    pub fn add(self: &Arc<Self>, digest: &Digest, input: impl Read) -> io::Result<Lease> {
+    /// Unpacks a layer, verifies its digest, and stores it for these readers too.
+    pub fn add(
+        self: &Arc<Self>,
+        digest: &Digest,
+        input: impl Read,
+        readers: Readers,
+    ) -> io::Result<Lease> {
         let fresh = Fresh(self.layers.join(self.fresh()));
         let fresh_metadata = fresh.0.with_extension("json");
         fs::create_dir(&fresh.0)?;
@@ -273,23 +295,30 @@ impl Store {
         };
         let unpacked = unpack(&mut input, &fresh.0, self.superuser)?;
         input.hasher.check(digest).map_err(io::Error::other)?;
-        let metadata = Metadata {
+        let mut metadata = Metadata {
             digest: digest.to_string(),
             bytes: unpacked.bytes,
             hides_all: unpacked.hides_all,
             boot: Some(self.boot.clone()),
+            readers,
         };
-        write_json(&fresh_metadata, &metadata)?;
         let id = id(digest);
         let path = self.layers.join(&id);
         let mut state = self.state();
-        // A concurrent pull may have added the layer first.
-        if !state.layers.get(&id).is_some_and(|layer| layer.is_complete) {
-            fs::rename(&fresh_metadata, path.with_extension("json"))?;
+        // The layer may be stored for other readers, or a concurrent pull may have added it first.
+        let stored = state.layers.get(&id).filter(|layer| layer.is_complete);
+        if let Some(stored) = stored {
+            metadata.readers.add(&stored.metadata.readers);
+            metadata.boot.clone_from(&stored.metadata.boot);
+        }
+        write_json(&fresh_metadata, &metadata)?;
+        fs::rename(&fresh_metadata, path.with_extension("json"))?;
+        if stored.is_none() {
             fs::rename(&fresh.0, &path)?;
         }
         let layer = state.layers.entry(id.clone());
-        let layer = layer.or_insert_with(|| Layer::new(metadata));
+        let layer = layer.or_insert_with(|| Layer::new(metadata.clone()));
+        layer.metadata = metadata;
         layer.is_complete = true;
         layer.leases += 1;
         drop(state);

@@ -5,6 +5,7 @@ mod faults;
 mod kept;
 mod real_registry;
 mod registries;
+mod teams;
 
 use std::path::Path;
 use std::sync::Mutex;
