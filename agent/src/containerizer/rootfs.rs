@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use caprock_agent_core::{ContainerResources, VolumeMount};
 use caprock_images::{Image, Request as ImageRequest};
-use caprock_networks::{Attached, Request as NetworkRequest};
+use caprock_model::{Confinement, Protection};
+use caprock_networks::{Attached, Peers, Request as NetworkRequest};
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, NetworkInfo, Volume};
 use caprock_runtime::docker;
@@ -23,6 +24,7 @@ use super::registry_login;
 use super::state::Containerizer;
 use super::templates::Templates;
 use crate::container::account::Account;
+use crate::container::view::View;
 use crate::volumes::mounted;
 
 const NO_NAME_SERVER: &str = "the container has no name server, because the host has none that is \
@@ -33,6 +35,15 @@ const NO_NAME_SERVER: &str = "the container has no name server, because the host
 pub(super) struct OciContainer {
     /// An ID that is unique on this machine.
     pub id: String,
+    /// `None` is the default team.
+    pub team: Option<String>,
+    pub confinement: Confinement,
+    /// The view of a confined container that has the host's root.
+    pub view: Option<View>,
+    /// Whether it has the defaults of jobs and teams, instead of those of Mesos and Docker.
+    pub has_job_defaults: bool,
+    /// The memory limit in megabytes, unless it can change.
+    pub fixed_memory: Option<f64>,
     pub info: ContainerInfo,
     pub command: CommandInfo,
     pub environment: Vec<(String, String)>,
@@ -78,7 +89,12 @@ impl Provided {
 impl From<ContainerConfig> for OciContainer {
     fn from(config: ContainerConfig) -> Self {
         Self {
+            confinement: config.confinement,
+            view: None,
+            has_job_defaults: config.has_job_defaults(),
+            fixed_memory: config.fixed_memory(),
             id: config.id,
+            team: config.team,
             info: config.info,
             command: config.command,
             environment: config.environment,
@@ -115,6 +131,14 @@ impl OciContainer {
         }
     }
 
+    /// Returns who alone may reach the container's unpublished ports, if they are closed.
+    fn peers(&self) -> Option<Peers> {
+        self.confinement.has(Protection::Network).then(|| Peers {
+            team: self.team.clone(),
+            uid: self.account.as_ref().map_or(0, |account| account.uid),
+        })
+    }
+
     /// Returns the volumes from `ContainerInfo.volumes` and from Docker options.
     pub fn volumes(&self) -> Result<Vec<Volume>, Error> {
         let docker = self.info.docker.as_ref();
@@ -143,7 +167,7 @@ impl Containerizer {
             let mut volume_images = BTreeMap::new();
             for image in mounted::images(&root.volumes()?) {
                 let request = ImageRequest::try_from(image)?;
-                let found = self.image(&request, stderr).await?;
+                let found = self.image(root, &request, stderr).await?;
                 volume_images.insert(mounted::name_of(image), found);
             }
             Ok::<_, Error>((image, volume_images))
@@ -172,7 +196,7 @@ impl Containerizer {
         stderr: &File,
         mut is_fetched: watch::Receiver<bool>,
     ) -> Result<Image, Error> {
-        let error = match self.image(&request, stderr).await {
+        let error = match self.image(root, &request, stderr).await {
             Err(error) if request.pull_secret.is_none() && !root.command.uris.is_empty() => error,
             other => return other,
         };
@@ -189,14 +213,23 @@ impl Containerizer {
             }
         };
         request.pull_secret = Some(login.ok_or(error)?);
-        self.image(&request, stderr).await
+        self.image(root, &request, stderr).await
     }
 
-    async fn image(&self, request: &ImageRequest, stderr: &File) -> Result<Image, Error> {
+    async fn image(
+        &self,
+        root: &OciContainer,
+        request: &ImageRequest,
+        stderr: &File,
+    ) -> Result<Image, Error> {
         let images = self.settings().tools.images.as_ref().map_err(Arc::clone)?;
         // A failure to write progress must not fail the launch.
         let progress = |line: &str| drop(writeln!(&mut { stderr }, "{line}"));
-        Ok(images.provide(request, progress).await?)
+        let request = ImageRequest {
+            team: root.team.clone(),
+            ..request.clone()
+        };
+        Ok(images.provide(&request, progress).await?)
     }
 
     async fn join_networks(&self, root: &OciContainer) -> Result<Option<Attached>, Error> {
@@ -215,6 +248,7 @@ impl Containerizer {
         if request == NetworkRequest::default() {
             return Ok(None);
         }
+        request.peers = root.peers();
         let networks = self
             .settings()
             .tools
@@ -281,6 +315,11 @@ mod tests {
         };
         let root = OciContainer {
             id: "c1".into(),
+            confinement: Confinement::NONE,
+            view: None,
+            has_job_defaults: false,
+            fixed_memory: None,
+            team: None,
             info: info.clone(),
             command: CommandInfo::default(),
             environment: Vec::new(),

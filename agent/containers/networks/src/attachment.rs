@@ -15,6 +15,7 @@ use crate::plugin::{Call, Plugins};
 use crate::ports::PortMapping;
 use crate::request::Joined;
 use crate::result::Outcome;
+use crate::teams::{self, Peers};
 
 /// The key in `args` under which Mesos passes data to plugins.
 const MESOS: &str = "org.apache.mesos";
@@ -36,6 +37,9 @@ pub(crate) struct Attachment {
     /// The result of the last plugin, once all have succeeded.
     #[serde(default)]
     pub result: Option<Value>,
+    /// Set if the container's unpublished ports are closed to all others.
+    #[serde(default)]
+    pub peers: Option<Peers>,
 }
 
 impl Attachment {
@@ -44,6 +48,7 @@ impl Attachment {
         configuration: &Configuration,
         joined: &Joined,
         interface: String,
+        peers: Option<Peers>,
     ) -> Result<Self, ConfigError> {
         let info = info_of(joined);
         let plugins = configuration.plugins.iter();
@@ -57,6 +62,7 @@ impl Attachment {
                 .collect::<Result<_, _>>()?,
             info,
             result: None,
+            peers,
         })
     }
 
@@ -81,6 +87,7 @@ impl Attachment {
         }
         let outcome = Outcome::of(&result)?;
         self.result = Some(result);
+        teams::disable_ipv6(self)?;
         crate::firewall::allow_mapped_ports(self, plugins).await?;
         check_addresses(&outcome, joined)
     }

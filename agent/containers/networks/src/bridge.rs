@@ -56,30 +56,43 @@ struct Route {
     subnet: Ipv4Net,
 }
 
+impl Route {
+    /// Returns whether this is the route of a container that has a link of its own.
+    fn leads_to_container(&self) -> bool {
+        self.subnet.prefix_len() == 32 && self.device.starts_with("veth")
+    }
+}
+
 impl Bridge {
     /// Builds the CNI configuration. It includes the `firewall` plugin if that is installed,
-    /// because Docker sets the FORWARD policy to DROP.
+    /// because Docker sets the FORWARD policy to DROP. A closed container gets a link of its own
+    /// instead of a port of the bridge; see [`crate::teams`].
     pub(crate) fn configuration(
         &self,
         name_servers: &[IpAddr],
         has_firewall: bool,
         maps_ports: bool,
+        is_closed: bool,
     ) -> Result<Configuration, Error> {
         let routes = routes().map_err(Error::Routes)?;
         let subnet = self.choose(&routes, name_servers)?;
-        let mut plugins = vec![object(json!({
-            "type": "bridge",
-            "bridge": self.device,
-            "isGateway": true,
-            "ipMasq": true,
-            "hairpinMode": true,
-            "ipam": {
-                "type": "host-local",
-                "ranges": [[{"subnet": subnet.to_string()}]],
-                "routes": [{"dst": "0.0.0.0/0"}],
-                "dataDir": self.leases_dir,
-            },
-        }))];
+        let ipam = json!({
+            "type": "host-local",
+            "ranges": [[{"subnet": subnet.to_string()}]],
+            "routes": [{"dst": "0.0.0.0/0"}],
+            "dataDir": self.leases_dir,
+        });
+        let mut plugins = vec![object(match is_closed {
+            true => json!({"type": "ptp", "ipMasq": true, "ipam": ipam}),
+            false => json!({
+                "type": "bridge",
+                "bridge": self.device,
+                "isGateway": true,
+                "ipMasq": true,
+                "hairpinMode": true,
+                "ipam": ipam,
+            }),
+        })];
         if maps_ports {
             plugins.push(port_mapper());
         }
@@ -97,7 +110,7 @@ impl Bridge {
     fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, Error> {
         let (own, others): (Vec<&Route>, Vec<&Route>) = routes
             .iter()
-            .filter(|route| route.subnet.prefix_len() > 0)
+            .filter(|route| route.subnet.prefix_len() > 0 && !route.leads_to_container())
             .partition(|route| route.device == self.device);
         if let Some(route) = own.first() {
             return match self.subnet {
@@ -190,6 +203,8 @@ mod tests {
         };
         let default = ("eth0", "0.0.0.0/0");
         assert_eq!(chosen(&bridge, &[default]).unwrap(), "172.26.0.0/16");
+        let closed = ("veth0a1b2c3d", "172.26.0.2/32");
+        assert_eq!(chosen(&bridge, &[closed]).unwrap(), "172.26.0.0/16");
         // The first two candidates overlap with routes; the next two contain a master and a name
         // server.
         let taken = [("a", "172.26.3.0/24"), ("b", "172.27.0.0/16")];

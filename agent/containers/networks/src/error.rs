@@ -140,6 +140,11 @@ pub enum Error {
     #[error("bridge networks need iptables: install the package iptables")]
     NoIptables,
     #[error(
+        "cannot close the container's ports to other teams, because the plugin 'ptp' has reported \
+         no interface on the host: install the standard CNI plugins"
+    )]
+    NoHostInterface,
+    #[error(
         "host port {port} is still mapped to the container {container}: stop that container, or \
          look in the agent's log for the reason why it cannot be detached"
     )]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde_json::{Map, Value};
+use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::attachment::{Attachment, with_result};
@@ -172,7 +173,13 @@ pub(crate) async fn allow_mapped_ports(
             continue;
         }
         // Without an explicit backend, the plugin uses firewalld if it runs, and creates no chain.
-        let listed = run(plugins, expected.family(), &format!("-S {FORWARD}")).await?;
+        let listed = run(
+            plugins,
+            expected.family().program(),
+            &format!("-S {FORWARD}"),
+            "",
+        )
+        .await?;
         let subnet = expected.address.trunc();
         let rule = format!("{FORWARD} -d {subnet} -m conntrack --ctstate DNAT -j ACCEPT");
         if listed.status.success() && !String::from_utf8_lossy(&listed.stdout).contains(&rule) {
@@ -182,27 +189,64 @@ pub(crate) async fn allow_mapped_ports(
     Ok(())
 }
 
-async fn run(plugins: &Plugins, family: Family, arguments: &str) -> Result<Output, Error> {
-    let mut command = Command::new(family.program());
+pub(crate) async fn read_mangle_table(plugins: &Plugins) -> Result<String, Error> {
+    iptables(plugins, Family::V4, "-t mangle -S").await
+}
+
+/// Applies the commands atomically, and keeps the other rules of the table.
+pub(crate) async fn write_mangle_table(
+    plugins: &Plugins,
+    commands: &[String],
+) -> Result<(), Error> {
+    let program = "iptables-restore";
+    let input = format!("*mangle\n{}\nCOMMIT\n", commands.join("\n"));
+    let output = run(plugins, program, "--noflush", &input).await?;
+    require_success(program, &output).map(drop)
+}
+
+async fn run(
+    plugins: &Plugins,
+    program: &str,
+    arguments: &str,
+    input: &str,
+) -> Result<Output, Error> {
+    let mut command = Command::new(program);
     command
         .env("PATH", program_path())
         .arg("--wait")
         .args(arguments.split(' '))
-        .stdin(Stdio::null())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(plugins.timeout, command.output()).await;
+    let finish = async {
+        let mut child = command.spawn()?;
+        let written = match child.stdin.take() {
+            Some(mut stdin) => stdin.write_all(input.as_bytes()).await,
+            None => Ok(()),
+        };
+        let output = child.wait_with_output().await?;
+        // A program that fails stops reading, and its own message says why.
+        match output.status.success() {
+            true => written.map(|()| output),
+            false => Ok(output),
+        }
+    };
+    let output = tokio::time::timeout(plugins.timeout, finish).await;
     let output = output.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    output.map_err(|error| Error::io(format!("run '{} {arguments}'", family.program()), error))
+    output.map_err(|error| Error::io(format!("run '{program} {arguments}'"), error))
 }
 
 /// Runs a command that must succeed, and returns its output.
 async fn iptables(plugins: &Plugins, family: Family, arguments: &str) -> Result<String, Error> {
-    let output = run(plugins, family, arguments).await?;
+    let program = family.program();
+    require_success(program, &run(plugins, program, arguments, "").await?)
+}
+
+fn require_success(program: &'static str, output: &Output) -> Result<String, Error> {
     if !output.status.success() {
-        return Err(Error::Iptables {
-            program: family.program(),
-            stderr: String::from_utf8_lossy(&output.stderr).trim().into(),
-        });
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().into();
+        return Err(Error::Iptables { program, stderr });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -222,6 +266,11 @@ impl Networks {
     /// Restores the missing rules of all containers. `foreign` collects the containers whose
     /// plugins succeed without writing iptables rules, which are skipped from then on.
     pub async fn restore_firewall(&self, foreign: &mut BTreeSet<String>) -> Result<(), Error> {
+        match self.separate_teams().await {
+            Ok(false) => {}
+            Ok(true) => tracing::warn!("restored the firewall rules that separate teams"),
+            Err(error) => tracing::warn!(%error, "cannot check the rules that separate teams"),
+        }
         let containers = containers_in(&self.shared.settings.state_dir);
         let containers =
             containers.map_err(|error| Error::io("list attached containers", error))?;

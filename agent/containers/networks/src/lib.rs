@@ -30,6 +30,7 @@ mod record;
 mod released;
 mod request;
 mod result;
+mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -58,6 +59,7 @@ pub use ports::{PortMapping, Protocol};
 use record::{Record, id_for_plugins};
 use request::DEFAULT;
 pub use request::{BRIDGE, Joined, Network, Request};
+pub use teams::Peers;
 
 /// Directories in which packages install CNI plugins.
 pub const PLUGIN_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
@@ -160,6 +162,8 @@ struct Shared {
     /// One lock per container, which serializes changes to its networks.
     busy: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     names: Mutex<Names>,
+    /// Whether rules that separate teams may exist. It is locked while they are changed.
+    has_team_rules: tokio::sync::Mutex<bool>,
 }
 
 impl Networks {
@@ -170,10 +174,11 @@ impl Networks {
         builder.create(&settings.state_dir)?;
         // The path must be absolute, because it is passed to plugins and runtimes.
         settings.state_dir = settings.state_dir.canonicalize()?;
-        let mut names = Names::default();
+        let (mut names, mut has_team_rules) = (Names::default(), false);
         for container in containers_in(&settings.state_dir)? {
             if let Ok(Some(record)) = Record::read(&settings.state_dir.join(&container)) {
                 names.insert(&container, &record.networks);
+                has_team_rules |= record.is_closed();
             }
         }
         let plugins = Plugins {
@@ -187,6 +192,7 @@ impl Networks {
                 plugins,
                 busy: Mutex::default(),
                 names: Mutex::new(names),
+                has_team_rules: has_team_rules.into(),
             }),
         })
     }
@@ -198,7 +204,10 @@ impl Networks {
             return vec![Error::NotRoot];
         }
         let mut problems = configuration::read(&self.shared.settings.config_dirs).problems;
-        problems.extend(self.missing(&["bridge", "host-local", "portmap"]).err());
+        problems.extend(
+            self.missing(&["bridge", "host-local", "portmap", "ptp"])
+                .err(),
+        );
         problems.extend(require_iptables().err());
         problems
     }
@@ -231,6 +240,18 @@ impl Networks {
         let dir = self.dir(container).ok()?;
         let record = Record::read(&dir).ok()??;
         Attached::of(&dir, &record).ok()
+    }
+
+    /// Mounts the namespace of a running container again if its mount is gone. That happens when
+    /// each start of the agent has a new mount namespace, as with `PrivateTmp=` in its unit.
+    pub fn reopen(&self, container: &str, pid: u32) -> Result<(), Error> {
+        let file = self.dir(container)?.join(NAMESPACE);
+        // A container in the host network has no such file.
+        if !file.exists() || namespace::is_mounted(&file) {
+            return Ok(());
+        }
+        namespace::mount_from(pid, &file)
+            .map_err(|error| Error::io(format!("mount on {}", file.display()), error))
     }
 
     /// Undoes [`Self::attach`] after the container's last process has exited. A failure is retried
@@ -342,9 +363,11 @@ impl Networks {
         let mut plans = Vec::new();
         for (index, joined) in all.iter().enumerate() {
             let failed = |error: Error| error.in_network(&joined.name);
-            let configuration = self.configuration(joined, &found, host);
+            // The operator decides who reaches whom in a configured network.
+            let peers = request.peers.clone().filter(|_| is_free(&joined.name));
+            let configuration = self.configuration(joined, &found, host, peers.is_some());
             let configuration = configuration.map_err(failed)?;
-            let plan = Attachment::plan(&configuration, joined, format!("eth{index}"));
+            let plan = Attachment::plan(&configuration, joined, format!("eth{index}"), peers);
             plans.push(plan.map_err(|error| failed(error.into()))?);
         }
         Ok(plans)
@@ -355,6 +378,7 @@ impl Networks {
         joined: &Joined,
         found: &Found,
         host: &Host,
+        is_closed: bool,
     ) -> Result<Configuration, Error> {
         let settings = &self.shared.settings;
         let is_installed = |name: &str| self.shared.plugins.find(name).is_some();
@@ -375,7 +399,7 @@ impl Networks {
                 let servers = host.name_servers();
                 settings
                     .bridge
-                    .configuration(&servers, firewall, maps_ports)?
+                    .configuration(&servers, firewall, maps_ports, is_closed)?
             }
             None => return Err(unknown_network(&settings.config_dirs, found)),
         };
@@ -442,7 +466,7 @@ impl Networks {
         let outcomes: Vec<_> = outcomes.collect();
         let files = Files::of(container, request, &outcomes, host);
         let (this, container) = (self.clone(), container.to_string());
-        let dir = dir.to_path_buf();
+        let (dir, is_closed) = (dir.to_path_buf(), record.is_closed());
         let finish = move || {
             record.write(&dir, false)?;
             files.write(&dir)?;
@@ -451,7 +475,11 @@ impl Networks {
             names.introduce(&container, &this.shared.settings.state_dir);
             Attached::of(&dir, &record)
         };
-        blocking(finish).await?.map_err(failed)
+        let attached = blocking(finish).await?.map_err(failed)?;
+        if is_closed {
+            self.separate_teams().await?;
+        }
+        Ok(attached)
     }
 
     async fn detach_now(&self, container: &str) -> Result<(), Error> {

@@ -14,10 +14,13 @@ pub(crate) struct Names {
     containers: BTreeMap<String, Vec<Member>>,
 }
 
+/// A network, and the team of the containers that reach each other there if they are closed.
+type Scope = (String, Option<String>);
+
 /// A container in one network.
 #[derive(Debug)]
 struct Member {
-    network: String,
+    network: Scope,
     address: Option<IpAddr>,
     aliases: Vec<String>,
 }
@@ -26,7 +29,13 @@ impl Names {
     /// Records a container's networks without updating any file.
     pub fn insert(&mut self, container: &str, networks: &[Attachment]) {
         let member = |attachment: &Attachment| Member {
-            network: attachment.network.clone(),
+            network: (
+                attachment.network.clone(),
+                attachment
+                    .peers
+                    .clone()
+                    .map(|it| it.team.unwrap_or_default()),
+            ),
             address: attachment.outcome().addresses.first().copied(),
             aliases: attachment.aliases.clone(),
         };
@@ -52,10 +61,10 @@ impl Names {
 
     fn update_peers(&self, container: &str, members: &[Member], state_dir: &Path) {
         let named = members.iter().filter(|member| !member.aliases.is_empty());
-        let networks: Vec<&str> = named.map(|member| member.network.as_str()).collect();
+        let networks: Vec<&Scope> = named.map(|member| &member.network).collect();
         let shares = |others: &[Member]| {
             let mut others = others.iter();
-            others.any(|other| networks.contains(&other.network.as_str()))
+            others.any(|other| networks.contains(&&other.network))
         };
         for (other, _) in self.containers.iter().filter(|(_, others)| shares(others)) {
             if other != container {
@@ -74,9 +83,9 @@ impl Names {
     /// Returns the aliases in a container's networks, including its own.
     fn seen_by(&self, container: &str) -> Vec<(IpAddr, Vec<String>)> {
         let own = self.containers.get(container).into_iter().flatten();
-        let networks: Vec<&str> = own.map(|member| member.network.as_str()).collect();
+        let networks: Vec<&Scope> = own.map(|member| &member.network).collect();
         let all = self.containers.values().flatten();
-        all.filter(|member| networks.contains(&member.network.as_str()))
+        all.filter(|member| networks.contains(&&member.network))
             .filter(|member| !member.aliases.is_empty())
             .filter_map(|member| Some((member.address?, member.aliases.clone())))
             .collect()

@@ -36,6 +36,11 @@ impl Record {
         }
     }
 
+    /// Returns whether the container's ports are closed to other teams in any network.
+    pub fn is_closed(&self) -> bool {
+        self.networks.iter().any(|it| it.peers.is_some())
+    }
+
     /// Replaces the record atomically. With `is_synced`, it also survives a power failure.
     pub fn write(&self, dir: &Path, is_synced: bool) -> io::Result<()> {
         let next = dir.join(format!("{FILE}.next"));

@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo};
 use crate::error::RequestError;
 use crate::options::{self, Dns, ExtraHost, Options, host_name};
 use crate::ports::{self, PortMapping};
+use crate::teams::Peers;
 
 /// The name of the built-in network, which Docker calls BRIDGE.
 pub const BRIDGE: &str = "bridge";
@@ -24,6 +25,8 @@ pub struct Request {
     pub hostname: Option<String>,
     pub dns: Dns,
     pub extra_hosts: Vec<ExtraHost>,
+    /// If set, only they can reach the container's unpublished ports in the built-in network.
+    pub peers: Option<Peers>,
 }
 
 /// A container's network mode.
@@ -78,6 +81,7 @@ impl Request {
             hostname,
             dns: options.dns,
             extra_hosts: options.extra_hosts,
+            peers: None,
         })
     }
 

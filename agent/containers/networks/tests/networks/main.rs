@@ -7,6 +7,7 @@ mod firewall;
 mod own_host;
 mod plugins;
 mod support;
+mod teams;
 
 use std::path::Path;
 
