@@ -9,7 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use caprock_agent_core::ContainerResources;
-use caprock_cgroups::{Cgroup, Hierarchies, LAUNCHERS, Limits, Orphans};
+use caprock_agent_core::shortage::Supply;
+use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, Orphans};
 use caprock_model::ContainerId;
 
 use super::limits::{self, Policy};
@@ -26,6 +27,8 @@ pub struct Groups {
     /// The parent cgroup of all containers (`--cgroups_root`).
     root: PathBuf,
     policy: Policy,
+    /// The process IDs of all containers together, unless the host cannot limit them.
+    process_ids: Option<Supply>,
     /// The new resources of containers whose tasks have changed since the launch was requested.
     updated: Mutex<BTreeMap<ContainerId, ContainerResources>>,
     /// Held while a cgroup is created or limited, so that the newest limits are applied last.
@@ -57,15 +60,33 @@ impl Groups {
     /// Fails if this process cannot create cgroups.
     pub fn open(root: PathBuf, policy: Policy) -> io::Result<Self> {
         let hierarchies = Hierarchies::detect()?;
-        let orphans = Orphans::new(hierarchies.prepare(&root)?, ORPHANED_AFTER);
+        let all = hierarchies.prepare(&root)?;
+        let limits = all.allowances(Controller::Pids)?;
+        let process_ids = limits.iter().map(|it| it.limit).min().map(|total| Supply {
+            total,
+            megabytes: caprock_cgroups::total_memory() >> 20,
+        });
+        let orphans = Orphans::new(all, ORPHANED_AFTER);
         Ok(Self {
             hierarchies,
             root,
             policy,
+            process_ids,
             updated: Mutex::default(),
             changing: Mutex::default(),
             orphans: Mutex::new(orphans),
         })
+    }
+
+    /// Fails if the host lacks a controller that the limits of a confined task need.
+    pub fn require_controllers(&self) -> io::Result<()> {
+        let mut needed = [Controller::Cpu, Controller::Memory, Controller::Pids].into_iter();
+        needed.try_for_each(|it| self.hierarchies.require(it))
+    }
+
+    /// Returns the process IDs that all containers share.
+    pub fn process_ids(&self) -> Option<Supply> {
+        self.process_ids
     }
 
     /// Returns the path of the launchers' cgroup, relative to the root of each hierarchy.
@@ -150,7 +171,15 @@ impl Groups {
     }
 
     fn limit(&self, record: &GroupRecord, resources: &ContainerResources) -> io::Result<()> {
-        let limits = self.policy.limits(resources, record.is_always_limited);
+        let needed = [Controller::Cpu, Controller::Memory];
+        let is_limited =
+            record.is_confined && needed.iter().all(|it| self.hierarchies.controls(*it));
+        let mut limits = self
+            .policy
+            .limits(resources, record.is_always_limited || is_limited);
+        let memory = resources.requests.get("mem").copied().unwrap_or_default();
+        let supply = self.process_ids.filter(|_| record.is_confined);
+        limits.pids = supply.map(|it| it.process_limit(memory));
         self.hierarchies.group(&record.path).set(&limits)
     }
 

@@ -8,15 +8,24 @@ use std::thread::JoinHandle;
 use caprock_cgroups::Cgroup;
 use caprock_runtime::Bundle;
 
+use super::charge::Charge;
 use super::error::Error;
 
 use crate::container::hierarchies;
 use crate::container::run_dir::{GroupPaths, LimitExceeded};
 
 /// Moves this process into the launchers' cgroup, so that stopping the agent's service does not
-/// kill its children.
+/// kill its children. The cgroup is created again if a cleanup script has removed it while it was
+/// empty, and so is its parent with the limits for all containers.
 pub(super) fn enter_launchers(path: &Path) -> Result<(), Error> {
-    let entered = hierarchies().and_then(|hierarchies| hierarchies.group(path).enter());
+    let hierarchies = hierarchies().map_err(failed)?;
+    let launchers = hierarchies.group(path);
+    let entered = match (launchers.enter(), path.parent()) {
+        (Err(error), Some(root)) if error.kind() == io::ErrorKind::NotFound => {
+            hierarchies.prepare(root).and_then(|_| launchers.enter())
+        }
+        (entered, _) => entered,
+    };
     entered.map_err(failed)
 }
 
@@ -27,6 +36,7 @@ pub(super) struct Group {
     launchers: Cgroup,
     /// The cgroup of a check or a session, inside the container's.
     enclosure: Option<Cgroup>,
+    pub charge: Charge,
 }
 
 /// The thread that watches for OOM kills. Dropping this stops it.
@@ -60,6 +70,10 @@ impl Group {
     fn open_at(container: &Path, paths: &GroupPaths) -> Result<Self, Error> {
         let hierarchies = hierarchies().map_err(failed)?;
         Ok(Self {
+            charge: Charge::new(
+                hierarchies.group(container),
+                hierarchies.group(&paths.launchers),
+            ),
             container: hierarchies.group(container),
             launchers: hierarchies.group(&paths.launchers),
             enclosure: paths.enclosure.as_ref().map(|it| hierarchies.group(it)),
@@ -72,7 +86,7 @@ impl Group {
         self.container.enter().map_err(failed)?;
         self.enter_enclosure()?;
         let started = start();
-        self.launchers.enter().map_err(failed)?;
+        enter_launchers(self.launchers.path())?;
         started
     }
 
@@ -87,7 +101,7 @@ impl Group {
 
     /// Moves this process into the cgroup of a running plain command.
     pub fn join_plain(&self) -> Result<(), Error> {
-        self.launchers.enter().map_err(failed)?;
+        enter_launchers(self.launchers.path())?;
         self.container.plain().enter().map_err(failed)?;
         self.enter_enclosure()
     }
@@ -111,11 +125,11 @@ impl Group {
 
     /// Kills the whole container when any of its processes is OOM-killed, as Mesos does.
     pub fn end_when_out_of_memory(&self) -> io::Result<OomWatch> {
-        let group = self.container.clone();
+        let (group, charge) = (self.container.clone(), self.charge.clone());
         let (stopped, stop) = io::pipe()?;
         let watch = move || {
             let ended = match group.wait_for_oom(stopped.as_fd()) {
-                Ok(true) => group.kill(),
+                Ok(true) => charge.end().and_then(|()| group.kill()),
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
             };
@@ -141,6 +155,19 @@ impl Group {
                 .unwrap_or_default(),
             is_disk: false,
         }))
+    }
+
+    /// Explains a failure that the limit on processes may have caused. Programs only report that a
+    /// resource is temporarily unavailable.
+    pub fn report_process_limit(&self) {
+        match self.container.reached_process_limit() {
+            Ok(None) => {}
+            Ok(Some(limit)) => eprintln!(
+                "caprock launch: the task has reached its limit of {limit} processes and threads; \
+                 start fewer, or request more `mem`"
+            ),
+            Err(error) => eprintln!("caprock launch: cannot check the limit on processes: {error}"),
+        }
     }
 
     /// Returns the cgroup of the container's pod, or else the container's own.

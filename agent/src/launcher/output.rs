@@ -14,6 +14,7 @@ use rustix::fs::{Mode, fchmod};
 use rustix::io::{Errno, ioctl_fionread};
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 
+use super::charge::{Charge, Effort};
 use crate::logs::{Rotation, Writer};
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -64,11 +65,15 @@ impl Output {
     }
 
     /// Starts copying.
-    pub fn start(&mut self) -> io::Result<()> {
+    pub fn start(&mut self, charge: Option<Charge>) -> io::Result<()> {
         // The copier is passed to the thread after it has started, so that the pipes stay open if
         // it cannot start.
         let (sender, receiver) = mpsc::channel::<Copier>();
-        let copy = move || receiver.into_iter().for_each(Copier::run);
+        let copy = move || {
+            if let Ok(copier) = receiver.recv() {
+                copier.run(charge);
+            }
+        };
         self.thread = Some(Builder::new().name("output".into()).spawn(copy)?);
         if let Some(copier) = self.copier.take() {
             self.copier = sender.send(copier).err().map(|unsent| unsent.0);
@@ -81,7 +86,7 @@ impl Drop for Output {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(copier) = self.copier.take() {
-            copier.run();
+            copier.run(None);
         }
         if let Some(thread) = self.thread.take() {
             // After a panic there is no stream left to report it on.
@@ -91,7 +96,8 @@ impl Drop for Output {
 }
 
 impl Copier {
-    fn run(mut self) {
+    fn run(mut self, charge: Option<Charge>) {
+        let mut effort = Effort::of_this_thread(charge);
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
             let [stdout, stderr] = &self.streams;
@@ -107,6 +113,7 @@ impl Copier {
             if is_stopped {
                 break;
             }
+            effort.review();
         }
         let [stdout, stderr] = self.streams;
         // Later messages of the launcher go to the files. If that fails they are lost.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use caprock_model::Protection;
 use caprock_runtime::Bundle;
 use rustix::net::SendFlags;
 use rustix::process::{Pid, Signal};
@@ -14,10 +15,11 @@ use rustix::process::{Pid, Signal};
 use super::children::{end_descendants, end_leftovers, exits_within, signal_descendants, wait_for};
 use super::error::Error;
 use super::group::Group;
+use super::holder::Holder;
 use super::meter::Meter;
 use super::output::Output;
-use super::{bundle, command, inside};
-use crate::container::run_dir::{LaunchInfo, RunDir};
+use super::{bundle, command, inside, shutdown};
+use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
 use crate::logs::Rotation;
 use crate::mounts;
 use crate::processes::Identity;
@@ -71,6 +73,7 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
     // This is dropped before the lock, so that the logs are complete when the container is seen to
     // exit.
     let mut output = None;
+    let mut holder = None;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
         let group = info.group.as_ref().map(Group::open).transpose()?;
@@ -79,9 +82,16 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
                 let (child, running) = bundle::start(bundle, group.as_ref())?;
                 (child, Some(running))
             }
-            None => (start(&info, spec_path, group.as_ref())?, None),
+            None => {
+                holder = start_holder(&run, &info)?;
+                (
+                    start(&info, spec_path, group.as_ref(), holder.as_ref())?,
+                    None,
+                )
+            }
         };
-        let copying = output.as_mut().map_or(Ok(()), Output::start);
+        let charge = group.as_ref().map(|it| it.charge.clone());
+        let copying = output.as_mut().map_or(Ok(()), |it| it.start(charge));
         copying.map_err(|error| Error::io("start copying the output", error))?;
         Ok((group, child, running))
     });
@@ -104,14 +114,18 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
         meter.iter_mut().for_each(Meter::sample);
     }
     let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
-    if let Some(group) = &group
-        && let Err(error) = record_limitation(&run, group)
-    {
-        eprintln!("caprock launch: cannot check for OOM kills: {error}");
+    if let Some(group) = &group {
+        conclude(&run, &info, group, status);
     }
     // A running agent checkpoints the exit with the task's status, so no sync is needed.
-    let recorded = run.record_status(status, agent.may_have_exited());
+    let recorded = run.record_status(status, shutdown::is_signalled(), agent.may_have_exited());
+    let deadline = shutdown::spare_leftovers(&run).unwrap_or_else(|error| {
+        eprintln!("caprock launch: cannot start a grace period: {error}");
+        None
+    });
+    holder.into_iter().for_each(Holder::release);
     end_leftovers(&run);
+    drop(deadline);
     // Dropping the meter records the consumption, for which the cgroup must still exist.
     drop((watch, meter));
     if let Some(running) = running {
@@ -152,13 +166,29 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
         .map_err(|error| Error::io("create pipes for the output", error))
 }
 
+/// Creates the namespaces of a confined plain container, and records them for checks and sessions.
+fn start_holder(run: &RunDir, info: &LaunchInfo) -> Result<Option<Holder>, Error> {
+    let Some(view) = &info.view else {
+        return Ok(None);
+    };
+    let holder = Holder::start(view, &run.bundle_dir())?;
+    let recorded = run.write_record(HOLDER, &holder.identity);
+    recorded.map_err(|error| Error::io("record the namespaces", error))?;
+    Ok(Some(holder))
+}
+
 /// Starts a plain command, and returns its PID.
-fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u32, Error> {
+fn start(
+    info: &LaunchInfo,
+    spec_path: &Path,
+    group: Option<&Group>,
+    holder: Option<&Holder>,
+) -> Result<u32, Error> {
     if let Some(inside) = &info.inside {
         // The command joins the cgroup of its container.
         return inside::start(inside, info.group.as_ref(), spec_path, Stdio::null());
     }
-    let start = || command::spawn(info, spec_path);
+    let start = || command::spawn(info, holder);
     match group {
         Some(group) => group.start_plain(start),
         None => start(),
@@ -179,6 +209,19 @@ fn report_start(run: &RunDir, agent: &Agent<'_>, child: u32, needs_identity: boo
             agent.report_failure(&format!("cannot record the process: {error}"));
             signal_descendants(Signal::KILL);
         }
+    }
+}
+
+/// Leaves the cgroup of a command that has exited, and reports the limits that it has reached.
+fn conclude(run: &RunDir, info: &LaunchInfo, group: &Group, status: i32) {
+    if let Err(error) = group.charge.end() {
+        eprintln!("caprock launch: cannot leave the container's cgroup: {error}");
+    }
+    if let Err(error) = record_limitation(run, group) {
+        eprintln!("caprock launch: cannot check for OOM kills: {error}");
+    }
+    if status != 0 && info.confinement.has(Protection::Limits) && run.limitation().is_none() {
+        group.report_process_limit();
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use caprock_cgroups::Cgroup;
+use caprock_cgroups::{Cgroup, Controller};
+use caprock_model::{Confinement, Protection};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{ContainerInfo, TaskState, value};
@@ -49,6 +50,77 @@ async fn oom_kills_the_whole_container_and_is_reported() {
         &sandbox(world.work.path(), "t1").join("other")
     )));
     until("the group is gone", || groups(world.work.path()).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_is_charged_for_its_output_and_its_launcher_survives_its_oom_kill() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let flags = [
+        "--isolation=cgroups/cpu,cgroups/mem",
+        "--container-log-max-size=1MB",
+    ];
+    let mut world = world_with(&flags).await;
+    let script = "echo $PPID > launcher; yes & until [ -e go ]; do sleep 0.1; done
+        kill $!; tail /dev/zero; sleep 1000";
+    world.master.launch(command_task("t1", script));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    let dir = sandbox(world.work.path(), "t1");
+    let launcher: u32 = text_of(&dir.join("launcher")).trim().parse().unwrap();
+    let group = group_of_only_container(&world);
+    until("the launcher is in the task's cgroup", || {
+        group.processes().unwrap().contains(&launcher)
+    });
+    fs::write(dir.join("go"), "").unwrap();
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    let reason = update.status.unwrap().reason();
+    assert_eq!(reason, Reason::ContainerLimitationMemory);
+    until("the group is gone", || !group.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn confined_task_has_limits_without_isolation_and_learns_of_the_one_on_processes() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let mut world = world_with(&["--isolation=posix/cpu,posix/mem"]).await;
+    let script = "until [ -e go ]; do sleep 0.1; done; for n in 1 2 3 4 5 6; do sleep 1000 & done
+        exit 1";
+    let limits = Confinement::from_iter([Protection::Limits]);
+    world
+        .master
+        .launch_confined(command_task("t1", script), limits);
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    let group = group_of_only_container(&world);
+    let memory = group.usage().unwrap().statistics.mem_limit_bytes;
+    assert_eq!(memory, Some(32 << 20));
+    let allowed = group.allowances(Controller::Pids).unwrap();
+    assert!(allowed[0].limit <= allowed[1].limit / 8, "{allowed:?}");
+
+    // Thousands of processes would slow down the other tests.
+    let few = caprock_cgroups::Limits {
+        pids: Some(4),
+        ..Default::default()
+    };
+    group.set(&few).unwrap();
+    let dir = sandbox(world.work.path(), "t1");
+    fs::write(dir.join("go"), "").unwrap();
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    let stderr = fs::read_to_string(dir.join("stderr")).unwrap();
+    assert!(stderr.contains("its limit of 4 processes"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::cgroup::Cgroup;
+use crate::cgroup::{Cgroup, subtree};
 use crate::controller::Controller;
 use crate::detect::Version;
 use crate::files::{self, value_of};
@@ -58,6 +58,29 @@ impl Cgroup {
             true => self.hierarchies().allowances(controller, self.path()),
             false => Ok(Vec::new()),
         }
+    }
+
+    /// Returns the number of processes and threads in this cgroup and below it, if it exists.
+    pub fn process_ids(&self) -> io::Result<Option<u64>> {
+        let (_, dir) = self.dir_with(Controller::Pids)?;
+        let count = files::read_if_there(&dir.join("pids.current"))?;
+        Ok(count.as_deref().and_then(files::parse_limit))
+    }
+
+    /// Returns the limit on processes, if it has kept a process or a thread from starting.
+    pub fn reached_process_limit(&self) -> io::Result<Option<u64>> {
+        let limits = self.allowances(Controller::Pids)?;
+        let Some(limit) = limits.iter().map(|it| it.limit).min() else {
+            return Ok(None);
+        };
+        // Most kernels count the refusal only in the cgroup of the process that was refused.
+        for dir in subtree(&self.dir_with(Controller::Pids)?.1)? {
+            let events = files::read_if_there(&dir.join("pids.events"))?;
+            if events.and_then(|it| value_of(&it, "max")) > Some(0) {
+                return Ok(Some(limit));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -236,7 +236,7 @@ fn make(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     make_one(hierarchy, dir)
 }
 
-fn make_one(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
+pub(crate) fn make_one(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     match fs::create_dir(dir) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}
         made => made.map_err(|error| named("create", dir, error))?,

@@ -13,7 +13,7 @@ use crate::files::{self, value_of};
 pub struct Memory {
     /// Anonymous and shared memory, which the kernel cannot simply drop.
     pub held: u64,
-    /// The cached contents of files.
+    /// The cached contents of files, and the kernel's caches of inodes and directory entries.
     pub cache: u64,
     /// The highest usage so far, including the cache. In v2 it needs Linux 5.19.
     pub peak: Option<u64>,
@@ -56,10 +56,18 @@ impl Cgroup {
         };
         // The kernel counts shared memory and tmpfs as part of the cache.
         let shared = shared.unwrap_or_default();
+        let of_kernel = match version {
+            // V1 does not tell the caches from the rest of the kernel's memory, which is small.
+            Version::V1 => {
+                let text = files::read_if_there(&dir.join("memory.kmem.usage_in_bytes"))?;
+                text.as_deref().and_then(files::parse_limit)
+            }
+            Version::V2 => value_of(&text, "slab_reclaimable"),
+        };
         let peak = files::read_if_there(&dir.join(peak))?;
         Ok(Some(Memory {
             held: anonymous + shared,
-            cache: cache.saturating_sub(shared),
+            cache: cache.saturating_sub(shared) + of_kernel.unwrap_or_default(),
             peak: peak.as_deref().and_then(files::parse_limit),
         }))
     }
@@ -81,6 +89,15 @@ mod tests {
         assert_eq!(group.memory().unwrap(), Some(Memory { held, cache, peak }));
         tree.file("c1/memory.peak", "8192");
         assert_eq!(group.memory().unwrap().unwrap().peak, Some(8192));
+    }
+
+    #[test]
+    fn reclaimable_kernel_memory_counts_as_cache() {
+        let tree = Unified::new("memory");
+        let stat = "anon 1000\nfile 2000\nslab_reclaimable 500\nslab_unreclaimable 70";
+        tree.file("c1/memory.stat", stat);
+        let memory = tree.hierarchies().group("c1").memory().unwrap().unwrap();
+        assert_eq!((memory.held, memory.cache), (1000, 2500));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //!                  ├── CONTAINER      limits, statistics, out of memory
 //!                  │   ├── leaf       the processes of a plain container
 //!                  │   │   └── exec-N a check or a session
+//!                  │   ├── output     its launcher, while that copies much output
 //!                  │   └── run        the processes of an OCI container
 //!                  │       └── exec-N
 //!                  └── POD
@@ -39,6 +40,7 @@
 
 mod allowance;
 mod cgroup;
+mod charge;
 mod consumption;
 mod controller;
 mod detect;
@@ -64,7 +66,7 @@ pub use hierarchies::Hierarchies;
 pub use limits::{Limits, UNLIMITED, UNPROTECTED, shown_memory};
 pub use mounts::mounts;
 pub use orphans::Orphans;
-pub use share::LAUNCHERS;
+pub use share::{LAUNCHERS, total_memory};
 pub use usage::Usage;
 
 #[cfg(test)]
