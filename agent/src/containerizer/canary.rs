@@ -7,7 +7,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
 use caprock_agent_core::{ContainerResources, Input};
-use caprock_model::ContainerId;
+use caprock_model::{Confinement, ContainerId};
 use caprock_process::pauses;
 use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo};
 use tokio::sync::watch;
@@ -73,8 +73,8 @@ impl Containerizer {
     async fn run_canary(&self, subject: Subject) -> Result<(), Error> {
         let id = ContainerId::from(format!("canary-{:016x}", rand::random::<u64>()));
         let (_pending, signals) = watch::channel(None);
-        let own = id.clone();
-        let describe = move |this: &Self| Ok(this.config_of_canary(&own, subject));
+        let (own, sandbox) = (id.clone(), self.sandbox_of_canary(&id).await);
+        let describe = move |this: &Self| this.config_of_canary(&own, sandbox, subject);
         let result = match Box::pin(self.start(describe, signals)).await {
             Ok(mut started) => {
                 started.launcher.exited().await;
@@ -86,8 +86,14 @@ impl Containerizer {
         result
     }
 
-    fn config_of_canary(&self, id: &ContainerId, subject: Subject) -> ContainerConfig {
-        let (run, sandbox) = self.places_of_canary(id);
+    fn config_of_canary(
+        &self,
+        id: &ContainerId,
+        sandbox: PathBuf,
+        subject: Subject,
+    ) -> Result<ContainerConfig, Error> {
+        let run = RunDir::new(&self.canaries_dir(), id);
+        run.record_sandbox(&sandbox).map_err(Error::Sandbox)?;
         let command = CommandInfo {
             value: Some("exit".into()),
             ..CommandInfo::default()
@@ -106,12 +112,16 @@ impl Containerizer {
             record: GroupRecord {
                 path: groups.path_of(id),
                 is_always_limited: false,
+                is_confined: false,
             },
             resources: None,
         });
-        ContainerConfig {
+        Ok(ContainerConfig {
+            team: None,
             id: id.to_string(),
             needs_root,
+            confinement: Confinement::NONE,
+            inherited: Vec::new(),
             inside: None,
             is_executor: false,
             is_measured: false,
@@ -130,7 +140,7 @@ impl Containerizer {
             parent_sandbox: None,
             templates: Templates::default(),
             parent_pid: None,
-        }
+        })
     }
 
     fn canaries(&self) -> MutexGuard<'_, BTreeSet<String>> {
@@ -142,18 +152,23 @@ impl Containerizer {
         self.settings().work_dir.join("canaries")
     }
 
-    /// Returns the run directory and the sandbox, which is on the same file system as those of
-    /// tasks.
-    fn places_of_canary(&self, id: &ContainerId) -> (RunDir, PathBuf) {
-        let sandbox = self.settings().work_dir.join("slaves").join(id.as_str());
-        (RunDir::new(&self.canaries_dir(), id), sandbox)
+    /// Returns a place in the directory that holds the sandboxes of all frameworks.
+    async fn sandbox_of_canary(&self, id: &ContainerId) -> PathBuf {
+        let mut dir = self.settings().work_dir.join("slaves");
+        let view = self.shared.inbox.view().await;
+        if let Some(agent) = view.as_ref().and_then(|view| view.agent_id.as_ref()) {
+            dir.extend([agent.as_str(), "frameworks"]);
+        }
+        dir.join(id.as_str())
     }
 
     async fn remove_canary(&self, id: &ContainerId) {
-        let (run, sandbox) = self.places_of_canary(id);
+        let run = RunDir::new(&self.canaries_dir(), id);
+        // Earlier versions did not record the sandbox.
+        let earlier = self.settings().work_dir.join("slaves").join(id.as_str());
         self.clean_up(&run).await;
         let remove = move || {
-            caprock_tree::remove(&sandbox)?;
+            caprock_tree::remove(&run.sandbox().unwrap_or(earlier))?;
             run.remove()
         };
         // Awaiting the task fails only during shutdown.
