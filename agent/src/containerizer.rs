@@ -8,9 +8,9 @@
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► container_config
-//!  per container  cleanup, disk, exec, identity, namespaces
+//!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
-//!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus
+//!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
 //!  pure rules     environment, limits, subject, supported, error
 //! ```
 //!
@@ -20,10 +20,12 @@ mod canary;
 pub mod cgroups;
 mod cleanup;
 mod collector;
+mod confinement;
 mod container_config;
 mod counts;
 mod deletions;
 mod disk;
+mod disk_survey;
 pub mod enclosures;
 mod ended;
 mod engine;
@@ -48,6 +50,7 @@ pub mod nested;
 mod oci_bundle;
 mod pod;
 mod prepare;
+pub mod protections;
 mod recover;
 mod registry_login;
 mod rootfs;

@@ -9,6 +9,8 @@ use rustix::fs::FallocateFlags;
 
 /// Enough space for checkpoints until tasks terminate and their sandboxes are removed.
 const BYTES: u64 = 16 << 20;
+/// With less free space than this, a write can fail at any moment.
+const FULL_BYTES: u64 = 1 << 20;
 
 fn path_of(work_dir: &Path) -> PathBuf {
     work_dir.join("disk-reserve")
@@ -47,6 +49,11 @@ pub fn was_needed(work_dir: &Path) -> bool {
 pub fn lack(work_dir: &Path) -> u64 {
     let needed = BYTES * (1 + u64::from(was_needed(work_dir)));
     free_bytes(work_dir).map_or(0, |free| needed.saturating_sub(free))
+}
+
+/// Returns whether the disk is full, or has been so and has not recovered.
+pub fn is_exhausted(work_dir: &Path) -> bool {
+    was_needed(work_dir) || free_bytes(work_dir).is_ok_and(|free| free < FULL_BYTES)
 }
 
 /// Frees space on a full disk.

@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::shortage::{Scarce, Shortage};
 use caprock_agent_core::view::ExecutorView;
 use caprock_agent_core::{ContainerUsage, Input, Volume};
 use caprock_proto::mesos::v1::Resource;
@@ -26,6 +27,10 @@ use crate::volumes;
 
 /// The interval between measurements that need only system calls.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The disk of the work directory is measured before a task that writes so many bytes per second
+/// can reach its threshold, but not more often than at this interval.
+const WRITE_RATE: f64 = 2e9;
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The intervals between checks that start a process.
 const RUNTIME_INTERVAL: Duration = Duration::from_secs(5);
 const ENGINE_INTERVAL: Duration = Duration::from_secs(20);
@@ -45,16 +50,18 @@ struct Watched {
     /// The condition that holds while it does.
     kind: Kind,
     subject: String,
-    probe: Probe<Vec<Reading>>,
+    /// Returns the readings, and the time until the next ones.
+    probe: Probe<(Vec<Reading>, Duration)>,
 }
 
 impl Watched {
-    async fn measure(&mut self) -> Input {
-        Input::Measured(self.probe.measure().await.unwrap_or_else(|| {
+    async fn measure(&mut self) -> (Input, Duration) {
+        let (readings, interval) = self.probe.measure().await.unwrap_or_else(|| {
             let (dir, seconds) = (&self.subject, probe::TIMEOUT.as_secs());
             let text = format!("the disk of {dir} has not responded for {seconds} s");
-            vec![reading(self.kind, dir, Finding::Bad(text))]
-        }))
+            (vec![reading(self.kind, dir, Finding::Bad(text))], INTERVAL)
+        });
+        (Input::Measured(readings), interval)
     }
 }
 
@@ -80,7 +87,7 @@ impl Monitor {
         let mut disks = self.disks(resources)?;
         let work_dir = self.containerizer.settings().work_dir.clone();
         let listing = Probe::start(move || volumes::list(&work_dir))?;
-        for input in join_all(disks.iter_mut().map(Watched::measure)).await {
+        for (input, _) in join_all(disks.iter_mut().map(Watched::measure)).await {
             self.inbox.input(input).await;
         }
         self.measure_kernel().await;
@@ -144,12 +151,14 @@ impl Monitor {
             let (subject, dir) = (dir.to_string_lossy().into_owned(), dir.to_owned());
             let (kind, own) = (Kind::DiskUnresponsive, subject.clone());
             let probe = Probe::start(move || {
-                let gauges = Gauge::of_disk(&thresholds, &dir).into_iter();
-                let mut readings: Vec<Reading> = gauges.map(Gauge::reading).collect();
+                let gauges = Gauge::of_disk(&thresholds, &dir);
+                let bytes = gauges.first().filter(|_| is_work_dir);
+                let interval = bytes.map_or(INTERVAL, |it| time_to_fill(it.room()));
+                let mut readings: Vec<Reading> = gauges.into_iter().map(Gauge::reading).collect();
                 let writable = judge_writing(&dir);
                 readings.extend(is_work_dir.then(|| reading(Kind::WorkDirReadOnly, "", writable)));
                 readings.push(reading(kind, &own, Finding::Good));
-                readings
+                (readings, interval)
             })?;
             all.push(Watched {
                 kind,
@@ -163,7 +172,8 @@ impl Monitor {
         for subject in sources.filter_map(|source| source.mount.as_ref()?.root.clone()) {
             let (kind, own) = (Kind::DiskNotMounted, subject.clone());
             let dir = work_dir.join(&subject);
-            let probe = Probe::start(move || vec![reading(kind, &own, judge_mount(&dir))])?;
+            let probe =
+                Probe::start(move || (vec![reading(kind, &own, judge_mount(&dir))], INTERVAL))?;
             all.push(Watched {
                 kind,
                 subject,
@@ -174,9 +184,12 @@ impl Monitor {
     }
 
     async fn watch_disk(&self, mut disk: Watched) {
+        let mut pause = INTERVAL_MIN;
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            self.inbox.input(disk.measure().await).await;
+            tokio::time::sleep(pause).await;
+            let (input, interval) = disk.measure().await;
+            self.inbox.input(input).await;
+            pause = interval;
         }
     }
 
@@ -197,14 +210,49 @@ impl Monitor {
     async fn watch_kernel(&self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            self.measure_kernel().await;
+            if self.measure_kernel().await
+                && let Some(shortage) = self.count_processes().await
+            {
+                self.inbox.input(Input::ProcessesCounted(shortage)).await;
+            }
         }
     }
 
-    async fn measure_kernel(&self) {
+    /// Returns whether process IDs are short.
+    async fn measure_kernel(&self) -> bool {
         let gauges = of_kernel(&self.thresholds, &self.containerizer.settings().tools);
-        let readings = gauges.map(Gauge::reading).into();
-        self.inbox.input(Input::Measured(readings)).await;
+        let [memory, pids] = gauges.map(Gauge::reading);
+        let is_short = pids.finding != Finding::Good;
+        self.inbox.input(Input::Measured(vec![memory, pids])).await;
+        is_short
+    }
+
+    /// Counts the process IDs of each executor. It reads only files of the kernel, and starts no
+    /// thread, for which no ID may be left.
+    async fn count_processes(&self) -> Option<Shortage> {
+        let (view, tools) = (
+            self.inbox.view().await?,
+            &self.containerizer.settings().tools,
+        );
+        let groups = tools.groups.as_ref().ok()?;
+        let executors = view.frameworks.iter().flat_map(|it| &it.executors);
+        // A container may exit at any point, so errors are skipped.
+        let counts = executors.filter_map(|it| {
+            let count = groups.group(&groups.path_of(&it.container)).process_ids();
+            Some((it.container.clone(), count.ok()??))
+        });
+        let used = counts.collect();
+        // This comes second, so that a container that is not counted has returned its IDs.
+        let [_, pids] = of_kernel(&self.thresholds, tools);
+        let (free, lack) = pids.tightest().filter(|(_, lack)| *lack > 0)?;
+        Some(Shortage {
+            of: Scarce::ProcessIds,
+            supply: groups.process_ids()?,
+            free,
+            lack,
+            used,
+            largest_ended: 0,
+        })
     }
 
     /// Watches the runtime that was found at startup. An agent without one is not unhealthy.
@@ -244,6 +292,10 @@ impl Monitor {
 fn images_dir<'a>(work_dir: &Path, tools: &'a Tools) -> Option<&'a Path> {
     let images = tools.images.as_ref().ok()?;
     Some(images.dir()).filter(|dir| !dir.starts_with(work_dir))
+}
+
+fn time_to_fill(bytes: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / WRITE_RATE).clamp(INTERVAL_MIN, INTERVAL)
 }
 
 fn of_kernel(thresholds: &Health, tools: &Tools) -> [Gauge; 2] {

@@ -2,7 +2,8 @@
 //!
 //! A sandbox is deleted when `--gc-delay` has passed. Below `--gc-disk-headroom`, sandboxes that
 //! are no longer young go earlier. Once the disk is too full to start tasks, the fetcher cache and
-//! unused images follow, which can be downloaded again, and young sandboxes go last.
+//! unused images follow, which can be downloaded again, and young sandboxes go last. The state
+//! machine may stop a task that exceeds its share before that.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use caprock_agent_core::collection::{Space, YOUNG_FOR};
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_process::supervise;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock, mpsc, oneshot};
 
 use super::counts::Counts;
 use super::deletions::{Cause, Deletions};
@@ -20,45 +21,75 @@ use super::unused_images;
 use crate::container::run_dir::RunDir;
 use crate::disk_reserve;
 
+/// How long a request for space waits for terminated containers to be cleaned up.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A handle to the task.
 #[derive(Debug)]
 pub(super) struct Collector {
-    sender: mpsc::UnboundedSender<(ContainerId, RunDir, Millis)>,
-    urgent: mpsc::Sender<()>,
+    sender: mpsc::UnboundedSender<Message>,
+    /// Locked for reading by each terminated container that is about to be collected.
+    announced: Arc<RwLock<()>>,
     pub deletions: Arc<Deletions>,
+}
+
+/// The task handles these in order.
+#[derive(Debug)]
+enum Message {
+    Collect(ContainerId, RunDir, Millis),
+    FreeExpendable(oneshot::Sender<Space>),
+    FreeYoung,
 }
 
 impl Collector {
     /// Starts the task, which stops when the handle is dropped.
     pub fn start(settings: &Settings, counts: Arc<Counts>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let (urgent, hurried) = mpsc::channel(1);
         let deletions = Arc::new(Deletions::open(&settings.work_dir));
         let ended = Ended::resume(&settings.work_dir, counts, Arc::clone(&deletions));
         let task = Task {
             settings: Arc::new(settings.clone()),
             ended: Arc::new(Mutex::new(ended)),
         };
-        let collecting = task.run(receiver, hurried);
-        tokio::spawn(supervise::essential("sandbox cleanup", collecting));
+        tokio::spawn(supervise::essential("sandbox cleanup", task.run(receiver)));
         Self {
             sender,
-            urgent,
+            announced: Arc::default(),
             deletions,
         }
     }
 
-    /// Frees space on a disk that keeps the agent from starting tasks.
-    pub fn hurry(&self) {
-        // This fails only if such a collection is already pending.
-        let _ = self.urgent.try_send(());
+    /// Frees space with everything but young sandboxes. If that is not enough, it returns the size
+    /// of the largest one.
+    pub async fn free_expendable(&self) -> Space {
+        // Otherwise the files of a task that was just stopped would seem to belong to nobody.
+        drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.announced.write()).await);
+        let (reply, largest) = oneshot::channel();
+        self.send(Message::FreeExpendable(reply));
+        // The task drops the request only during shutdown.
+        largest.await.unwrap_or_default()
+    }
+
+    /// Frees space with sandboxes of any age.
+    pub fn free_young(&self) {
+        self.send(Message::FreeYoung);
+    }
+
+    /// Makes later requests for space wait, until the caller has passed its container to
+    /// [`Self::collect`] and dropped the result.
+    pub fn announce(&self) -> Option<OwnedRwLockReadGuard<()>> {
+        Arc::clone(&self.announced).try_read_owned().ok()
     }
 
     /// Schedules the sandbox of a terminated container for removal. The caller passes the time of
     /// termination, because the task may be busy and then receive many containers in one instant.
     pub fn collect(&self, container: ContainerId, run: RunDir, ended: Millis) {
+        self.send(Message::Collect(container, run, ended));
+    }
+
+    fn send(&self, message: Message) {
         // The receiver outlives this handle.
-        let _ = self.sender.send((container, run, ended));
+        let _ = self.sender.send(message);
     }
 }
 
@@ -68,11 +99,7 @@ struct Task {
 }
 
 impl Task {
-    async fn run(
-        self,
-        mut receiver: mpsc::UnboundedReceiver<(ContainerId, RunDir, Millis)>,
-        mut urgent: mpsc::Receiver<()>,
-    ) {
+    async fn run(self, mut receiver: mpsc::UnboundedReceiver<Message>) {
         let policy = self.settings.collection;
         let pause = policy.disk_watch_interval.0.min(policy.delay.0).max(100);
         let pause = Duration::from_millis(u64::try_from(pause).unwrap_or(60_000));
@@ -80,30 +107,51 @@ impl Task {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut batch = Vec::new();
         loop {
-            let is_urgent = tokio::select! {
-                count = receiver.recv_many(&mut batch, 256) => {
-                    if count == 0 {
-                        return;
-                    }
-                    let batch = std::mem::take(&mut batch);
-                    self.on_disk(|settings, ended| {
-                        for (container, run, at) in batch {
-                            ended.add(container, &run, at);
-                        }
-                        disk_reserve::lack(&settings.work_dir) > 0
-                    })
-                    .await
-                }
-                Some(()) = urgent.recv() => true,
+            let lacks_reserve = tokio::select! {
+                count = receiver.recv_many(&mut batch, 256) => match count {
+                    0 => return,
+                    _ => self.handle(std::mem::take(&mut batch)).await,
+                },
                 _ = tick.tick() => self.on_disk(routine).await,
             };
-            if is_urgent {
-                self.make_room().await;
+            if lacks_reserve {
+                self.free_expendable().await;
+                // An agent that is in service keeps young sandboxes, unless its own writes fail.
+                let is_exhausted =
+                    |it: &Settings, _: &mut Ended| disk_reserve::is_exhausted(&it.work_dir);
+                if self.on_disk(is_exhausted).await {
+                    self.on_disk(free_young).await;
+                }
             }
         }
     }
 
-    async fn make_room(&self) {
+    /// Returns whether the disk lacks the space that the agent needs for itself.
+    async fn handle(&self, batch: Vec<Message>) -> bool {
+        let add = move |settings: &Settings, ended: &mut Ended| {
+            let mut requests = Vec::new();
+            for message in batch {
+                match message {
+                    Message::Collect(container, run, at) => ended.add(container, &run, at),
+                    request => requests.push(request),
+                }
+            }
+            (requests, disk_reserve::lack(&settings.work_dir) > 0)
+        };
+        let (requests, lacks_reserve) = self.on_disk(add).await;
+        for request in requests {
+            if let Message::FreeExpendable(reply) = request {
+                self.free_expendable().await;
+                // The caller stops waiting only during shutdown.
+                let _ = reply.send(self.on_disk(largest_needed).await);
+            } else {
+                self.on_disk(free_young).await;
+            }
+        }
+        lacks_reserve
+    }
+
+    async fn free_expendable(&self) {
         let has_low_images = self.on_disk(|settings, ended| {
             ended.free(lack_of_minimum(settings), YOUNG_FOR, Cause::Pressure);
             let is_low = |dir| !settings.collection.lack_of_minimum(dir).is_zero();
@@ -124,11 +172,6 @@ impl Task {
                 tracing::warn!(%error, "cannot delete unused images");
             }
         }
-        self.on_disk(|settings, ended| {
-            ended.free(lack_of_minimum(settings), DurationMs::ZERO, Cause::Pressure);
-            take_reserve(settings);
-        })
-        .await;
     }
 
     async fn on_disk<T: Default + Send + 'static>(
@@ -163,6 +206,19 @@ fn routine(settings: &Settings, ended: &mut Ended) -> bool {
     }
     take_reserve(settings);
     disk_reserve::lack(work_dir) > 0
+}
+
+fn free_young(settings: &Settings, ended: &mut Ended) {
+    ended.free(lack_of_minimum(settings), DurationMs::ZERO, Cause::Pressure);
+    take_reserve(settings);
+}
+
+/// Measures the sandboxes only while the disk needs their space.
+fn largest_needed(settings: &Settings, ended: &mut Ended) -> Space {
+    match lack_of_minimum(settings).is_zero() {
+        true => Space::default(),
+        false => ended.largest(),
+    }
 }
 
 fn lack_of_minimum(settings: &Settings) -> Space {

@@ -45,13 +45,16 @@ impl Deletions {
         Self { file, sandboxes }
     }
 
-    pub fn add(&self, sandbox: PathBuf, cause: Cause) {
+    /// Returns whether the deletion is new. A repeated attempt keeps the cause of the first.
+    pub fn add(&self, sandbox: PathBuf, cause: Cause) -> bool {
         let mut all = self.lock();
-        let sandboxes = all.entry(cause).or_default();
-        if !sandboxes.contains(&sandbox) {
+        let is_new = !all.values().any(|sandboxes| sandboxes.contains(&sandbox));
+        if is_new {
+            let sandboxes = all.entry(cause).or_default();
             sandboxes.push_front(sandbox);
             sandboxes.truncate(REMEMBERED);
         }
+        is_new
     }
 
     /// Writes the list for the next agent.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 
+use caprock_agent_core::collection::Space;
 use caprock_agent_core::{ContainerResources, VolumeMount};
 use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::ResourceStatistics;
@@ -14,8 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Error;
 use super::limits;
-use super::state::Containerizer;
-use super::state::DiskUsage;
+use super::state::{Containerizer, DiskUsage, Live};
 use crate::container::run_dir::{DISK, LimitExceeded, RunDir};
 use crate::volumes;
 
@@ -105,7 +105,7 @@ impl Containerizer {
     fn check_disks(&self) {
         let policy = self.settings().tools.disk;
         let mut measured = BTreeMap::new();
-        for (owner, members) in self.running_by_sandbox() {
+        for (owner, members) in self.by_sandbox(|it| it.processes.is_some()) {
             let run = self.run_dir(&owner);
             let (Some(record), Some(sandbox)) = (run.read_record::<Record>(DISK), run.sandbox())
             else {
@@ -113,7 +113,8 @@ impl Containerizer {
             };
             let roots = members.iter().map(|one| self.run_dir(one).bundle_dir());
             let volumes = record.volumes.into_iter().filter(|_| policy.measures_all);
-            let (used_bytes, unread) = measure(roots.chain(volumes).chain([sandbox]));
+            let (used, unread) = measure(roots.chain(volumes).chain([sandbox]));
+            let used_bytes = used.bytes;
             let is_known = self
                 .disk_usage()
                 .get(&owner)
@@ -141,11 +142,14 @@ impl Containerizer {
         *self.disk_usage() = measured;
     }
 
-    /// Returns the running containers, grouped by the container that owns their sandbox.
-    fn running_by_sandbox(&self) -> BTreeMap<ContainerId, Vec<ContainerId>> {
+    /// Returns the live containers that pass a filter, grouped by the owner of their sandbox.
+    pub(super) fn by_sandbox(
+        &self,
+        filter: fn(&Live) -> bool,
+    ) -> BTreeMap<ContainerId, Vec<ContainerId>> {
         let running: Vec<ContainerId> = {
             let live = self.live();
-            let started = live.iter().filter(|(_, live)| live.processes.is_some());
+            let started = live.iter().filter(|(_, live)| filter(live));
             started.map(|(container, _)| container.clone()).collect()
         };
         let mut groups: BTreeMap<ContainerId, Vec<ContainerId>> = BTreeMap::new();
@@ -192,14 +196,21 @@ fn pod_of(sandbox: &Path) -> Option<ContainerId> {
     name.to_str().map(ContainerId::from)
 }
 
-/// Returns the allocated bytes, and the first part that could not be read.
-fn measure(roots: impl Iterator<Item = PathBuf>) -> (u64, Option<Incomplete>) {
+/// Returns the directories of the volumes that count against a container's `disk`.
+pub(super) fn volumes_of(run: &RunDir) -> Vec<PathBuf> {
+    let record = run.read_record::<Record>(DISK);
+    record.map(|it| it.volumes).unwrap_or_default()
+}
+
+/// Returns the allocated space, and the first part that could not be read.
+pub(super) fn measure(roots: impl Iterator<Item = PathBuf>) -> (Space, Option<Incomplete>) {
     let mut usage = Usage::default();
     let mut unread = None;
     for root in roots {
         unread = unread.or(usage.add(&root).err());
     }
-    (usage.bytes, unread)
+    let (bytes, inodes) = (usage.bytes, usage.inodes);
+    (Space { bytes, inodes }, unread)
 }
 
 #[cfg(test)]
@@ -223,6 +234,6 @@ mod tests {
             .unwrap();
         let (used, unread) = measure([path(""), path("missing")].into_iter());
         assert!(unread.is_none());
-        assert!((1 << 20..3 << 19).contains(&used), "{used}");
+        assert!((1 << 20..3 << 19).contains(&used.bytes), "{used:?}");
     }
 }

@@ -69,6 +69,16 @@ impl Ended {
         }
     }
 
+    /// Returns the most bytes, and the most inodes, that one sandbox holds.
+    pub fn largest(&mut self) -> Space {
+        let keys: Vec<Key> = self.containers.keys().cloned().collect();
+        let sizes = keys.into_iter().map(|key| self.size_of(key));
+        sizes.fold(Space::default(), |most, size| Space {
+            bytes: most.bytes.max(size.bytes),
+            inodes: most.inodes.max(size.inodes),
+        })
+    }
+
     fn insert(&mut self, key: Key) {
         self.containers.insert(key, None);
         self.counts.removals_pending.set(self.containers.len());
@@ -98,11 +108,11 @@ impl Ended {
 
     /// Returns the number of deleted sandboxes.
     fn delete(&mut self, keys: &[Key], cause: Cause) -> usize {
-        let mut removed = 0;
+        let (mut removed, mut is_changed) = (0, false);
         for key @ (_, container) in keys {
             let run = self.run_dir(container);
             if let Some(sandbox) = run.sandbox() {
-                self.deletions.add(sandbox, cause);
+                is_changed |= self.deletions.add(sandbox, cause);
             }
             if let Err(error) = remove(&run, &self.work_dir) {
                 self.counts.removals_failed.add_one();
@@ -116,9 +126,7 @@ impl Ended {
             removed += 1;
         }
         self.counts.removals_pending.set(self.containers.len());
-        if removed > 0
-            && let Err(error) = self.deletions.save()
-        {
+        if is_changed && let Err(error) = self.deletions.save() {
             tracing::warn!(%error, "cannot record the deleted sandboxes");
         }
         removed
@@ -242,7 +250,7 @@ mod tests {
         assert!(!ended.exists() && runs.path.exists());
         // The agent has not seen this exit yet.
         run.reserve_status().unwrap();
-        run.record_status(0, false).unwrap();
+        run.record_status(0, false, false).unwrap();
         assert!(!run.has_terminated(), "something of it still runs");
         run.forget_processes().unwrap();
         assert_eq!(remove_all(work.path()), 2);

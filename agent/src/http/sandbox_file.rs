@@ -86,6 +86,12 @@ impl SandboxFile {
         &self.root
     }
 
+    /// Returns whether the sandbox lacks the first component of the path.
+    pub fn is_missing(&self) -> bool {
+        let first = self.root.join(self.inner.iter().next().unwrap_or_default());
+        fs::symlink_metadata(first).is_err()
+    }
+
     /// Lets links lead to these directories.
     pub fn allow(&mut self, volumes: Vec<PathBuf>) {
         self.volumes = volumes;

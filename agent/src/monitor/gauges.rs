@@ -84,6 +84,20 @@ impl Gauge {
         ]
     }
 
+    /// Returns what is free under the tightest limit, and what it lacks to clear the condition.
+    pub fn tightest(&self) -> Option<(u64, u64)> {
+        let lack = |it: &Allowance| self.threshold.levels(it.limit).1.saturating_sub(it.free);
+        let all = self.limits.iter().map(|(it, _)| (it.free, lack(it)));
+        all.max_by_key(|(_, lack)| *lack)
+    }
+
+    /// Returns how much can be used before the condition is raised.
+    pub fn room(&self) -> u64 {
+        let room = |it: &Allowance| it.free.saturating_sub(self.threshold.levels(it.limit).0);
+        let limits = self.limits.iter().filter(|(it, _)| it.limit > 0);
+        limits.map(|(it, _)| room(it)).min().unwrap_or(u64::MAX)
+    }
+
     /// Returns the worst finding of all limits.
     pub fn reading(self) -> Reading {
         let findings = self.limits.iter().map(|(it, place)| {

@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use caprock_model::{Confinement, Protection};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::task_status::Reason;
 use rustix::process::Signal;
 
 use super::{AgentProcess, FakeMaster, command_task, end_containers, text_of, until};
@@ -109,6 +111,59 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     master.launch(command_task("t3", "true"));
     master.receive_state("t3", TaskState::TaskFinished).await;
     drop(agent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_deleted() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let _agent = disk.start_agent(&master, port, &["--min-free-disk=50MB"]);
+    master.receive_attach().await;
+    master.launch(command_task("done", "head -c 5M /dev/zero > result"));
+    master.receive_state("done", TaskState::TaskFinished).await;
+    let executors = disk.path().join("slaves/S0/frameworks/F0/executors");
+    for (id, script) in [
+        ("visible", "head -c 30M /dev/zero > big"),
+        ("deleted", "exec 3> big; rm big; head -c 30M /dev/zero >&3"),
+    ] {
+        let mut task = command_task(id, &format!("{script}; exec sleep 1000"));
+        // The files of a tmpfs count as memory.
+        let memory = caprock_proto::mesos::v1::value::Scalar { value: 128.0 };
+        task.limits.insert("mem".into(), memory);
+        master.launch_confined(task, Confinement::from_iter([Protection::Limits]));
+        let update = master.receive_state(id, TaskState::TaskFailed).await;
+        let reason = update.status.unwrap().reason();
+        assert_eq!(reason, Reason::ContainerLimitationDisk);
+        until("its space is free", || {
+            let space = rustix::fs::statvfs(disk.path()).unwrap();
+            space.f_bavail * space.f_frsize > 70 << 20
+        });
+        assert!(executors.join("done/runs/latest/result").exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reader_learns_why_a_log_is_gone_although_a_mount_keeps_its_sandbox() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let agent = disk.start_agent(&master, port, &["--gc-delay=100ms"]);
+    master.receive_attach().await;
+    master.launch(command_task("t1", "mkdir share; mount -t tmpfs none share"));
+    master.receive_state("t1", TaskState::TaskFinished).await;
+    let sandbox = super::sandbox(&disk.path(), "t1");
+    until("the log is deleted", || !sandbox.join("stdout").exists());
+    assert!(sandbox.join("share").exists());
+    let url = agent.url("/files/read?path=/frameworks/F0/executors/t1/runs/latest/stdout");
+    let (status, text) = super::request("GET", &url, None, "");
+    assert!(status == 404 && text.contains("--gc-delay"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -106,7 +106,7 @@ fn ports(resources: &[Resource]) -> Vec<RangeInclusive<u64>> {
 
 impl Executor {
     /// Returns the resources that the leader counts for the executor and its live tasks.
-    fn allocated(&self) -> impl Iterator<Item = &Resource> {
+    pub(crate) fn allocated(&self) -> impl Iterator<Item = &Resource> {
         let own = self
             .info
             .resources

@@ -8,7 +8,6 @@ use caprock_proto::caprock::session::{self, UnclaimedVolume, from_agent};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::conditions::{Conditions, Finding, Kind, Reading};
-use crate::effect::Effect;
 use crate::log_line::LogLine;
 use crate::volumes::Volume;
 
@@ -62,7 +61,7 @@ impl Agent {
                 && self.has_condition(kind);
         }
         if needs_space {
-            self.emit(Effect::FreeDiskSpace);
+            self.request_disk_survey();
         }
         self.health.conditions.expire(self.now);
         self.review_health();
@@ -95,8 +94,16 @@ impl Agent {
             id: volume.id.clone(),
         });
         let problems = self.ledger.problems().take(VOLUMES_MAX);
+        self.relief
+            .retain(|kind| self.health.conditions.holds(kind));
+        let mut conditions = self.health.conditions.to_protos();
+        for condition in &mut conditions {
+            if let Some(culprit) = self.relief.culprit(&condition.kind) {
+                condition.message = format!("{}; {culprit}", condition.message);
+            }
+        }
         let report = session::Health {
-            conditions: self.health.conditions.to_protos(),
+            conditions,
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),

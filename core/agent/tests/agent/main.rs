@@ -19,6 +19,7 @@ mod pods;
 mod recovery;
 mod reservations;
 mod retire;
+mod shortage;
 mod sizes;
 mod unsynced;
 mod updates;
