@@ -88,11 +88,34 @@ fn apply(world: &mut World, principal: &str, step: Step) -> Result<(), Rejection
     })
 }
 
-/// Returns the definitions with which tasks can still start, and that `ann` could not submit.
-fn privileged(world: &World) -> Vec<(JobId, Arc<Spec>)> {
-    let mut specs = world.jobs.unfinished_specs();
-    specs.retain(|(_, spec)| spec.priority > 0 || !spec.volumes.is_empty());
-    specs
+/// Returns the definitions with which tasks can still start, and that `ann` could not submit. Each
+/// has the number of instances that it may get.
+fn privileged(world: &World) -> Vec<(JobId, Spec)> {
+    let mut found = Vec::new();
+    for job in world
+        .jobs
+        .jobs
+        .values()
+        .filter(|job| !job.phase.is_finished())
+    {
+        // Beside canaries, the previous version runs with the count of the update.
+        let beside_canaries = if job.awaits_promotion() {
+            job.spec.count
+        } else {
+            0
+        };
+        // The administrator may have allowed the same for an update that still waits.
+        let pending = job
+            .pending
+            .as_ref()
+            .filter(|_| job.principal.as_deref() == Some("ops"));
+        let least = beside_canaries.max(pending.map_or(0, |it| it.count));
+        let specs = job
+            .specs()
+            .filter(|it| it.priority > 0 || !it.volumes.is_empty());
+        found.extend(specs.map(|it| (job.id, it.with_count(it.count.max(least)))));
+    }
+    found
 }
 
 fn reaches_host(task: &TaskInfo) -> bool {
@@ -110,8 +133,8 @@ fn check_inherited(
     let tasks: BTreeSet<String> = world.lives().into_iter().cloned().collect();
     change(world);
     for (id, spec) in privileged(world) {
-        let is_source = |(other, old): &(JobId, Arc<Spec>)| {
-            *other == id && spec.count <= old.count && old.with_count(spec.count) == *spec
+        let is_source = |(other, old): &(JobId, Spec)| {
+            *other == id && spec.count <= old.count && old.with_count(spec.count) == spec
         };
         prop_assert!(
             before.iter().any(is_source),
