@@ -251,6 +251,7 @@ impl World {
                 | Effect::GiveGrace(_)
                 | Effect::ProbeLaunch(_)
                 | Effect::FreeDiskSpace
+                | Effect::DeleteYoungSandboxes
                 | Effect::Log(_) => {}
             }
         }
