@@ -126,6 +126,11 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
     master.launch(command_task("done", "head -c 5M /dev/zero > result"));
     master.receive_state("done", TaskState::TaskFinished).await;
     let executors = disk.path().join("slaves/S0/frameworks/F0/executors");
+    let free = || {
+        let space = rustix::fs::statvfs(disk.path()).unwrap();
+        space.f_bavail * space.f_frsize
+    };
+    let before = free();
     for (id, script) in [
         ("visible", "head -c 30M /dev/zero > big"),
         ("deleted", "exec 3> big; rm big; head -c 30M /dev/zero >&3"),
@@ -138,10 +143,7 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
         let update = master.receive_state(id, TaskState::TaskFailed).await;
         let reason = update.status.unwrap().reason();
         assert_eq!(reason, Reason::ContainerLimitationDisk);
-        until("its space is free", || {
-            let space = rustix::fs::statvfs(disk.path()).unwrap();
-            space.f_bavail * space.f_frsize > 70 << 20
-        });
+        until("its space is free", || free() + (2 << 20) > before);
         assert!(executors.join("done/runs/latest/result").exists());
     }
 }
