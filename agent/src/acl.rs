@@ -28,7 +28,7 @@ impl Acls {
     /// Returns the current rules, without any teams.
     pub fn file(&self) -> Common {
         let file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        file.clone()
+        file.clone().behind_masters()
     }
 }
 

@@ -45,7 +45,8 @@ pub use convert::{ConvertFlags, ConvertFormat};
 pub use explain::{ExplainFlags, Kind, QuotaCommand, QuotaFlags, SimulateFlags};
 pub use gateway::GatewayFlags;
 pub use identity::{
-    CertCommand, CertFlags, CreateTokenFlags, LoginFlags, TokenCommand, TokenFlags,
+    CertCommand, CertFlags, CreateTokenFlags, LoginFlags, TokenCommand, TokenFlags, UserCommand,
+    UserFlags,
 };
 pub use job::{JobCommand, JobFlags, LogsFlags, PlanFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
@@ -58,7 +59,7 @@ pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{
     KeyFlags, RehearseFlags, RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags,
 };
-pub use team::{TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
+pub use team::{Setting, TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
 pub use ui::UiFlags;
 pub use values::duration;
 
@@ -145,9 +146,14 @@ pub enum Command {
     /// token create --role operator`, it obtains an operator certificate instead. On a master's
     /// machine, read access to the data directory is sufficient for that.
     Login(LoginFlags),
+    /// Show your principal, groups and teams, and why you may lack rights
+    Whoami(QueryFlags),
+    /// End or restore the access of a person or a pipeline
+    #[command(subcommand)]
+    User(UserCommand),
     /// Manage named contexts, which store a cluster's masters and credentials
     Context(ContextFlags),
-    /// Manage the tokens that processes use to join the cluster
+    /// Manage the tokens that processes use to join the cluster, or print that of your login
     Token(TokenFlags),
     /// List and revoke certificates, and rotate the certificate authority (CA)
     Cert(CertFlags),
@@ -311,6 +317,12 @@ pub struct AuditFlags {
     /// Show only changes of this kind
     #[arg(long, value_enum, ignore_case = true, value_name = "KIND")]
     pub what: Option<caprock_master::audit::Kind>,
+    /// Show only changes of this team's jobs, frameworks, secrets and settings
+    #[arg(long, value_parser = team_name, value_name = "NAME")]
+    pub team: Option<String>,
+    /// Show only changes of the jobs with this name or ID
+    #[arg(long, value_name = "JOB")]
+    pub job: Option<String>,
     /// Keep printing new changes as they happen, one per line
     #[arg(short, long)]
     pub follow: bool,

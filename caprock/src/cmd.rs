@@ -48,6 +48,8 @@ pub mod token;
 pub mod top;
 pub mod ui;
 pub mod usage;
+pub mod user;
 pub mod version;
 pub mod volume;
 pub mod weight;
+pub mod whoami;

@@ -20,6 +20,7 @@ mod epochs;
 #[cfg(test)]
 mod flag_effects_test;
 mod hints;
+mod in_task;
 mod json_lines;
 mod logging;
 mod memory;
@@ -29,6 +30,7 @@ mod output;
 mod reference;
 mod shown_flags;
 mod stop;
+mod systemd;
 mod teams;
 mod user;
 mod wrong_port;
@@ -145,6 +147,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Team(flags) => cmd::team::run(&flags),
         Command::Quorum(flags) => cmd::quorum::run(&flags),
         Command::Login(flags) => cmd::login::run(&flags),
+        Command::Whoami(query) => cmd::whoami::run(&query),
+        Command::User(command) => cmd::user::run(&command),
         Command::Context(flags) => cmd::context::run(&flags),
         Command::Token(flags) => cmd::token::run(&flags),
         Command::Doctor(flags) => cmd::doctor::run(&flags),

@@ -246,6 +246,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Job(_) => "records of jobs",
         Chunk::Secret(_) => "secrets",
         Chunk::Team(_) => "teams",
+        Chunk::RevokedUser(_) => "revoked users",
         Chunk::JoinToken(_) => "join tokens",
         Chunk::Certificate(_) => "certificates",
         Chunk::Header(_)

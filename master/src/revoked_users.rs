@@ -114,9 +114,9 @@ impl UserName {
         let is_valid = name.is_some_and(|it| !it.is_empty() && it.trim() == it)
             && whole.len() <= PRINCIPAL_BYTES_MAX
             && !whole.chars().any(char::is_control);
-        let text = "Expecting oidc:NAME for a person or ci:NAME for a pipeline. End the access of a \
-                    certificate with 'caprock cert revoke', and that of a password by removing it \
-                    from --credentials";
+        let text = "Expecting oidc:NAME for a person or ci:NAME for a pipeline. End the access of \
+                    a certificate with 'caprock cert revoke', and that of a password by removing \
+                    it from --credentials";
         match is_valid {
             true => Ok(names::canonical(whole)),
             false => Err(Box::new(reply::bad_request(text))),

@@ -46,6 +46,11 @@ const CASES: &[Case] = &[
     Prints("caprock quorum status", "leader"),
     Prints("caprock quorum status $ANN", "leader"),
     Prints("caprock token list $ANN", ""),
+    Prints("caprock whoami $ANN", "ann"),
+    Prints("CAPROCK_TOKEN=given caprock token print --identity none", "given"),
+    Prints("caprock user revoke oidc:Eve@example.com", "oidc:eve@example.com: revoked"),
+    Prints("caprock user revoked", "oidc:eve@example.com"),
+    Prints("caprock user restore oidc:eve@example.com", "restored"),
     Prints("caprock agent list", "node-b"),
     Prints("caprock run --name hi --user $ME --command 'echo hello'", "hello"),
     Prints("caprock task run --user $ME --mem 0.1GB --command 'echo hi' -o json 2> /dev/null \
@@ -103,6 +108,10 @@ const CASES: &[Case] = &[
     Prints("caprock job cancel web", "cancelled"),
     Prints("! caprock job submit --name sweep --user $ME --array 3,5 --command false --wait", ""),
     Prints("caprock job retry sweep --index 5", "retrying task 5"),
+    Prints("caprock job submit --name huge --user $ME --cpus 999 --command true", ""),
+    Prints("caprock job hold huge && caprock job list", "on hold until"),
+    Prints("caprock job update huge --time-limit 1h && caprock job status huge", "1hrs"),
+    Prints("caprock job release huge && caprock job cancel huge", "released"),
     Prints("caprock job submit --name yearly --user $ME --schedule '0 0 1 1 *' --command true", ""),
     Prints("caprock job pause yearly && caprock job list", "paused"),
     Prints("caprock job resume yearly", ""),
@@ -125,6 +134,8 @@ const CASES: &[Case] = &[
     Prints("caprock job submit --team shop --name once --command 'echo sold' --wait", "once@shop"),
     Prints("caprock job logs once --team shop && caprock task logs once@shop", "sold\nsold"),
     Prints("caprock run --team shop --name hi --command 'echo hello'", "hello"),
+    Prints("caprock job submit --name nightly --user $ME --schedule '0 3 1 1 *' --command true \
+            && caprock job move nightly shop && caprock job cancel nightly@shop", "to the team shop"),
     Prints("caprock team remove shop ann && caprock team delete shop", "deleted"),
 
     Prints("caprock offer list -o json", "["),

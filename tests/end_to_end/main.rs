@@ -61,6 +61,7 @@ mod limits;
 mod live_access;
 mod log_rotation;
 mod logging;
+mod logins;
 mod membership;
 mod metrics;
 mod metrics_access;

@@ -156,7 +156,8 @@ async fn job_submits_jobs_only_if_its_team_allows_it_and_gets_rs256_tokens() -> 
     let binary = std::path::absolute(caprock_tests::process::binary())?;
     let driver = |arguments: &str| {
         let command = format!(
-            "unset XDG_CONFIG_HOME; HOME=$PWD {} job submit --name step --command true {arguments} 2>&1; \
+            "unset XDG_CONFIG_HOME; HOME=$PWD \
+             {} job submit --name step --command true {arguments} 2>&1; \
              cut -d. -f1 $CAPROCK_TOKENS/vault.jwt | base64 -d; true",
             binary.display()
         );

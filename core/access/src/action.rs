@@ -168,7 +168,7 @@ actions! {
     UpdateJobQueue "update_job_queue" "" Admin
         "Change the policy of the job queue";
     ManageTeams "manage_teams" "" Admin
-        "Create, change and delete teams, and add any principal to any team";
+        "Create, change and delete teams, add any principal to any team, and revoke users";
 }
 
 impl std::fmt::Display for Action {

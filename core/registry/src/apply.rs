@@ -80,6 +80,8 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::DeleteSecret(delete) => secrets::delete(registry, delete),
         Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
         Command::ChangeTeam(change) => teams::change(registry, change),
+        Command::RevokeUser(user) => registry.revoke_user(user),
+        Command::RestoreUser(user) => registry.restore_user(user),
         Command::DiscardHeld(discard) => {
             registry.discard_held(&discard.items);
             Ok(Outcome::Applied)

@@ -58,6 +58,7 @@ pub mod readiness;
 mod registry;
 mod removed;
 mod retention;
+mod revoked_users;
 mod secrets;
 mod snapshot;
 mod summary;
@@ -110,6 +111,13 @@ pub const REVISION: u32 = 8;
 
 /// The first revision that supports the hold after a restore or a recovery.
 pub const HOLD_REVISION: u32 = 8;
+
+/// The first revision that supports the policies of teams, and moving a job to another team.
+pub const OWNERS_REVISION: u32 = 8;
+
+/// The first revision that supports revoked users, RS256 task tokens, and the tokens that masters
+/// sign for people.
+pub const LOGIN_REVISION: u32 = 8;
 
 /// The first revision that supports teams. They must not be written earlier.
 pub const TEAMS_REVISION: u32 = 7;

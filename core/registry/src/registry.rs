@@ -19,6 +19,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::pki::PkiState;
 use crate::quota::Quota;
 use crate::removed::{RemovedAgent, RemovedAgents};
+use crate::revoked_users::RevokedUsers;
 use crate::secrets::Secrets;
 use crate::upgrade::{self, Unsupported};
 use crate::{Agent, FORMAT, Framework, History, Limits, LogIndex, Map, Task, apply};
@@ -48,6 +49,7 @@ pub struct Registry {
     pub(crate) jobs: JobRecords,
     pub(crate) secrets: Secrets,
     pub(crate) teams: Arc<Teams>,
+    pub(crate) revoked_users: RevokedUsers,
     pub(crate) pki: Arc<PkiState>,
     pub(crate) audit: AuditTrail,
     pub(crate) journal: Journal,
@@ -86,6 +88,7 @@ impl Registry {
             jobs: JobRecords::new_sync(),
             secrets: Secrets::new_sync(),
             teams: Arc::default(),
+            revoked_users: RevokedUsers::new_sync(),
             pki: Arc::default(),
             audit: AuditTrail::new_sync(),
             journal: Journal::new(),

@@ -95,7 +95,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns whether this principal depends on tokens, and its last one has expired or is revoked.
+    /// Returns whether this principal needs tokens, and is revoked or its last one has expired.
     pub fn has_expired(&self, principal: Option<&str>) -> bool {
         principal.is_some_and(|name| {
             self.logins.callers.has_expired(name, caprock_login::now())

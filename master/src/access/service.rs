@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use caprock_auth::names::{GROUP, PERSON};
+use caprock_auth::names::{self, GROUP, PERSON};
 use caprock_auth::proxied::{RECENCY, Recency};
 use caprock_model::team::Team;
 use caprock_proto::caprock::access::access_server;
@@ -45,14 +45,16 @@ impl access_server::Access for AccessService {
         let without_others = |team: &Team| {
             // The agent learns a person's groups from the proxied request.
             let is_person = principal.starts_with(PERSON);
-            let applies =
-                |name: &String| name == principal || (is_person && name.starts_with(GROUP));
+            let applies = |name: &String| {
+                names::same(name, principal) || (is_person && name.starts_with(GROUP))
+            };
             let own = team.members.iter().filter(|(name, _)| applies(name));
             let team = Team {
                 name: team.name.clone(),
                 roles: team.roles.clone(),
                 users: team.users.clone(),
                 members: own.map(|(name, it)| (name.clone(), *it)).collect(),
+                policy: team.policy.clone(),
             };
             team.to_record()
         };

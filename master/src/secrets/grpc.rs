@@ -119,7 +119,7 @@ impl Secrets for SecretService {
             }
             // A framework can refer to any name.
             let record = registry.secret(name);
-            let record = record.filter(|_| name != identity::SIGNING_KEYS);
+            let record = record.filter(|_| !identity::is_signing_keys(name));
             let is_job = || registry.is_job_runner(&request.framework_id.as_str().into());
             if is_environment(name) && (record.is_none() || !is_job()) {
                 let text = "the environment of the script is not available: submit it again";

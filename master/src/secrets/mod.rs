@@ -27,7 +27,7 @@ use caprock_raft_store::ProposeError;
 use caprock_registry::Registry;
 use caprock_tls::Tls;
 
-use crate::access::{Access, Acls};
+use crate::access::Access;
 use crate::config::MasterConfig;
 use crate::jobs::JobsHandle;
 use crate::keys::{KeyError, Keys};
@@ -46,10 +46,10 @@ pub(crate) struct SecretStore {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
-    pub acls: Arc<Acls>,
     pub access: Arc<Access>,
     pub jobs: JobsHandle,
     pub keys: Arc<Keys>,
+    pub signing_keys: identity::KeyCache,
     /// Submissions share this lock until their jobs exist, so their environments are not deleted.
     pub submitting: tokio::sync::RwLock<()>,
 }
@@ -79,7 +79,7 @@ pub(crate) enum SecretError {
 /// Returns the secrets that users have set.
 pub(crate) fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
     let secrets = registry.secrets();
-    secrets.filter(|it| it.name != identity::SIGNING_KEYS)
+    secrets.filter(|it| !identity::is_signing_keys(&it.name))
 }
 
 /// Returns the secrets of `caprock secret`, which are those of users without the environments.

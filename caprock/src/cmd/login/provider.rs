@@ -114,7 +114,7 @@ impl Cluster {
                 visit.send_to(&second.url)?;
                 self.redeem(second, &mut browsers).await
             };
-            Ok(match with_consent.await {
+            Ok(match Box::pin(with_consent).await {
                 Ok((lasting, _)) => lasting,
                 Err(error) => {
                     eprintln!("warning: {error:#}");
@@ -122,7 +122,7 @@ impl Cluster {
                 }
             })
         };
-        listener.serve(login).await
+        Box::pin(listener.serve(login)).await
     }
 
     async fn redirect(&self, redirect_uri: &str, consent: bool) -> anyhow::Result<Redirect> {

@@ -50,7 +50,7 @@ impl Listener {
         let stopping = async move { visits.closed().await };
         let tls = Tls::new(Mode::Off)?;
         let served = server::serve(self.socket, callback, tls, Cors::default(), stopping, DRAIN);
-        tokio::join!(served, login(Browsers(received))).1
+        tokio::join!(Box::pin(served), Box::pin(login(Browsers(received)))).1
     }
 }
 

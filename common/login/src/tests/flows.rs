@@ -193,13 +193,14 @@ async fn userinfo_supplies_what_the_id_token_lacks() {
 }
 
 #[tokio::test]
-async fn userinfo_of_another_subject_is_refused() {
+async fn userinfo_of_another_subject_is_not_used() {
     let provider = Provider::start(|provider, request, body| {
         omits_groups(provider, request, body);
         body["sub"] = "2".into();
     });
-    let refusal = provider.await.tokens(code()).await.unwrap_err();
-    assert!(refusal.to_string().contains("another subject"), "{refusal}");
+    let provider = provider.await;
+    let token = provider.tokens(code()).await.unwrap().token;
+    assert!(provider.groups(&token).await.is_empty());
 }
 
 #[tokio::test]

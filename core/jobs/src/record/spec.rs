@@ -187,6 +187,8 @@ struct IdentityRecord {
     audiences: Texts,
     ttl: Option<Duration>,
     all_teams: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    algorithm: Option<crate::identity::Algorithm>,
 }
 
 impl From<Identity> for IdentityRecord {
@@ -195,6 +197,7 @@ impl From<Identity> for IdentityRecord {
             audiences: identity.audiences,
             ttl: identity.ttl.map(store),
             all_teams: identity.all_teams,
+            algorithm: identity.algorithm,
         }
     }
 }
@@ -205,6 +208,7 @@ impl From<IdentityRecord> for Identity {
             audiences: record.audiences,
             ttl: record.ttl.map(load),
             all_teams: record.all_teams,
+            algorithm: record.algorithm,
         }
     }
 }

@@ -258,7 +258,8 @@ pub(crate) async fn verify_task(
 ) -> Result<VerifiedTask, Refusal> {
     let invalid = |reason: &str| {
         Refusal::Invalid(format!(
-            "Cannot accept the task's token: {reason}. Read the token from its file for each request"
+            "Cannot accept the task's token: {reason}. Read the token from its file for each \
+             request"
         ))
     };
     let keys = own_keys(secrets).await?;

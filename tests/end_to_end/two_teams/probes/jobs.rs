@@ -51,9 +51,15 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         }
         "DELETE /jobs/{job}" => on_jobs("", "", &|it, _| Probe::act(it).at(Stage::Remove)),
         "POST /jobs/{job}/scale" => on_jobs("/scale", r#"{"count": 0}"#, &change),
+        "POST /jobs/{job}/move" => on_jobs("/move", r#"{"team": "default"}"#, &|it, _| {
+            Probe::reserved(it)
+        }),
         "POST /jobs/{job}/detach" => on_jobs("/detach", r#"{"index": 0}"#, &change),
         "POST /jobs/{job}/cancel" => on_jobs("/cancel", r#"{"indexes": "7"}"#, &change),
+        "POST /jobs/{job}/update" => on_jobs("/update", r#"{"priority": -1}"#, &change),
         "POST /jobs/{job}/retry"
+        | "POST /jobs/{job}/hold"
+        | "POST /jobs/{job}/release"
         | "POST /jobs/{job}/restart"
         | "POST /jobs/{job}/rollback"
         | "POST /jobs/{job}/promote"
@@ -79,6 +85,11 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         "PUT /teams/{team}" | "DELETE /teams/{team}" => {
             let path = format!("/teams/{}", team.name);
             vec![Probe::reserved(request(path, r#"{"users": ["root"]}"#))]
+        }
+        "GET /revoked-users" => vec![Probe::reserved(request(path.to_owned(), ""))],
+        "PUT /revoked-users/{principal}" | "DELETE /revoked-users/{principal}" => {
+            let path = "/revoked-users/oidc:ann@example.com".to_owned();
+            vec![Probe::reserved(request(path, ""))]
         }
         "PUT /teams/{team}/members/{principal}" => {
             let put = |it| request(format!("{member}{it}"), r#"{"permissions": "admin"}"#);
