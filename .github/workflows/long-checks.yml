@@ -31,6 +31,7 @@ jobs:
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade adfa61a7
           - script/test-cgroup2
+          - script/test-systemd adfa61a7
           - script/test-power-failure
           - script/test-spark
           - script/test-examples
