@@ -66,7 +66,11 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::Convert(flags) => convert::run(flags),
         JobCommand::Plan(flags) => plan::run(flags),
         JobCommand::Schema { .. } => schema::run(),
-        JobCommand::List { all, query } => list::run(*all, query),
+        JobCommand::List {
+            all,
+            submitter,
+            query,
+        } => list::run(*all, submitter.as_deref(), query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel {
@@ -95,6 +99,20 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
                 Some(wait),
             )
         }
+        JobCommand::Move {
+            target,
+            new_team,
+            wait,
+        } => {
+            let outcome = format!("moving to the team {new_team}");
+            act(
+                target,
+                "move",
+                json!({ "team": new_team }),
+                &outcome,
+                Some(wait),
+            )
+        }
         JobCommand::Restart { target, wait } => {
             act(target, "restart", json!({}), "restarting", Some(wait))
         }
@@ -119,6 +137,19 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         )),
         JobCommand::Run { target, wait, .. } => {
             act(target, "run", json!({}), "submitted", Some(wait))
+        }
+        JobCommand::Hold(target) => act(target, "hold", json!({}), "on hold", None),
+        JobCommand::Release(target) => act(target, "release", json!({}), "released", None),
+        JobCommand::Update { target, fields } => {
+            // Variables such as CAPROCK_PRIORITY are meant for submissions.
+            let (priority, time_limit) = (fields.typed.priority, fields.typed.time_limit);
+            anyhow::ensure!(
+                priority.is_some() || time_limit.is_some(),
+                "there is nothing to update: pass --priority or --time-limit. To change a service \
+                 or a schedule, use 'caprock job submit FILE'"
+            );
+            let body = json!({ "priority": priority, "time_limit": time_limit });
+            act(target, "update", body, "updated", None)
         }
         JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", None),
         JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", None),

@@ -60,7 +60,7 @@ pub(super) const TIPS: &[(&str, &[&str], &str)] = &[
     ("secret", &["get", "show"], "no command shows a value; 'caprock secret list' lists the names"),
     ("secret set", &[OPERAND, "--from-literal"], "pass the value on standard input or in --file"),
     ("job", &["stop", "kill", "delete", "rm", "remove"], STOP),
-    ("job", &["apply", "create", "deploy", "start", "update"], SUBMIT),
+    ("job", &["apply", "create", "deploy", "start"], SUBMIT),
     ("job", &["validate", "diff"], PLAN),
     ("job", &["exec"], EXEC),
     ("job", &["explain"], "'caprock job status JOB' shows why a job is waiting"),

@@ -32,7 +32,7 @@ use crate::job::{
     Agent, Counted, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
     ScheduleLog, Totals, Version,
 };
-use crate::jobs::{Average, Claim, Common, Learnt};
+use crate::jobs::{Average, Claim, Common, FormerVolumes, Learnt};
 use crate::queue::{Order, Rules};
 use crate::usage::{Payer, Slot};
 use held::{HELD_PREFIX, Subject};
@@ -246,6 +246,9 @@ pub(crate) struct ClaimRecord {
     user: String,
     role: String,
     created: bool,
+    /// The former name and role of a service that has moved. It was added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    former: Option<(String, String)>,
 }
 
 impl Stored for Claim {
@@ -258,6 +261,7 @@ impl Stored for Claim {
             user: self.user.clone(),
             role: self.role.clone(),
             created: self.created,
+            former: self.former.clone().map(|it| (it.name, it.role)),
         }
     }
 
@@ -268,6 +272,7 @@ impl Stored for Claim {
             user: record.user,
             role: record.role,
             created: record.created,
+            former: (record.former).map(|(name, role)| FormerVolumes { name, role }),
         }
     }
 }
@@ -321,6 +326,9 @@ pub(crate) struct JobRecord {
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expired: Option<ExpiredRecord>,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    on_hold: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -415,6 +423,7 @@ impl Stored for Job {
             number_floor: self.number_floor,
             pins: self.pins.clone(),
             unpromoted: self.unpromoted,
+            on_hold: self.is_on_hold,
             before_routes: self.before_routes.as_ref().map(Stored::to_record),
             expired: self.expired.map(|totals| ExpiredRecord {
                 succeeded: totals.succeeded,
@@ -467,6 +476,7 @@ impl Stored for Job {
             number_floor: record.number_floor,
             pins: record.pins,
             unpromoted: record.unpromoted,
+            is_on_hold: record.on_hold,
             before_routes: record.before_routes.map(Arc::from_record),
             expired: record.expired.map(|record| Totals {
                 succeeded: record.succeeded,

@@ -63,6 +63,9 @@ pub struct Summary {
     pub kind: String,
     pub state: State,
     pub user: String,
+    /// Who has submitted its current definition. It is absent without authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// Absent for the default team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
@@ -122,8 +125,6 @@ pub struct Detail {
     pub framework_id: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<JobId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub principal: Option<String>,
     /// The expected duration of one task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<DurationMs>,
@@ -308,7 +309,6 @@ impl Jobs {
             summary: summary(job, &Explainer::new(self).for_reader(reader)),
             framework_id: self.framework_id(),
             after: job.after.iter().map(|dependency| dependency.job).collect(),
-            principal: job.principal.clone(),
             expected_ms: self.expected(id).filter(|_| !job.is_service()),
             version: job.version,
             revision: self.revision(id),
@@ -391,6 +391,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         kind: kind.to_owned(),
         state,
         user: job.spec.user.clone(),
+        principal: job.principal.clone(),
         team: job.spec.team().map(str::to_owned),
         priority: job.spec.priority,
         submitted_at: job.submitted_at,

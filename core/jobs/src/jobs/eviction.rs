@@ -54,8 +54,13 @@ impl Evictions {
         self.borrowers.extend(task.borrows().then_some(id));
     }
 
-    pub fn forget(&mut self, job: &Job) {
+    /// Reverses [`Self::note`], before the priority of a job changes.
+    pub fn forget_priority(&mut self, job: &Job) {
         self.jobs.remove(&(job.spec.priority, job.id));
+    }
+
+    pub fn forget(&mut self, job: &Job) {
+        self.forget_priority(job);
         self.borrowers.remove(&job.id);
         self.claimants.remove(&job.id);
         self.graces.remove(&job.id);

@@ -72,8 +72,12 @@ impl Jobs {
         std::mem::take(&mut self.hold.needs_reconciliation)
     }
 
-    /// Returns whether a batch job may start no task.
+    /// Returns whether a batch job may start no task, because of a user or a restore.
     pub(super) fn is_held(&self, id: JobId) -> bool {
+        self.is_held_after_restore(id) || self.jobs.get(&id).is_some_and(|job| job.is_on_hold)
+    }
+
+    pub(super) fn is_held_after_restore(&self, id: JobId) -> bool {
         self.hold.records.contains_key(&(Subject::Job, id))
     }
 
