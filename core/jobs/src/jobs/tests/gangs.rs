@@ -128,7 +128,8 @@ fn gang_takes_the_offer_that_a_framework_keeps_for_too_long() {
     let id = gang(&mut world, "mpi", "ok 5", 4);
     let small = world.submit("small", "ok 1", |_| {});
     world.run(4);
-    assert_eq!((world.state(small), world.booked.len()), (State::Queued, 2));
+    // The gang has booked the idle agents, and the small job the one that is busy.
+    assert_eq!((world.state(small), world.booked.len()), (State::Queued, 3));
     assert!(
         world
             .reason(id)
