@@ -17,6 +17,7 @@ use super::images::world_and;
 use super::pods::pod_of;
 use super::{World, command, get_json, open_session, output_of, request, sandbox, until};
 
+const FLAGS: [&str; 1] = ["--switch-user=true"];
 const FULL: Confinement = Confinement::FULL;
 /// Makes a task without an image need an OCI runtime.
 const HOST_ROOT: &str = r#"{"type":"MESOS","hostname":"own"}"#;
@@ -24,7 +25,7 @@ const IMAGE: &str =
     r#"{"type":"MESOS","mesos":{"image":{"type":"DOCKER","docker":{"name":"app"}}}}"#;
 
 async fn world() -> Option<(World, tempfile::TempDir)> {
-    let (world, images) = world_and(&[]).await?;
+    let (world, images) = world_and(&FLAGS).await?;
     fs::set_permissions(world.work.path(), Permissions::from_mode(0o755)).unwrap();
     Some((world, images))
 }
@@ -148,7 +149,8 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     let container = container.as_str().unwrap();
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
-    world.agent = AgentProcess::start_on(world.master.address, world.work.path(), world.agent.port);
+    let (master, port) = (world.master.address, world.agent.port);
+    world.agent = AgentProcess::start_with(master, world.work.path(), port, &FLAGS);
     world.master.receive_attach().await;
 
     let look = "cat /tmp/a /dev/shm/b /proc/2/comm; grep -c 'NoNewPrivs:.1' /proc/self/status";
