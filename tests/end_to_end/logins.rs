@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Result;
 use caprock_auth::jwt::{KeySet, SigningKey};
 use caprock_local_cluster::Signal;
-use caprock_tests::cluster::test_dir;
+use caprock_tests::cluster::{LASTING_LEADER, test_dir};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -45,8 +45,10 @@ async fn person_has_only_the_rights_of_teams_and_loses_them_when_revoked() -> Re
         json!({"provider": {"issuer": url, "client_id": "caprock"}}).to_string(),
     )?;
     // There are no ACLs, so every certificate is an administrator's.
-    let cluster =
-        SecureCluster::start("127.0.0.1", &[], &[&format!("--oidc={}", oidc.display())]).await?;
+    let flag = format!("--oidc={}", oidc.display());
+    // Only a leader that has seen a person's token knows the groups.
+    let flags = [&LASTING_LEADER[..], &[flag.as_str()]].concat();
+    let cluster = SecureCluster::start("127.0.0.1", &[], &flags).await?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     for (name, groups) in [("Dora", json!(["shop"])), ("eve", Value::Null)] {
         let claims = json!({"iss": url, "aud": "caprock", "iat": now, "exp": now + 900,
@@ -64,7 +66,7 @@ async fn person_has_only_the_rights_of_teams_and_loses_them_when_revoked() -> Re
         .await;
     for command in [
         "agent list",
-        "quorum status",
+        "secret list",
         "job submit --name a --command true",
     ] {
         cluster

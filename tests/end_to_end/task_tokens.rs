@@ -176,11 +176,9 @@ async fn job_submits_jobs_only_if_its_team_allows_it_and_gets_rs256_tokens() -> 
     cluster
         .output("caprock team update shop --jobs-submit-jobs")
         .await?;
-    let foreign = output_of("--team blog").await?;
-    ensure!(
-        foreign.contains("permission denied for 'job:driver@shop'"),
-        foreign
-    );
+    output_of("--team blog").await?;
+    let foreign = "caprock job list --all --team blog -o json";
+    cluster.prints(foreign, "[]").await?;
     output_of("--wait").await?;
     cluster
         .prints("caprock job status step@shop", "succeeded")
