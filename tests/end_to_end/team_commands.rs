@@ -59,7 +59,8 @@ async fn only_an_administrator_decides_the_confinement() -> Result<()> {
     cluster.output(script).await?;
     let look = "--command 'grep NoNewPrivs /proc/self/status'";
     let job = |name: &str, flags: &str| {
-        format!("caprock job submit --wait --name {name} {look} {flags}; caprock job logs {name}")
+        let submit = format!("caprock job submit --wait --name {name} {look} {flags}");
+        format!("{submit} && caprock job logs {name} {flags}")
     };
     #[rustfmt::skip]
     let steps = [

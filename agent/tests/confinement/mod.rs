@@ -119,7 +119,7 @@ async fn each_protection_hides_its_part_of_another_task_with_the_same_user() {
         .master
         .receive_state("fetching", TaskState::TaskFailed);
     let status = failed.await.status.unwrap();
-    assert!(status.message().contains("No such file"), "{status:?}");
+    assert!(status.message().contains("does not exist"), "{status:?}");
 
     let confined = sandbox(world.work.path(), "host").canonicalize().unwrap();
     let script = format!("test -e {} || echo closed", confined.display());
