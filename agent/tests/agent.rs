@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cache;
+mod confinement;
 mod engine;
 mod fake;
 mod fork_server;
@@ -15,6 +16,7 @@ mod measured;
 mod nested;
 mod networks;
 mod pods;
+mod surroundings;
 
 use std::fs;
 use std::path::Path;
