@@ -198,7 +198,7 @@ impl Containerizer {
         if signals.borrow().is_some() {
             return Err(Error::Killed);
         }
-        self.spawn(prepared, provided, signals).await
+        Box::pin(self.spawn(prepared, provided, signals)).await
     }
 
     /// Reports a slow pull to the state machine, which pauses the registration timeout.
