@@ -124,9 +124,12 @@ impl Common {
 
     /// Returns the team in which a principal acts if it selects none: its only team, or else the
     /// default team. A principal that the file lets work there stays there. Otherwise the
-    /// administrator of any team could add it, and would receive its next job or secret.
+    /// administrator of any team could add it, and would receive its next job or secret. Teams
+    /// that it may only view do not count beside one in which it works.
     pub fn usual_team<'a>(&'a self, principal: Option<&'a str>) -> Option<&'a str> {
-        let mut teams = self.teams_of(principal);
+        let may_work = |it: &&Team| self.permissions_in(it, principal) > Some(Permissions::Viewer);
+        let works = self.teams_of(principal).any(|it| may_work(&it));
+        let mut teams = self.teams_of(principal).filter(|it| !works || may_work(it));
         let only = teams.next().filter(|_| teams.next().is_none())?;
         caprock_model::team::stored(&only.name).filter(|_| !self.file_lets_run(principal))
     }
@@ -155,6 +158,7 @@ mod tests {
                 roles: vec![name.to_owned()],
                 users: vec!["www".to_owned()],
                 members: (permissions.map(|it| (member.to_owned(), it)).into_iter()).collect(),
+                ..Team::default()
             };
             teams.insert(&team.to_record());
         }

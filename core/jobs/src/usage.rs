@@ -146,6 +146,10 @@ impl Ledger {
         self.rows.get(slot)
     }
 
+    pub(crate) fn has_team(&self, team: &str) -> bool {
+        self.rows.keys().any(|(_, payer)| payer.team == team)
+    }
+
     /// Restores a stored row.
     pub(crate) fn load(&mut self, slot: Slot, totals: Totals) {
         self.rows.insert(slot, totals);

@@ -67,6 +67,11 @@ impl Jobs {
         job.map(|job| &*job.spec)
     }
 
+    /// Returns whether a team has jobs or recorded usage, which a team of that name could read.
+    pub fn remembers_team(&self, team: &str) -> bool {
+        self.ledger.has_team(team) || self.jobs.values().any(|job| job.spec.team() == Some(team))
+    }
+
     /// Returns one of a team's unfinished jobs.
     pub fn unfinished_of_team(&self, team: &str) -> Option<JobId> {
         let mut unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use super::{State, Summary, counts, state, summary};
 use crate::job::{Job, JobId};
 use crate::jobs::{Explainer, Jobs};
+use crate::reason::Reader;
 use crate::spec::Spec;
 
 /// The conditions of a list. A job must meet all of them.
@@ -53,6 +54,15 @@ impl Jobs {
     /// Returns a page of jobs, ordered by ID. Hidden jobs do not count towards the limit, so only
     /// the last page is shorter.
     pub fn select(&self, filter: &Filter, is_visible: impl Fn(&Spec) -> bool) -> Vec<Summary> {
+        self.select_for(Reader::Cluster, filter, is_visible)
+    }
+
+    pub(crate) fn select_for(
+        &self,
+        reader: Reader<'_>,
+        filter: &Filter,
+        is_visible: impl Fn(&Spec) -> bool,
+    ) -> Vec<Summary> {
         let start = filter.after.map_or(Bound::Unbounded, Bound::Excluded);
         let jobs = self
             .jobs
@@ -60,7 +70,7 @@ impl Jobs {
             .map(|(_, job)| job);
         let jobs = jobs.filter(|job| filter.matches(job) && is_visible(&job.spec));
         let jobs = jobs.take(filter.limit.map_or(usize::MAX, NonZeroUsize::get));
-        let explainer = Explainer::new(self);
+        let explainer = Explainer::new(self).for_reader(reader);
         jobs.map(|job| summary(job, &explainer)).collect()
     }
 
