@@ -102,6 +102,8 @@ class Health(TypedDict, total=False):
 class Identity(TypedDict, total=False):
     """The tokens that each task of a job gets."""
 
+    algorithm: Literal["ES256", "RS256"]
+    """The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256."""
     all_teams: bool
     """Lets the tasks discover the services of all teams. Only an administrator may set it."""
     audiences: dict[str, str]
@@ -236,13 +238,17 @@ class Job(_Job, total=False):
     team: str
     """The team that owns the job. The default is the selected team."""
     time_limit: Duration
-    """A task that runs longer fails."""
+    """A task that runs longer is stopped, and fails. The default is that of the team."""
     time_zone: str
     """The time zone of the schedule. The default is UTC."""
     user: str
     """The user that runs the tasks; by default the team's first. Without one, the CLI names the local user, and other clients must name a user."""
     volumes: list[Volume]
     """Persistent volumes and directories of the host."""
+    warn_before: Duration
+    """A task gets `warn_signal` this long before its time limit, so that it can save its state."""
+    warn_signal: str
+    """The signal for `warn_before`. The default is SIGUSR1."""
     work_dir: str
     """The directory in which the command starts, instead of the sandbox."""
 
@@ -276,6 +282,8 @@ class JobStatus(_JobStatus, total=False):
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
     expected_ms: int
     """The expected duration of one task."""
+    expected_start: int
+    """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
     history: list[VersionSummary]
     """The recent versions of a service, oldest first."""
     labels: dict[str, str]
@@ -283,7 +291,14 @@ class JobStatus(_JobStatus, total=False):
     """When a scheduled job starts next."""
     notes: list[str]
     """What else the user should know, such as a limit that is not enforced."""
+    obstacle: QueueObstacle
+    """The job or the limit that keeps that task from starting now."""
+    on_hold: bool
+    """Whether a user keeps it from starting tasks."""
+    position: int
+    """The place of its next task in the queue of its role, where 1 is the first. It is absent unless a task waits for resources."""
     principal: str
+    """Who has submitted its current definition. It is absent without authentication."""
     reason: str
     """Why it is waiting or has failed, or what else needs attention."""
     revision: str
@@ -320,9 +335,19 @@ class JobSummary(_JobSummary, total=False):
 
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
+    expected_start: int
+    """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
     labels: dict[str, str]
     next_start: int
     """When a scheduled job starts next."""
+    obstacle: QueueObstacle
+    """The job or the limit that keeps that task from starting now."""
+    on_hold: bool
+    """Whether a user keeps it from starting tasks."""
+    position: int
+    """The place of its next task in the queue of its role, where 1 is the first. It is absent unless a task waits for resources."""
+    principal: str
+    """Who has submitted its current definition. It is absent without authentication."""
     reason: str
     """Why it is waiting or has failed, or what else needs attention."""
     started_by: int
@@ -397,6 +422,21 @@ class Port(TypedDict):
     number: int
     protocol: str | None
     """The protocol, such as `tcp`, if the task declares one."""
+
+
+class _QueueObstacle(TypedDict):
+    kind: Literal["waiting_job", "running_job", "limit", "guarantee", "maintenance", "frameworks", "other"]
+
+
+class QueueObstacle(_QueueObstacle, total=False):
+    """What a waiting job has to wait for."""
+
+    agent: str
+    """The host name of the agent whose maintenance is in the way."""
+    job: int
+    """The job that is in the way. It is absent if the caller may not see that job."""
+    role: str
+    """The role whose quota is in the way. It is absent if the caller may not see that role."""
 
 
 class _Rollout(TypedDict):
