@@ -12,8 +12,8 @@
 //!        reads, metrics ◄─────────────────────────────────────── (registry, view)
 //! ```
 //!
-//! The modules form no import cycle. Each part declares a struct with what it uses, such as
-//! `pki::Pki`. Only `node` sees all of them, and `node/parts.rs` lists what each one is given.
+//! Each part declares a struct with what it uses, such as `pki::Pki`. Only `node` sees all of them,
+//! and `node/parts.rs` lists what each one is given.
 //!
 //! Reading order: [`config`]; `node` (assembly) with `raft_threads`; `driver` (the event loop);
 //! `machine` and `published` (the state, and what readers see of it); `leader_health` (a slow
