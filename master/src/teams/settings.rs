@@ -31,11 +31,11 @@ pub(crate) struct Settings {
     #[schemars(with = "Vec<String>", transform = without_default)]
     ports: Option<Vec<String>>,
     /// The time limit of its batch jobs that name none.
-    #[serde(deserialize_with = "given")]
+    #[serde(deserialize_with = "given_limit")]
     #[schemars(with = "Option<Span>", transform = without_default)]
     default_time_limit: Option<Option<Span>>,
     /// The longest time limit of its batch jobs.
-    #[serde(deserialize_with = "given")]
+    #[serde(deserialize_with = "given_limit")]
     #[schemars(with = "Option<Span>", transform = without_default)]
     max_time_limit: Option<Option<Span>>,
     /// The parts of the confinement that do not apply to its tasks, or `all` or `none`.
@@ -53,6 +53,17 @@ pub(crate) struct Settings {
 /// Tells a field that is empty or `null` from one that is absent.
 fn given<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
+}
+
+/// Refuses a limit of zero, which the log would take for no limit.
+fn given_limit<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<Span>>, D::Error> {
+    let limit: Option<Span> = Deserialize::deserialize(field)?;
+    match limit.is_some_and(|it| it.0.0 == 0) {
+        true => Err(serde::de::Error::custom(
+            "a time limit must be longer than zero; to remove it, use --clear or null",
+        )),
+        false => Ok(Some(limit)),
+    }
 }
 
 /// A generated client would send a default, and so remove the setting.
@@ -154,5 +165,6 @@ mod tests {
         let cleared = parse(text).into_update().cleared;
         assert_eq!(cleared, ["users", "max_time_limit", "jobs_submit_jobs"]);
         assert_eq!(parse(text).into_creation(), TeamSettings::default());
+        assert!(serde_json::from_str::<Settings>(r#"{"max_time_limit": "0s"}"#).is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! Submissions and their plans.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use caprock_jobs::api::Submitted;
 use caprock_jobs::plan::Plan;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{Either, JobId, Spec};
-use caprock_model::team;
+use caprock_model::Protection;
+use caprock_model::team::{self, Teams};
 
 use super::{Request, rejected};
 use crate::access::check_exists;
@@ -109,7 +111,11 @@ impl Request {
     ) -> Answer<Json<Submitted>> {
         let mut specs = self.admit(body.bytes())?;
         let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
-        let (warning, edit) = (stored.warning.clone(), self.edit(precondition)?);
+        let teams = self.caller.teams();
+        let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
+        let warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
+        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+        let edit = self.edit(precondition)?;
         self.change(move |jobs, now| {
             let answer = jobs.submit(now, specs, &edit)?;
             Ok((
@@ -119,6 +125,22 @@ impl Request {
         })
         .await
     }
+}
+
+/// A confined task has temporary directories of its own, which are deleted when it ends.
+fn warning_about_output(teams: &Teams, spec: &Spec) -> Option<String> {
+    let work_dir = Path::new(spec.work_dir.as_deref().unwrap_or_default());
+    let output = work_dir.join(spec.output.as_ref()?);
+    let mut temporary = ["/tmp", "/var/tmp", "/dev/shm"].into_iter();
+    let directory = temporary.find(|it| output.starts_with(it))?;
+    let is_private = teams.confinement(spec.team()).has(Protection::Tmp);
+    is_private.then(|| {
+        format!(
+            "job '{}' writes its output below {directory}, which a confined task loses when it \
+             ends: choose another directory",
+            spec.name
+        )
+    })
 }
 
 fn invalid(text: impl Into<String>) -> Box<Reply> {
