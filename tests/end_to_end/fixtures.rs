@@ -66,6 +66,12 @@ fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
     let audit = report["audit"].as_array_mut().context("no audit trail")?;
     audit.retain(|record| record["index"].as_u64() <= member["last_index"].as_u64());
     for job in report["jobs"].as_array_mut().context("no jobs")? {
+        // Releases up to 0.5.0 measured durations by name alone, so the jobs of any user may have
+        // contributed. Such an estimate is no longer used.
+        if job["spec"]["time_limit"].is_null() && job["spec"]["duration"].is_null() {
+            let fields = job.as_object_mut().context("no job")?;
+            fields.remove("expected_ms");
+        }
         let runs = job["runs"].as_array_mut().context("no runs")?;
         // The state of a live task depends on whether its agent is connected.
         let live = runs.iter_mut().filter(|run| run["state"] == "running");
