@@ -18,7 +18,7 @@ use caprock_process::metrics::{Family, Values};
 use caprock_process::{clock, host, open_files};
 use caprock_tls::Tls;
 
-use crate::access::Audience;
+use crate::access::Caller;
 use crate::admission::Admission;
 use crate::backups::Backups;
 use crate::config::MasterConfig;
@@ -134,24 +134,24 @@ pub(crate) struct MetricSources {
     pub requests: Arc<Requests>,
 }
 
-/// Returns the metrics of this member that the audience may see. Cluster metrics are zero on
+/// Returns the metrics of this member that the caller may see. Cluster metrics are zero on
 /// followers, so that a sum over all masters is correct.
-pub fn snapshot(from: &MetricSources, audience: &Audience) -> Values {
-    let mut values = counters(from, audience);
-    values.extend(gauges(from, audience));
+pub fn snapshot(from: &MetricSources, caller: &Caller) -> Values {
+    let mut values = counters(from, caller);
+    values.extend(gauges(from, caller));
     values
 }
 
 /// Returns the same metrics, grouped into counters and gauges.
-pub fn by_kind(from: &MetricSources, audience: &Audience) -> [(Kind, Values); 2] {
+pub fn by_kind(from: &MetricSources, caller: &Caller) -> [(Kind, Values); 2] {
     [
-        (Kind::Counter, counters(from, audience)),
-        (Kind::Gauge, gauges(from, audience)),
+        (Kind::Counter, counters(from, caller)),
+        (Kind::Gauge, gauges(from, caller)),
     ]
 }
 
 /// Returns the counters, which only increase while this member is the leader.
-fn counters(from: &MetricSources, audience: &Audience) -> Values {
+fn counters(from: &MetricSources, caller: &Caller) -> Values {
     let mut values = Values::default();
     for name in COUNTERS {
         values.set(*name, 0.0);
@@ -171,9 +171,8 @@ fn counters(from: &MetricSources, audience: &Audience) -> Values {
         }
         if from.config.publish_per_framework_metrics {
             let snapshot = Snapshot::take(&from.published);
-            from.framework_metrics
-                .write(&snapshot, audience, &mut values);
-            framework_metrics::task_ends(&snapshot, audience, &mut values);
+            from.framework_metrics.write(&snapshot, caller, &mut values);
+            framework_metrics::task_ends(&snapshot, caller, &mut values);
         }
     }
     for (name, count) in from.requests.messages() {
@@ -187,7 +186,7 @@ fn counters(from: &MetricSources, audience: &Audience) -> Values {
     let dropped = from.driver.dropped_messages();
     values.set("caprock/limits/dropped_messages", dropped as f64);
     let registry = from.published.registry_to_keep();
-    from.admission.counters(&registry, audience, &mut values);
+    from.admission.counters(&registry, caller, &mut values);
     for (class, count) in from.requests.by_class() {
         values.set(format!("caprock/http/responses_{class}xx"), count as f64);
     }
@@ -211,7 +210,7 @@ fn count_end(end: &TaskEnd, count: f64, values: &mut Values) {
 }
 
 /// Returns the gauges.
-fn gauges(from: &MetricSources, audience: &Audience) -> Values {
+fn gauges(from: &MetricSources, caller: &Caller) -> Values {
     let mut values = Values::default();
     process(from, &mut values);
     log(from, &mut values);
@@ -227,9 +226,9 @@ fn gauges(from: &MetricSources, audience: &Audience) -> Values {
         from.store.leads(),
         &mut values,
     );
-    crate::state_size::gauges(&from.config, &from.published, audience, &mut values);
+    crate::state_size::gauges(&from.config, &from.published, caller, &mut values);
     let registry = from.published.registry_to_keep();
-    from.admission.gauges(&registry, audience, &mut values);
+    from.admission.gauges(&registry, caller, &mut values);
     let leads = from.store.leads();
     let snapshot = leads.then(|| Snapshot::take(&from.published));
     cluster::gauges(snapshot.as_ref(), &mut values);
@@ -245,12 +244,12 @@ fn gauges(from: &MetricSources, audience: &Audience) -> Values {
         .write("registrar/state_store", &mut values);
     if let Some(snapshot) = &snapshot {
         let mut uses = role_uses(snapshot, None);
-        uses.retain(|role, _| audience.sees_role(role));
+        uses.retain(|role, _| caller.sees_role(role.as_str()));
         let excluded = &from.config.fair_sharing_excluded_resource_names;
         allocator::gauges(snapshot, &uses, excluded, &mut values);
-        quota::gauges(snapshot, &uses, audience, &mut values);
+        quota::gauges(snapshot, &uses, caller, &mut values);
         if from.config.publish_per_framework_metrics {
-            framework_metrics::gauges(snapshot, audience, &mut values);
+            framework_metrics::gauges(snapshot, caller, &mut values);
         }
     }
     values

@@ -29,7 +29,7 @@ pub enum Launcher {
 #[derive(Debug, Clone, Args)]
 pub struct Containers {
     /// Track the processes of containers with cgroups (linux) or without (posix). Default: linux
-    /// if cgroups are available
+    /// if cgroups are available. With posix, the tasks of teams are not confined
     #[arg(long, value_name = "linux|posix", value_parser = launcher())]
     #[arg(help_heading = "Containers")]
     pub launcher: Option<Launcher>,

@@ -62,7 +62,7 @@ pub(crate) enum Command {
     Jobs {
         caller: Caller,
         framework: FrameworkId,
-        call: JobCall,
+        call: Box<JobCall>,
         answer: oneshot::Sender<Answer>,
     },
     Operator {
@@ -181,7 +181,7 @@ impl DriverHandle {
         self.ask(|answer| Command::Jobs {
             caller,
             framework,
-            call,
+            call: Box::new(call),
             answer,
         })
         .await

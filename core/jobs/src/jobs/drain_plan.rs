@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use super::plan::{STEPS_MIN, Tally, WORK_MAX};
 use super::{Explainer, Jobs};
 use crate::job::{Index, JobId, Outcome, Run};
+use crate::reason::Reader;
 
 /// Tasks of one job that a drain stops, and that share a fate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +53,16 @@ fn progress(run: &Run) -> Option<u32> {
 impl Jobs {
     /// Describes what draining an agent would do, the worst first. It consumes a clone of the
     /// runner.
-    pub fn plan_drain(mut self, now: Millis, agent: &str) -> Vec<Displaced> {
+    pub fn plan_drain(self, now: Millis, agent: &str) -> Vec<Displaced> {
+        self.plan_drain_for(Reader::Cluster, now, agent)
+    }
+
+    pub(super) fn plan_drain_for(
+        mut self,
+        reader: Reader<'_>,
+        now: Millis,
+        agent: &str,
+    ) -> Vec<Displaced> {
         let mut places: Vec<(JobId, Index, bool)> = Vec::new();
         let (mut kills, mut others) = (Vec::new(), Vec::new());
         for job in self.jobs.values() {
@@ -90,7 +100,7 @@ impl Jobs {
             }
         }
 
-        let explainer = Explainer::new(&self);
+        let explainer = Explainer::new(&self).for_reader(reader);
         for (id, index, has_volumes) in places {
             let Some(job) = self.jobs.get(&id) else {
                 continue;

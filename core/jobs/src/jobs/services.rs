@@ -5,10 +5,12 @@
 //! | `versions`, `canaries` | changes of a definition, which touch nothing but its job |
 //! | `rollout`, `surplus` | starting and stopping instances until they match that definition |
 //! | `claims` | the agents that hold the instances' volumes |
+//! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
 
 mod canaries;
 mod claims;
+mod moving;
 mod rollout;
 mod routing;
 mod surplus;
@@ -23,7 +25,7 @@ use crate::job::{Job, JobId};
 use crate::record::Key;
 use crate::routes::Published;
 
-pub(crate) use claims::Claim;
+pub(crate) use claims::{Claim, FormerVolumes};
 pub(crate) use rollout::FAILURES_MAX;
 pub(super) use versions::Versions;
 

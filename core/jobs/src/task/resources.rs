@@ -40,7 +40,7 @@ pub(crate) fn without_ports(resources: Resources, ports: &Ranges) -> Resources {
         return resources;
     }
     let mut kept = Resources::new();
-    for entry in resources.iter() {
+    for entry in &resources {
         match entry.amount() {
             Amount::Ranges(ranges) if entry.name().as_str() == "ports" => {
                 kept.insert(&entry.with_amount(Amount::Ranges(ranges.minus(ports))));

@@ -115,7 +115,7 @@ impl Driver {
                     request,
                     caller,
                     framework,
-                    call,
+                    call: *call,
                 });
             }
             Command::KillTask {

@@ -40,7 +40,9 @@ pub(crate) async fn discovery_document(
 
 pub(crate) async fn key_set(State(secrets): State<Arc<SecretStore>>) -> Answer<Json<KeySet>> {
     check_joined(&secrets)?;
-    let keys = published_keys(&secrets).await.map_err(|it| unreadable(&it))?;
+    let keys = published_keys(&secrets)
+        .await
+        .map_err(|it| unreadable(&it))?;
     // The first key signs immediately, and a master that is not ready may lack a key.
     let is_complete = !keys.is_empty() && secrets.store.readiness().is_ok();
     Ok(cached(Json::of(&keys), is_complete).described_as())

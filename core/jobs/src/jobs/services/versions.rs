@@ -222,7 +222,7 @@ impl Jobs {
     }
 
     /// Clears the backoffs and failure counts of the version that no longer applies.
-    fn restart_progress(&mut self, id: JobId) {
+    pub(super) fn restart_progress(&mut self, id: JobId) {
         for index in self.indexes(id) {
             self.dequeue(id, index);
             let run = &mut self.jobs[(id, index)];
@@ -284,7 +284,8 @@ impl Job {
                 deployed.rfind(|spec| !spec.has_same_tasks(&self.spec))
             }
         };
-        target.cloned()
+        // A job never returns to a team that it has left.
+        target.filter(|it| it.team() == self.spec.team()).cloned()
     }
 
     /// Returns the version before the update in progress, if a rollback would return to it.
