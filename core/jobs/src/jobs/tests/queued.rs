@@ -51,7 +51,7 @@ fn held_job_is_passed_and_regains_its_place_and_dependents_after_a_failover() {
     let mut world = World::new(&[1]);
     let first = world.submit("first", "ok 5", |spec| spec.priority = 3);
     let after = world.submit("after", "ok 5", |spec| {
-        spec.after = vec!["first".to_owned()]
+        spec.after = vec!["first".to_owned()];
     });
     let others = ["second", "third"].map(|name| world.submit(name, "ok 5", |_| {}));
     let revision = world.detail(first).revision;
@@ -112,7 +112,7 @@ fn summary_follows_the_queue_through_an_update_and_a_hold() {
 fn hold_lets_running_tasks_finish_and_stops_their_retries() {
     let mut world = World::new(&[2]);
     let id = world.submit("sweep", "fail 3", |spec| {
-        (spec.count, spec.retries) = (3, 1)
+        (spec.count, spec.retries) = (3, 1);
     });
     world.run(1);
     world.act(id, Action::Hold).unwrap();
@@ -176,7 +176,7 @@ fn shorter_limit_stops_running_tasks_whichever_leader_sees_their_end() {
         let mut world = World::new(&[2]);
         world.stop_time = DurationMs::from_secs(3);
         let id = world.submit("long", "ok 1000", |spec| {
-            (spec.gang, spec.count) = (gang, 2)
+            (spec.gang, spec.count) = (gang, 2);
         });
         world.run(5);
         world.act(id, time_limit(20)).unwrap();
