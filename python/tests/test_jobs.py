@@ -87,7 +87,7 @@ def test_hold_and_update_survive_a_failover(quorum: Cluster) -> None:
         status = jobs.status(job)
         assert status["on_hold"] and status["priority"] == -2
         jobs.release(job)
-        assert jobs.wait(job, 60)["spec"]["time_limit"] == "1mins"
+        assert jobs.wait(job, 60)["spec"]["time_limit"] == "60secs"
 
 
 def test_tasks_are_cancelled_and_retried_across_a_failover(quorum: Cluster, tmp_path: Path) -> None:

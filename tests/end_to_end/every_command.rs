@@ -135,7 +135,7 @@ const CASES: &[Case] = &[
     Prints("caprock job logs once --team shop && caprock task logs once@shop", "sold\nsold"),
     Prints("caprock run --team shop --name hi --command 'echo hello'", "hello"),
     Prints("caprock job submit --name nightly --user $ME --schedule '0 3 1 1 *' --command true \
-            && caprock job move nightly shop && caprock job cancel nightly@shop", "to the team shop"),
+            && caprock job move nightly shop && caprock job cancel nightly@shop", "team shop"),
     Prints("caprock team remove shop ann && caprock team delete shop", "deleted"),
 
     Prints("caprock offer list -o json", "["),

@@ -23,7 +23,8 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
         caprock team add blog ann --as viewer
         echo '{name: db, cpus: 0.1, ports: 1, volumes: [{name: data, path: data, size: 10}],
             service: {min_healthy_time: 0s, routes: [shop.example.com]},
-            command: "echo run >> data/runs; echo runs: $(wc -l < data/runs); exec sleep 999"}' > db.yaml
+            command: "echo run >> data/runs; echo runs: $(wc -l < data/runs); exec sleep 999"
+            }' > db.yaml
         caprock job submit --wait db.yaml"#;
     cluster.output(script).await?;
     cluster.until("caprock job logs db", "runs: 1").await;

@@ -161,8 +161,8 @@ pub enum JobCommand {
     },
     /// Move a service or a schedule to another team, with its routes and volumes
     ///
-    /// The job keeps its ID and its user, and gets the team's role. Its instances are replaced as in
-    /// an update. The team must have that user and the job's secrets. Only an administrator may
+    /// The job keeps its ID and its user, and gets the team's role. Its instances are replaced as
+    /// in an update. The team must have that user and the job's secrets. Only an administrator may
     /// move a job.
     Move {
         #[command(flatten)]

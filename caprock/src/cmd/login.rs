@@ -144,7 +144,8 @@ fn remember_team(team: &str) -> anyhow::Result<()> {
         Ok(())
     })?;
     eprintln!(
-        "the context '{name}' now selects it; to change that, run 'caprock context set {name} --team'"
+        "the context '{name}' now selects it; to change that, run 'caprock context set {name} \
+         --team'"
     );
     Ok(())
 }

@@ -53,7 +53,7 @@ pub(super) async fn kill(
     }))
 }
 
-/// Checks that the caller may kill the task and that it can be killed. Returns the kill's event too.
+/// Checks that the caller may kill the task and that it can be killed. Also returns the event.
 fn admit(
     registry: &Registry,
     caller: &Caller,

@@ -153,8 +153,8 @@ pub(super) async fn assemble(
         mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
     };
     let job_context = part! {
-        JobContext: access, config, store, published, tls, driver, jobs, agent_proxy, agent_versions,
-        framework_metrics
+        JobContext: access, config, store, published, tls, driver, jobs, agent_proxy,
+        agent_versions, framework_metrics
     };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
     let keys = part! { Keys: config, store, tls, keyring, needs };

@@ -98,7 +98,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Fits the run of a schedule into the limits of its team, which may be newer than the schedule.
+    /// Fits the run of a schedule into its team's limits, which may be newer than the schedule.
     pub(super) fn within_team_limits(&self, mut spec: Spec) -> Spec {
         let (default, maximum) = self.team_limits(&spec);
         spec.time_limit = spec.time_limit.or(default).into_iter().chain(maximum).min();

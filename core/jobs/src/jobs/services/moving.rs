@@ -1,7 +1,7 @@
 //! Moves a service or a schedule to another team.
 //!
-//! The job belongs to the new team at once, and its instances are replaced as in an update. There is
-//! no automatic rollback, which would give the job back to its former team. The volumes of each
+//! The job belongs to the new team at once, and its instances are replaced as in an update. There
+//! is no automatic rollback, which would give the job back to its former team. The volumes of each
 //! instance are renamed between its old and its new task, so that their role and their ID name the
 //! new team.
 
