@@ -33,7 +33,7 @@ struct Claims {
 struct Login {
     issuer: String,
     client_id: String,
-    /// They are judged anew for each request, so that a reload applies to existing tokens.
+    /// They are checked for each request, so that a reload applies to existing tokens.
     claims: Value,
 }
 

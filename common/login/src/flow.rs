@@ -26,7 +26,7 @@ impl Logins {
     pub async fn step(&self, step: LoginStep, key: KeySource) -> Result<LoginProgress, Refusal> {
         let client = self.client().await?;
         let slow = || Refusal::Unavailable("the login provider has not answered yet".to_owned());
-        let (grant, patience) = match step {
+        let (grant, deadline) = match step {
             LoginStep::Browser {
                 redirect_uri,
                 consent,
@@ -56,8 +56,8 @@ impl Logins {
                 refresh_token,
                 wait_seconds,
             } => {
-                let patience = wait_seconds.map(|it| Duration::from_secs(it).min(WAIT));
-                (Grant::Refresh(refresh_token), patience)
+                let deadline = wait_seconds.map(|it| Duration::from_secs(it).min(WAIT));
+                (Grant::Refresh(refresh_token), deadline)
             }
         };
         let exchange = self.exchanges.join(&grant, |previous| {
@@ -69,9 +69,9 @@ impl Logins {
             };
             Ok(flow.run(previous, key).boxed())
         })?;
-        match timeout(patience.unwrap_or(WAIT), exchange).await {
+        match timeout(deadline.unwrap_or(WAIT), exchange).await {
             Ok(outcome) => self.deliver(&grant, outcome),
-            Err(_) if patience.is_some() => Ok(LoginProgress::Wait {
+            Err(_) if deadline.is_some() => Ok(LoginProgress::Wait {
                 slower_by_seconds: 0,
             }),
             Err(_) => Err(slow()),

@@ -123,7 +123,7 @@ impl Service for Callback {
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
         let query = query::parse(request.uri().query().unwrap_or_default());
         let (query, (page, chosen)) = (query.into_iter().collect(), oneshot::channel());
-        // If the login is over, the visit is dropped.
+        // If the login has ended, the visit is dropped.
         self.visits.send(Visit { query, page }).await.ok();
         let last = || {
             reply::text(

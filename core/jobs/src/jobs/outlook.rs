@@ -1,7 +1,7 @@
 //! What a waiting job can expect: its place in the queue, its start, and what is in its way.
 //!
 //! The starts come from a *forecast*: a round that is not carried out, and that books room for the
-//! runs behind the first ones too. It is made only when somebody asks.
+//! runs behind the first ones too. It is made only on request.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

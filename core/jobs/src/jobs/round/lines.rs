@@ -399,7 +399,7 @@ impl<'a> Line<'a> {
         let is_stopped = self.stopped_by.is_some_and(|priority| {
             !job.is_service() && lowest.is_none_or(|lowest| lowest >= priority)
         });
-        // A forecast goes on, to learn what is in the way.
+        // A forecast continues, to learn what is in the way.
         let is_stopped = is_stopped && round.forecast.is_none();
         (is_stopped || round.nodes.next_roomy(&mut 0).is_none()) && !self.may_evict(round, job)
     }
