@@ -31,7 +31,7 @@ impl Watch {
             &watched,
             jobs.withdrawn_agents(),
             view,
-            jobs.running_time(now),
+            jobs.clock.running_time(now),
         );
         let pings = self.next_agents(&watched);
         jobs.withdraw_agents(silent);

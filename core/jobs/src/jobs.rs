@@ -10,6 +10,14 @@
 //! | `services::Services` | the timers of updates, the volumes and the routes of services |
 //! | `schedules::Schedules` | the next starts, and the unfinished runs of each schedule |
 //! | `history::History` | which finished jobs keep their details or their outcomes |
+//! | `live::LiveRuns`, `phases::Dependents` | the runs with a task; the jobs that wait |
+//! | `eviction::Evictions` | the preemptible jobs, and the jobs for which tasks were evicted |
+//! | `held::Hold` | the work and the tasks that wait for an operator after a restore |
+//! | `roles::Roles` | the roles that jobs name, and those that the framework has |
+//! | `sizes::Sizes`, `room::Occupancy` | the limits in bytes, in jobs and in tasks |
+//! | [`Ledger`], `fairness::Fairness` | the usage totals, and the recent usage of each user |
+//! | `clock::Clock`, `mode::Mode` | the times, and which features are available |
+//! | `outbox::Outbox` | the calls and the claims of the current step |
 
 pub mod access;
 mod accounting;
@@ -20,6 +28,7 @@ mod arrays;
 mod assignments;
 mod capacity;
 mod classes;
+mod clock;
 mod downtime;
 mod drain_plan;
 mod end;
@@ -33,10 +42,12 @@ mod history;
 mod invariants;
 mod lanes;
 mod launch;
+mod live;
+mod mode;
 mod names;
 mod need;
+mod outbox;
 mod outlook;
-mod pauses;
 mod phases;
 mod plan;
 mod rank_zero;
@@ -54,23 +65,21 @@ mod status;
 mod submit;
 mod table;
 mod time_limits;
-mod wall_clock;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use caprock_leader::JobCall;
+use caprock_model::Millis;
 use caprock_model::team::Teams;
-use caprock_model::{DurationMs, Millis};
-use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::scheduler::Call;
 
 use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
-use crate::job::{Index, Job, JobId, Live, Phase, Run};
+use crate::job::{Index, Job, JobId, Phase};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
-use crate::task::{self, Place};
 use crate::usage::Ledger;
 
 pub use actions::Action;
@@ -79,6 +88,7 @@ pub use drain_plan::{Displaced, Fate};
 pub(crate) use estimates::Learnt;
 pub(crate) use explain::Explainer;
 pub(crate) use fairness::Average;
+use outbox::Outbox;
 pub use outlook::{Obstacle, Outlook};
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
@@ -133,40 +143,28 @@ pub struct Jobs {
     downtime: downtime::Downtime,
 
     hosts: Hosts,
-    queue: ready::Queue,
+    pub(crate) queue: ready::Queue,
     services: services::Services,
     schedules: schedules::Schedules,
     history: history::History,
     evictions: eviction::Evictions,
-    hold: held::Hold,
-    roles: roles::Roles,
-    sizes: sizes::Sizes,
+    pub(crate) hold: held::Hold,
+    pub(crate) roles: roles::Roles,
+    pub(crate) sizes: sizes::Sizes,
     limits: QueueLimits,
     pub(crate) teams: Arc<Teams>,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
-    /// Pairs of an unfinished job and a job that waits for it.
-    dependents: BTreeSet<(JobId, JobId)>,
+    dependents: phases::Dependents,
     occupancy: room::Occupancy,
-    /// Runs that have a live task.
-    live: BTreeSet<(JobId, Index)>,
-    /// The wall-clock time minus the steady-clock time.
-    wall_offset: Option<DurationMs>,
-    /// The sum of the leader's pauses.
-    paused: DurationMs,
+    live: live::LiveRuns,
 
+    pub(crate) clock: clock::Clock,
+    pub(crate) mode: mode::Mode,
     /// Records that changed since the last [`Effects`].
     changed: Changed,
-    calls: Vec<Call>,
-    claims: Vec<JobCall>,
-    /// Why the runner cannot launch tasks; empty if it can.
-    trouble: String,
-    /// The jobs whose records cannot be read, each with the keys of those records. Only
-    /// [`Jobs::restore_disabled`] sets this field.
-    disabled: Option<BTreeMap<JobId, Vec<Key>>>,
-    /// The highest log revision that all masters support; `None` if there is no limit.
-    common_revision: Option<u32>,
+    outbox: Outbox,
     /// Whether this is a copy in which [`Jobs::plan`] simulates a submission.
     planning: bool,
 }
@@ -178,11 +176,6 @@ impl Jobs {
             job.phase.is_finished() || (job.is_scheduled() && job.phase == Phase::Active)
         };
         !self.live.is_empty() || !self.queue.ready.is_empty() || !self.jobs.values().all(is_idle)
-    }
-
-    /// Returns whether jobs are run, and not only listed and cancelled.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.disabled.is_none()
     }
 
     /// Returns the numbers of waiting and of running tasks.
@@ -200,9 +193,8 @@ impl Jobs {
 
     /// Records a new subscription. The caller has to call [`Jobs::reconcile`] next.
     pub fn subscribed(&mut self) {
-        self.trouble.clear();
-        self.calls.clear();
-        self.claims.clear();
+        self.mode.trouble.clear();
+        self.outbox = Outbox::default();
     }
 
     /// Records that the subscription has ended. Nothing is placed until the next one.
@@ -212,13 +204,13 @@ impl Jobs {
 
     /// Records why the runner cannot launch tasks, for the status of waiting jobs.
     pub fn set_trouble(&mut self, reason: String) {
-        self.trouble = reason;
+        self.mode.trouble = reason;
     }
 
     /// Sets the highest log revision that all masters support. Requests that need a later one are
     /// rejected, because an older master would misinterpret them if it became the leader.
     pub fn set_common_revision(&mut self, revision: u32) {
-        self.common_revision = Some(revision);
+        self.mode.common_revision = Some(revision);
     }
 
     /// Continues under a new framework ID after the framework and its tasks were removed.
@@ -231,17 +223,18 @@ impl Jobs {
     /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
         self.tick_without_launches(now);
-        if self.disabled.is_none() {
+        if self.mode.is_enabled() {
             self.move_volumes();
             self.place_queue(now);
-            self.replace_strays();
+            self.hold
+                .replace_strays(&self.jobs, &self.queue, &mut self.changed);
         }
     }
 
     /// Performs the work that is due, except for placing the queue.
     pub(crate) fn tick_without_launches(&mut self, now: Millis) {
-        self.fairness.now = now;
-        if self.disabled.is_some() {
+        self.clock.tick(now);
+        if !self.mode.is_enabled() {
             return;
         }
         while let Some((at, id, index)) = self.queue.delayed.first().copied()
@@ -258,37 +251,39 @@ impl Jobs {
             self.review_agents(now);
         }
         self.advance_rollouts(now);
-        self.prove_presence(now);
+        if self.hosts.are_known && self.downtime.needs_stamp(now, &self.mode, &self.jobs) {
+            self.changed.insert(Key::Common);
+        }
     }
 
     /// Returns when [`Jobs::tick`] has to be called next.
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
             self.queue.delayed.first().map(|(at, ..)| *at),
-            self.schedules.next_start().map(|at| self.steady_time(at)),
+            self.schedules
+                .next_start()
+                .map(|at| self.clock.steady_time(at)),
             self.services.next_wakeup().map(|at| now.max(at)),
             self.hosts.next_lost,
             self.queue.needs_round().then_some(now),
             (self.hosts.are_known && self.hosts.have_changed).then_some(now),
         ];
         let next = times.into_iter().flatten().min();
-        next.filter(|_| self.disabled.is_none())
+        next.filter(|_| self.mode.is_enabled())
     }
 
     /// Returns the pending effects. The state assumes that the caller applies them in order.
     pub fn take_effects(&mut self) -> Effects {
         self.services.publish_routes(&self.jobs, &mut self.changed);
-        self.end_step();
+        self.sizes.end_step();
         self.limit_history();
-        self.store_totals();
-        self.stamp_presence();
+        self.ledger.store(&self.jobs, &self.mode, &mut self.changed);
+        if self.changed.contains(&Key::Common) {
+            self.common.led_at = downtime::Downtime::stamp(self.clock.now(), &self.mode);
+        }
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
-        Effects {
-            records,
-            claims: std::mem::take(&mut self.claims),
-            calls: std::mem::take(&mut self.calls),
-        }
+        self.outbox.take(&self.framework_id(), records)
     }
 
     fn record(&self, key: &Key) -> Record {
@@ -296,7 +291,7 @@ impl Jobs {
             Key::Common => Some(self.common.encode()),
             Key::Job(_) | Key::Run(..) | Key::Version(..) if faults::is(Fault::ForgetJobs) => None,
             Key::Job(id) => self.jobs.get(id).map(Stored::encode),
-            Key::Run(id, index) => self.run(*id, *index).map(Stored::encode),
+            Key::Run(id, index) => self.jobs.run(*id, *index).map(Stored::encode),
             Key::Version(id, number) => {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));
                 version.map(Stored::encode)
@@ -320,47 +315,6 @@ impl Jobs {
         }
     }
 
-    fn call(&self, kind: call::Type) -> Call {
-        Call {
-            r#type: Some(kind as i32),
-            framework_id: Some(self.framework_id().into()),
-            ..Call::default()
-        }
-    }
-
-    /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
-    /// not create the ID.
-    pub(crate) fn place(&self, task: &str) -> Option<Place> {
-        let (job, index, number) = task::parse_id(task)?;
-        let run = self
-            .spec(job)
-            .map_or(Some(Index(index)), |it| it.run_of(index));
-        let index = run.unwrap_or(Index::MAX);
-        Some(Place { job, index, number })
-    }
-
-    fn run(&self, id: JobId, index: Index) -> Option<&Run> {
-        self.jobs.get(&id)?.runs.get(index.position())
-    }
-
-    fn run_mut(&mut self, id: JobId, index: Index) -> Option<&mut Run> {
-        self.jobs.get_mut(&id)?.runs.get_mut(index.position())
-    }
-
-    /// Returns the tasks of batch jobs that are not known to be terminal.
-    fn batch_tasks(&self) -> impl Iterator<Item = (&Job, Index, &Live)> {
-        self.live.iter().filter_map(|(id, index)| {
-            let job = self.jobs.get(id).filter(|job| !job.is_service())?;
-            Some((job, *index, job.runs.get(index.position())?.live.as_ref()?))
-        })
-    }
-
-    /// Returns the indexes of a job's runs.
-    fn indexes(&self, id: JobId) -> impl Iterator<Item = Index> + use<> {
-        let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
-        Index::first(width)
-    }
-
     /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
     fn insert(&mut self, job: Job) {
         self.roles.note(&job);
@@ -382,13 +336,13 @@ impl Jobs {
 
     /// Applies the limits of finished jobs.
     fn limit_history(&mut self) {
-        if self.is_enabled() {
+        if self.mode.is_enabled() {
             let limits = history::Limits {
                 quota: self.sizes.quota,
                 queued_jobs: self.limits.jobs,
-                common_revision: self.common_revision,
+                common_revision: self.mode.common_revision,
             };
-            let now = self.fairness.now;
+            let now = self.clock.now();
             (self.history).limit(now, limits, &mut self.jobs, &mut self.changed);
         }
     }
@@ -419,7 +373,7 @@ impl Jobs {
     /// Removes a run from the queue.
     fn dequeue(&mut self, id: JobId, index: Index) {
         self.queue.remove(&self.jobs, id, index);
-        if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
+        if let Some(at) = self.jobs.run(id, index).and_then(|run| run.not_before) {
             self.queue.delayed.remove(&(at, id, index));
         }
     }

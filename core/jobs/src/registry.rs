@@ -109,7 +109,7 @@ impl AgentTracker {
         (registry, view): (&Registry, &LeaderView),
         now: Millis,
     ) {
-        let now = jobs.running_time(now);
+        let now = jobs.clock.running_time(now);
         let (mut silence, mut contacts) = (Silence::new(), BTreeMap::new());
         let absent = not_among(&view.supply.agents, &view.connected_agents);
         for id in absent.chain(view.silent_agents.keys()) {

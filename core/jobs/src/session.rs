@@ -112,7 +112,8 @@ impl Session {
             return None;
         }
         self.subscribe_at = now + self.intervals.subscribe;
-        let framework_info = self.jobs.subscription();
+        let id = self.jobs.framework_id();
+        let framework_info = self.jobs.roles.subscription(&self.jobs.jobs, &id);
         Some(call::Subscribe {
             suppressed_roles: framework_info.roles.clone(),
             framework_info,
@@ -172,7 +173,7 @@ impl Session {
         let mut results = Vec::new();
         for request in requests {
             results.push(request(&mut self.jobs, now));
-            if self.jobs.is_step_full() {
+            if self.jobs.sizes.is_step_full() {
                 break;
             }
         }
@@ -187,7 +188,7 @@ impl Session {
             true => self.jobs.tick(now),
             false => self.jobs.tick_without_launches(now),
         }
-        if self.jobs.take_reconciliation_request() {
+        if self.jobs.hold.take_reconciliation_request() {
             self.reconcile_at = now;
         }
         results
@@ -230,7 +231,7 @@ impl Session {
     /// Returns whether the runner has work, or its framework would count as disconnected.
     fn needs_subscription(&self, cluster: &impl Cluster) -> bool {
         let id = FrameworkId::from(self.jobs.framework_id());
-        self.jobs.is_enabled()
+        self.jobs.mode.is_enabled()
             && (self.jobs.is_busy() || cluster.registry().framework(&id).is_some())
     }
 
@@ -250,7 +251,7 @@ impl Session {
     /// Finds out what is happening to the peers of a gang's task that has failed. Tasks fail when
     /// they lose a peer, often before the end of that peer is reported.
     fn look_for_cause(&mut self, now: Millis, cluster: &impl Cluster, status: &TaskStatus) {
-        let peers = self.jobs.peers_of_failure(status);
+        let peers = self.jobs.jobs.peers_of_failure(status);
         if peers.is_empty() {
             return;
         }
@@ -286,7 +287,7 @@ impl Session {
         let framework = FrameworkId::from(self.jobs.framework_id());
         let updates = events.iter().filter_map(|event| event.update.as_ref());
         let ids = updates.map(|update| &update.status.task_id);
-        ids.filter(|id| !self.jobs.knows_task(&id.value))
+        ids.filter(|id| !self.jobs.hold.knows_task(&self.jobs.jobs, &id.value))
             .filter_map(|id| registry.task(&framework, &TaskId::from(id)))
             .any(|task| hold.has_lost_launch(task) && task.kill.is_none())
     }
@@ -308,7 +309,7 @@ impl Session {
         let framework = FrameworkId::from(self.jobs.framework_id());
         self.jobs.follow_hold(&registry);
         if let Some(known) = registry.framework(&framework) {
-            self.jobs.set_held_roles(known.info.roles.iter().cloned());
+            self.jobs.roles.set_held(known.info.roles.iter().cloned());
         }
         let tasks = registry::tasks_of(&registry, &framework);
         self.jobs.reconcile(now, tasks);

@@ -11,7 +11,8 @@ use caprock_model::exit::Consumption;
 use caprock_model::sizes::truncated;
 use caprock_model::{Millis, account, team};
 
-use super::Jobs;
+use super::mode::Mode;
+use super::{Changed, JobTable, Jobs};
 use crate::job::{Counted, Index, Job, JobId, Live, Run};
 use crate::record::Key;
 use crate::usage::{Day, Held, Ledger, Payer, Period};
@@ -71,18 +72,44 @@ impl Run {
     }
 }
 
+impl Ledger {
+    /// Adds the records of the totals to the next write.
+    pub(super) fn store(&mut self, table: &JobTable, mode: &Mode, changed: &mut Changed) {
+        // A new leader knows what a surplus run has counted only if that run has a record.
+        let jobs = changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
+        let jobs = jobs.filter_map(|key| match key {
+            Key::Job(id) => table.get(id),
+            _ => None,
+        });
+        let surplus = jobs.flat_map(|job| job.surplus_runs().map(|it| Key::Run(job.id, it.0)));
+        let surplus: Vec<Key> = surplus.collect();
+        changed.extend(surplus);
+        // An older leader would not continue the totals. They wait in memory for its upgrade.
+        if mode.supports(TOTALS_REVISION) {
+            let rows = self.take_changed();
+            changed.extend(rows.into_iter().map(Key::Totals));
+        }
+    }
+}
+
 impl Jobs {
     /// Returns the totals of some days, including the tasks that are running.
     pub fn usage_totals(&self, now: Millis, days: &RangeInclusive<Day>) -> Ledger {
         let services = self.services.ids().iter();
-        let instances = services.flat_map(|id| self.indexes(*id).map(|index| (*id, index)));
-        let batch = self.batch_tasks().map(|(job, index, _)| (job.id, index));
+        let instances = services.flat_map(|id| self.jobs.indexes(*id).map(|index| (*id, index)));
+        let batch = self
+            .live
+            .batch_tasks(&self.jobs)
+            .map(|(job, index, _)| (job.id, index));
         let mut by_job: BTreeMap<_, Vec<(Millis, Held)>> = BTreeMap::new();
         for (id, index) in instances.chain(batch) {
             let run = &self.jobs[(id, index)];
             for task in run.tasks().filter(|task| !run.has_counted(task.number)) {
                 let tasks = by_job.entry((id, task.payer.as_deref())).or_default();
-                tasks.push((self.wall_time(task.launched_at), Held::of(&task.resources)));
+                tasks.push((
+                    self.clock.wall_time(task.launched_at),
+                    Held::of(&task.resources),
+                ));
             }
         }
         let mut running: BTreeMap<Payer, Vec<_>> = BTreeMap::new();
@@ -90,12 +117,8 @@ impl Jobs {
             let payer = self.jobs[&id].payer(user);
             running.entry(payer).or_default().extend(tasks);
         }
-        self.ledger.with_running(days, self.wall_time(now), running)
-    }
-
-    /// Returns the time up to which a task is charged, which is that of its exit if that is known.
-    pub(super) fn held_until(&self, now: Millis, task: &Live, exit: Option<Millis>) -> Millis {
-        exit.unwrap_or_else(|| now - self.downtime_of(task))
+        self.ledger
+            .with_running(days, self.clock.wall_time(now), running)
     }
 
     /// Enters a task that has ended or is given up, unless that has been done.
@@ -106,7 +129,10 @@ impl Jobs {
         task: &Live,
         used: Consumption,
     ) {
-        let period = Period::new(self.wall_time(task.launched_at), self.wall_time(ended_at));
+        let period = Period::new(
+            self.clock.wall_time(task.launched_at),
+            self.clock.wall_time(ended_at),
+        );
         let job = &mut self.jobs[&id];
         let payer = job.payer(task.payer.as_deref());
         let run = job.runs.get_mut(index.position());
@@ -115,26 +141,6 @@ impl Jobs {
             self.ledger
                 .add_attempt(&payer, Held::of(&task.resources), period, used);
             self.changed.insert(Key::Run(id, index));
-        }
-    }
-
-    /// Adds the records of the totals to the next write.
-    pub(super) fn store_totals(&mut self) {
-        // A new leader knows what a surplus run has counted only if that run has a record.
-        let jobs = self
-            .changed
-            .range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
-        let jobs = jobs.filter_map(|key| match key {
-            Key::Job(id) => self.jobs.get(id),
-            _ => None,
-        });
-        let surplus = jobs.flat_map(|job| job.surplus_runs().map(|it| Key::Run(job.id, it.0)));
-        let surplus: Vec<Key> = surplus.collect();
-        self.changed.extend(surplus);
-        // An older leader would not continue the totals. They wait in memory for its upgrade.
-        if self.common_revision.is_none_or(|it| it >= TOTALS_REVISION) {
-            let rows = self.ledger.take_changed();
-            self.changed.extend(rows.into_iter().map(Key::Totals));
         }
     }
 }

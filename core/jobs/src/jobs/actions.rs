@@ -10,7 +10,7 @@ use caprock_registry::JOBS_SCHEMA_2_REVISION;
 
 use super::sizes::Change;
 use super::submit::invalid;
-use super::{Jobs, Refusal};
+use super::{JobTable, Jobs, Refusal};
 use crate::api::Amendment;
 use crate::check::check_count;
 use crate::job::{Index, JobId, Phase};
@@ -44,6 +44,15 @@ pub enum Action {
     Update(Amendment),
 }
 
+impl JobTable {
+    /// Returns every definition with which an unfinished job may still start tasks.
+    pub fn unfinished_specs(&self) -> Vec<(JobId, Arc<Spec>)> {
+        let jobs = self.unfinished();
+        jobs.flat_map(|job| job.specs().map(|spec| (job.id, Arc::clone(spec))))
+            .collect()
+    }
+}
+
 impl Jobs {
     /// Applies an action. Returns the ID of the job, or for [`Action::Run`] that of the new run.
     /// Repeating the call with the same non-empty `key` has no further effect.
@@ -57,7 +66,7 @@ impl Jobs {
         action: Action,
         key: &str,
     ) -> Result<JobId, Refusal> {
-        self.require_enabled()?;
+        self.mode.require_enabled()?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
         let required = match action {
@@ -81,7 +90,7 @@ impl Jobs {
             return Ok(done.id);
         }
         let spec = Arc::clone(&job.spec);
-        let (mut affected, wall) = (id, self.wall_time(now));
+        let (mut affected, wall) = (id, self.clock.wall_time(now));
         match action {
             Action::Scale(count) => self.scale(now, id, &spec, count)?,
             Action::Restart if job.awaits_promotion() => {
@@ -91,7 +100,12 @@ impl Jobs {
                 )));
             }
             Action::Restart => {
-                self.take_space_to_change(id, &spec, Change::NewVersion)?;
+                self.sizes.take_to_change(
+                    &self.jobs[&id],
+                    &self.live,
+                    &spec,
+                    Change::NewVersion,
+                )?;
                 self.change_service(id, |versions| versions.start(now, spec));
                 self.change_service(id, |versions| versions.skip_canaries());
             }
@@ -106,7 +120,8 @@ impl Jobs {
                 affected = self.start_run(now, id).map_err(failed)?;
             }
             Action::Pause => {
-                self.require_revision(JOBS_SCHEMA_2_REVISION, "paused schedules")?;
+                self.mode
+                    .require_revision(JOBS_SCHEMA_2_REVISION, "paused schedules")?;
                 self.schedules.set_paused(&mut self.jobs[&id], true, wall);
             }
             Action::Resume => self.schedules.set_paused(&mut self.jobs[&id], false, wall),
@@ -114,7 +129,7 @@ impl Jobs {
             Action::Release => self.set_on_hold(id, false)?,
             Action::Update(amendment) => self.amend(id, amendment)?,
         }
-        self.note_action(affected, key);
+        self.jobs[&affected].note_action(key, &mut self.changed);
         Ok(affected)
     }
 
@@ -139,15 +154,8 @@ impl Jobs {
             job.specs().chain(versions)
         });
         let names = specs.filter_map(|spec| spec.stored_environment());
-        let is_enabled = self.disabled.is_none();
+        let is_enabled = self.mode.is_enabled();
         is_enabled.then(|| names.map(str::to_owned).collect())
-    }
-
-    /// Returns every definition with which an unfinished job may still start tasks.
-    pub fn unfinished_specs(&self) -> Vec<(JobId, Arc<Spec>)> {
-        let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());
-        jobs.flat_map(|job| job.specs().map(|spec| (job.id, Arc::clone(spec))))
-            .collect()
     }
 
     fn scale(&mut self, now: Millis, id: JobId, spec: &Spec, count: u32) -> Result<(), Refusal> {
@@ -158,11 +166,13 @@ impl Jobs {
         let scaled = spec.with_count(count);
         check_count(&scaled).map_err(|problem| invalid(spec, problem.field, problem.text))?;
         if count == 0 {
-            self.require_revision(JOBS_SCHEMA_2_REVISION, "scaling to zero")?;
+            self.mode
+                .require_revision(JOBS_SCHEMA_2_REVISION, "scaling to zero")?;
         }
         let owner = self.jobs[&id].owner();
         self.check_limits(&owner, 0, count.saturating_sub(spec.count) as usize)?;
-        self.take_space_to_change(id, &scaled, Change::InPlace)?;
+        self.sizes
+            .take_to_change(&self.jobs[&id], &self.live, &scaled, Change::InPlace)?;
         let job = &mut self.jobs[&id];
         let fallback = job.fallback.iter_mut().map(|fallback| &mut fallback.spec);
         for other in fallback.chain(&mut job.pending) {
@@ -188,8 +198,7 @@ impl Jobs {
     /// # Errors
     /// There is no such job.
     pub fn find_to_cancel(&self, text: &str) -> Result<JobId, Refusal> {
-        let is_corrupt = |id: &JobId| self.disabled.iter().any(|all| all.contains_key(id));
-        let corrupt = text.parse().ok().filter(is_corrupt);
+        let corrupt = text.parse().ok().filter(|id| self.mode.is_corrupt(*id));
         corrupt.map_or_else(|| self.find_to_change(text), Ok)
     }
 
@@ -198,7 +207,7 @@ impl Jobs {
         let runs = self.schedules.runs_of(id).filter(|_| with_runs);
         let ids: Vec<JobId> = runs.chain([id]).collect();
         for id in ids {
-            if self.disabled.is_some() {
+            if !self.mode.is_enabled() {
                 self.cancel_while_disabled(id);
                 continue;
             }
@@ -211,14 +220,14 @@ impl Jobs {
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
             self.schedules.plan(job);
-            self.cancel_strays(id);
+            self.hold.cancel_strays(id, &mut self.changed);
             self.cancel_runs(now, id);
         }
     }
 
     /// Kills the tasks of a cancelled job and finishes the runs that have none.
     pub(super) fn cancel_runs(&mut self, now: Millis, id: JobId) {
-        for index in self.indexes(id) {
+        for index in self.jobs.indexes(id) {
             self.cancel_run(id, index);
         }
         self.settle(now, id);

@@ -8,8 +8,10 @@ use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::readiness::SILENT_REVISION;
 
-use super::Jobs;
 use super::end::End;
+use super::live::LiveRuns;
+use super::services::Services;
+use super::{JobTable, Jobs};
 use crate::check::COUNT_MAX;
 use crate::cluster::Host;
 use crate::constraint::Constraints;
@@ -22,6 +24,27 @@ const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
 /// The same for a task of a gang that was stopped. It can achieve nothing without its peers, and
 /// the next attempt waits for it.
 const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
+
+impl LiveRuns {
+    /// Returns the draining agents that run tasks of jobs without `every_agent`, each with whether
+    /// any of those belongs to a service.
+    fn busy_draining_agents<'a>(
+        &self,
+        jobs: &'a JobTable,
+        services: &Services,
+    ) -> BTreeMap<&'a str, bool> {
+        let with_tasks = self.iter().map(|(id, _)| id);
+        let ids: BTreeSet<&JobId> = with_tasks.chain(services.ids()).collect();
+        let jobs = ids.into_iter().filter_map(|id| jobs.get(id));
+        let mut busy = BTreeMap::new();
+        for job in jobs.filter(|job| !job.spec.every_agent) {
+            for task in job.live().filter(|task| task.draining) {
+                *busy.entry(task.agent.id.as_str()).or_default() |= job.is_service();
+            }
+        }
+        busy
+    }
+}
 
 impl Jobs {
     /// Returns the agents that run instances of services, or `None` until the tasks are known.
@@ -40,7 +63,7 @@ impl Jobs {
     /// Withdraws the instances on exactly these agents. Every master learns that from the log.
     pub(crate) fn withdraw_agents(&mut self, mut agents: BTreeSet<String>) {
         // A leader of an older release would never delete the records.
-        if self.common_revision.is_some_and(|it| it < SILENT_REVISION) {
+        if !self.mode.supports(SILENT_REVISION) {
             agents.clear();
         }
         self.hosts.have_changed |= self.services.withdraw(agents, &mut self.changed);
@@ -58,7 +81,7 @@ impl Jobs {
             .chain(self.services.ids().iter().copied())
             .collect();
         for id in ids {
-            for index in self.indexes(id) {
+            for index in self.jobs.indexes(id) {
                 self.review_run(now, id, index);
             }
             self.review_uncounted_failure(now, id);
@@ -70,7 +93,7 @@ impl Jobs {
 
     fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
         // Nothing could replace the task, and after a restore its agent may only be late.
-        let is_kept = self.awaits_operator(id);
+        let is_kept = self.hold.awaits_operator(id);
         let job = &self.jobs[&id];
         let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
         let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
@@ -86,7 +109,7 @@ impl Jobs {
             task.is_withdrawn = self.services.withdrawn().contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
             let since = task.lost_since().filter(|_| !is_kept);
-            let deadline = since.map(|since| since + timeout + self.paused);
+            let deadline = since.map(|since| since + timeout + self.clock.paused());
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
@@ -103,7 +126,7 @@ impl Jobs {
         // The rollout replaces a lost instance, and keeps it in case its agent returns first.
         if let Some(live) = run.live.take_if(|_| is_killed || !keeps_lost) {
             self.live.remove(&(id, index));
-            self.kill(&live.task, &live.agent.id);
+            self.outbox.kill(&live.task, &live.agent.id);
             let message = format!("its agent was unreachable for {timeout}");
             let end = End::unreported(TaskState::TaskUnreachable, message);
             self.task_ended(now, id, index, &live, &end);
@@ -112,13 +135,13 @@ impl Jobs {
 
     /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
     fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
-        while let Some(run) = self.run_mut(id, index)
+        while let Some(run) = self.jobs.run_mut(id, index)
             && let Some(at) = run.stopping.iter().position(|it| it.lost_since().is_some())
         {
             let task = run.stopping.remove(at);
             run.ended = run.ended.max(task.number);
             self.changed.insert(Key::Run(id, index));
-            let until = self.held_until(now, &task, None);
+            let until = self.downtime.held_until(now, &task, None);
             self.count_attempt(until, (id, index), &task, Consumption::default());
         }
     }
@@ -133,7 +156,8 @@ impl Jobs {
         let mut pins = job.pins.clone();
         let busy = OnceCell::new();
         let is_needed = |live: &Live, host: Host<'_>| {
-            let busy = busy.get_or_init(|| self.busy_draining_agents());
+            let busy =
+                busy.get_or_init(|| self.live.busy_draining_agents(&self.jobs, &self.services));
             // A task without the label postpones the kills of batch tasks and other frameworks.
             match (busy.get(live.agent.id.as_str()), live.drains_last) {
                 (has_services, false) => has_services == Some(&true),
@@ -167,21 +191,6 @@ impl Jobs {
         }
     }
 
-    /// Returns the draining agents that run tasks of jobs without `every_agent`, each with whether
-    /// any of those belongs to a service.
-    fn busy_draining_agents(&self) -> BTreeMap<&str, bool> {
-        let with_tasks = self.live.iter().map(|(id, _)| id);
-        let ids: BTreeSet<&JobId> = with_tasks.chain(self.services.ids()).collect();
-        let jobs = ids.into_iter().filter_map(|id| self.jobs.get(id));
-        let mut busy = BTreeMap::new();
-        for job in jobs.filter(|job| !job.spec.every_agent) {
-            for task in job.live().filter(|task| task.draining) {
-                *busy.entry(task.agent.id.as_str()).or_default() |= job.is_service();
-            }
-        }
-        busy
-    }
-
     fn repin(&mut self, id: JobId, pins: &[String]) {
         let job = &mut self.jobs[&id];
         let old = std::mem::replace(&mut job.pins, pins.to_vec());
@@ -193,7 +202,7 @@ impl Jobs {
             self.dequeue(id, index);
             self.stop_live(id, index);
             self.stop_previous(id, index);
-            if let Some(run) = self.run_mut(id, index) {
+            if let Some(run) = self.jobs.run_mut(id, index) {
                 (run.failures, run.not_before, run.joined) = (0, None, 0);
                 run.outcome = new.is_empty().then_some(Outcome::Cancelled);
                 self.changed.insert(Key::Run(id, index));

@@ -2,13 +2,30 @@
 
 use caprock_model::Millis;
 
-use super::{Jobs, Refusal};
+use super::{Changed, JobTable, Jobs, Refusal};
 use crate::job::{Index, Job, JobId, Killed, Outcome, Phase, Run};
 use crate::record::Key;
 use crate::spec::IndexSet;
 
 /// The first log revision whose leaders know that a task was cancelled by itself.
 const SINGLE_TASKS_REVISION: u32 = 8;
+
+impl JobTable {
+    /// Returns a batch job that still has its tasks.
+    pub(super) fn batch_job(&self, id: JobId) -> Result<&Job, Refusal> {
+        let job = self.get(&id);
+        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let obstacle = match () {
+            () if job.is_service() => "is a service: scale it or restart it instead",
+            () if job.is_scheduled() => "is a schedule: name one of its runs by its ID",
+            () if job.expired.is_some() => {
+                "has finished, and only its outcome is still known: submit it again"
+            }
+            () => return Ok(job),
+        };
+        Err(job.conflict(obstacle))
+    }
+}
 
 impl Jobs {
     /// Cancels some tasks of a batch job, and returns those that had not finished. Repeating the
@@ -23,8 +40,10 @@ impl Jobs {
         indexes: &IndexSet,
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
-        self.require_revision(SINGLE_TASKS_REVISION, "cancelling single tasks")?;
-        let job = self.batch_job(id)?;
+        self.mode
+            .require_revision(SINGLE_TASKS_REVISION, "cancelling single tasks")?;
+        self.mode.require_enabled()?;
+        let job = self.jobs.batch_job(id)?;
         if job.spec.gang {
             return Err(job.conflict("is a gang, whose tasks stop together: cancel the whole job"));
         }
@@ -37,7 +56,7 @@ impl Jobs {
         let cancelled = job.indexes_of(&runs);
         let is_whole = runs.len() == job.runs.iter().filter(|run| is_open(run)).count();
         let is_blocked = job.phase == Phase::Blocked;
-        self.note_action(id, key);
+        self.jobs[&id].note_action(key, &mut self.changed);
         for index in runs {
             self.jobs[(id, index)].is_cancelled = true;
             self.changed.insert(Key::Run(id, index));
@@ -55,7 +74,7 @@ impl Jobs {
         self.dequeue(id, index);
         self.kill_live(id, index, Killed::Cancelled);
         self.stop_previous(id, index);
-        let run = self.run(id, index);
+        let run = self.jobs.run(id, index);
         if run.is_some_and(|run| run.outcome.is_none() && run.live.is_none()) {
             self.close_run(id, index, Outcome::Cancelled);
         }
@@ -87,8 +106,10 @@ impl Jobs {
         indexes: Option<&IndexSet>,
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
-        self.require_revision(SINGLE_TASKS_REVISION, "running tasks again")?;
-        let job = self.batch_job(id)?;
+        self.mode
+            .require_revision(SINGLE_TASKS_REVISION, "running tasks again")?;
+        self.mode.require_enabled()?;
+        let job = self.jobs.batch_job(id)?;
         if job.repeats_action(key) {
             return Ok(None);
         }
@@ -96,10 +117,10 @@ impl Jobs {
         let retried = job.indexes_of(&runs);
         if job.phase.is_finished() {
             let phase = self.check_reopening(job)?;
-            self.take_space_to_reopen(id)?;
+            self.sizes.take_to_reopen(job)?;
             self.reopen(id, phase);
         }
-        self.note_action(id, key);
+        self.jobs[&id].note_action(key, &mut self.changed);
         for index in runs {
             let run = &mut self.jobs[(id, index)];
             // A run that was cancelled right after a failover may have had a task of which the
@@ -113,36 +134,15 @@ impl Jobs {
         Ok(retried)
     }
 
-    /// Returns a batch job that still has its tasks.
-    pub(super) fn batch_job(&self, id: JobId) -> Result<&Job, Refusal> {
-        self.require_enabled()?;
-        let job = self.jobs.get(&id);
-        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
-        let obstacle = match () {
-            () if job.is_service() => "is a service: scale it or restart it instead",
-            () if job.is_scheduled() => "is a schedule: name one of its runs by its ID",
-            () if job.expired.is_some() => {
-                "has finished, and only its outcome is still known: submit it again"
-            }
-            () => return Ok(job),
-        };
-        Err(job.conflict(obstacle))
-    }
-
-    pub(super) fn note_action(&mut self, id: JobId, key: &str) {
-        let job = &mut self.jobs[&id];
-        // The run of a schedule keeps the key that has started it, so that it starts once.
-        if job.started_by.is_none() || job.action_key.is_empty() {
-            key.clone_into(&mut job.action_key);
-        }
-        self.changed.insert(Key::Job(id));
-    }
-
     /// Checks a finished job like a new one, and returns the phase in which it continues.
     fn check_reopening(&self, job: &Job) -> Result<Phase, Refusal> {
-        self.check_roles(std::slice::from_ref(&*job.spec), job.principal.as_deref())?;
+        self.roles.check(
+            &self.jobs,
+            std::slice::from_ref(&*job.spec),
+            job.principal.as_deref(),
+        )?;
         self.check_limits(&job.owner(), 1, job.runs.len())?;
-        self.check_team_maximum(&job.spec)?;
+        job.spec.check_team_maximum(&self.teams)?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
         let exclusive = schedule.filter(|it| !it.spec.overlap);
         if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
@@ -192,7 +192,7 @@ impl Jobs {
         let names_it = |job: &&Job| job.id == id || job.after.iter().any(|it| it.job == id);
         let waiting = self.jobs.values().filter(names_it).map(|job| job.id);
         for id in waiting.collect::<Vec<_>>() {
-            self.link_dependencies(id);
+            self.dependents.link(&mut self.jobs, id);
         }
     }
 }
@@ -270,5 +270,13 @@ impl Job {
         let runs = Index::all().zip(&self.runs);
         let runs = runs.filter(|(_, run)| has_failed(run) || (by_dependency && !run.is_cancelled));
         runs.map(|(index, _)| index).collect()
+    }
+
+    pub(super) fn note_action(&mut self, key: &str, changed: &mut Changed) {
+        // The run of a schedule keeps the key that has started it, so that it starts once.
+        if self.started_by.is_none() || self.action_key.is_empty() {
+            key.clone_into(&mut self.action_key);
+        }
+        changed.insert(Key::Job(self.id));
     }
 }

@@ -6,10 +6,50 @@ use std::sync::Arc;
 use caprock_model::Ranges;
 use caprock_model::team::{self, Teams};
 
-use super::{Jobs, Refusal};
+use super::services::Services;
+use super::{JobTable, Jobs, Refusal};
 use crate::job::{Job, JobId};
 use crate::spec::Spec;
 use crate::task;
+
+impl Spec {
+    /// Rejects a job with a host name or a port that is assigned to another team. That team is not
+    /// named, because the caller may not be allowed to see it.
+    pub(super) fn check_assignments(&self, teams: &Teams) -> Result<(), Refusal> {
+        foreign_use(teams, self).map_or(Ok(()), |used| {
+            Err(Refusal::Conflict(format!(
+                "job '{}': the {used} is assigned to another team: choose another, or ask an \
+                 administrator to assign it to yours",
+                self.name
+            )))
+        })
+    }
+}
+
+impl Services {
+    /// Returns the agents on which an earlier service of another team keeps one of the job's fixed
+    /// ports. A service that runs on every agent needs its port again after each restart.
+    pub fn agents_with_kept_ports<'a>(
+        &'a self,
+        jobs: &'a JobTable,
+        job: &Job,
+        ports: &Ranges,
+    ) -> BTreeSet<&'a str> {
+        if ports.is_empty() {
+            return BTreeSet::new();
+        }
+        let keeps = |other: &&Job| {
+            other.id < job.id
+                && other.spec.team() != job.spec.team()
+                && task::fixed_ports(&other.spec).overlaps(ports)
+        };
+        let keepers = self.all(jobs).filter(keeps);
+        let instances = keepers.flat_map(|other| other.pins.iter().zip(&other.runs));
+        // An instance that has never started may be unable to use its agent.
+        let started = instances.filter(|(_, run)| run.last.is_some() || run.live.is_some());
+        started.map(|(agent, _)| agent.as_str()).collect()
+    }
+}
 
 impl Jobs {
     /// Reports the teams of the registry. Call this before each step.
@@ -18,18 +58,6 @@ impl Jobs {
             self.teams = Arc::clone(teams);
             self.queue.wake();
         }
-    }
-
-    /// Rejects a job with a host name or a port that is assigned to another team. That team is not
-    /// named, because the caller may not be allowed to see it.
-    pub(super) fn check_assignments(&self, spec: &Spec) -> Result<(), Refusal> {
-        foreign_use(&self.teams, spec).map_or(Ok(()), |used| {
-            Err(Refusal::Conflict(format!(
-                "job '{}': the {used} is assigned to another team: choose another, or ask an \
-                 administrator to assign it to yours",
-                spec.name
-            )))
-        })
     }
 
     /// Returns a job that could no longer run if the teams were changed to these, and what it uses.
@@ -41,24 +69,6 @@ impl Jobs {
             let used = specs.find_map(|spec| foreign_use(teams, spec))?;
             Some((job.id, job.spec.qualified_name(), used))
         })
-    }
-
-    /// Returns the agents on which an earlier service of another team keeps one of the job's fixed
-    /// ports. A service that runs on every agent needs its port again after each restart.
-    pub(super) fn agents_with_kept_ports(&self, job: &Job, ports: &Ranges) -> BTreeSet<&str> {
-        if ports.is_empty() {
-            return BTreeSet::new();
-        }
-        let keeps = |other: &&Job| {
-            other.id < job.id
-                && other.spec.team() != job.spec.team()
-                && task::fixed_ports(&other.spec).overlaps(ports)
-        };
-        let keepers = self.services.all(&self.jobs).filter(keeps);
-        let instances = keepers.flat_map(|other| other.pins.iter().zip(&other.runs));
-        // An instance that has never started may be unable to use its agent.
-        let started = instances.filter(|(_, run)| run.last.is_some() || run.live.is_some());
-        started.map(|(agent, _)| agent.as_str()).collect()
     }
 }
 

@@ -7,7 +7,7 @@ use caprock_model::Resources;
 
 use super::Jobs;
 use super::need::Need;
-use crate::cluster::Host;
+use crate::cluster::{Host, Hosts};
 use crate::constraint::Constraints;
 use crate::job::{Index, Job, Live};
 use crate::spec::Spec;
@@ -15,6 +15,7 @@ use crate::task;
 
 /// The needs of one run, and the quotas.
 pub(super) struct Capacity<'a> {
+    hosts: &'a Hosts,
     need: Need<'a>,
     accounts: Accounts,
 }
@@ -22,6 +23,7 @@ pub(super) struct Capacity<'a> {
 impl<'a> Capacity<'a> {
     pub fn new(jobs: &'a Jobs, job: &'a Job, index: Index) -> Self {
         Self {
+            hosts: &jobs.hosts,
             need: Need::new(jobs, job, index),
             accounts: jobs.hosts.supply.accounts(),
         }
@@ -44,6 +46,27 @@ impl<'a> Capacity<'a> {
             && (self.accounts.shortages(&need.role, &charged, &holders)).is_empty()
             && (!need.spec.one_per_agent || neighbours.nth(leaving.len()).is_none())
     }
+
+    /// Looks for room for the run, if necessary in the place of one of these tasks.
+    pub fn room_beside(&self, tasks: &BTreeMap<Index, &Live>) -> Room {
+        if self.hosts.iter().any(|host| self.has_room(host, &[])) {
+            return Room::Free;
+        }
+        if self.need.job.live().any(Live::is_exiting) {
+            return Room::Pending;
+        }
+        let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
+        for (index, task) in tasks {
+            let (highest, tasks) = by_agent.entry(&task.agent.id).or_default();
+            *highest = *index;
+            tasks.push(task);
+        }
+        let obstacle = by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
+            let host = self.hosts.get(agent)?;
+            self.has_room(host, &tasks).then_some(highest)
+        });
+        obstacle.map_or(Room::Missing, Room::Behind)
+    }
 }
 
 /// Whether a waiting run of a service can start.
@@ -57,38 +80,15 @@ pub(super) enum Room {
     Missing,
 }
 
-impl Jobs {
-    /// Looks for room for a waiting run, if necessary in the place of one of these tasks.
-    pub(super) fn room_for(
-        &self,
-        job: &Job,
-        waiting: Index,
-        tasks: &BTreeMap<Index, &Live>,
-    ) -> Room {
-        let capacity = Capacity::new(self, job, waiting);
-        if self.hosts.iter().any(|host| capacity.has_room(host, &[])) {
-            return Room::Free;
-        }
-        if job.live().any(Live::is_exiting) {
-            return Room::Pending;
-        }
-        let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
-        for (index, task) in tasks {
-            let (highest, tasks) = by_agent.entry(&task.agent.id).or_default();
-            *highest = *index;
-            tasks.push(task);
-        }
-        let obstacle = by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
-            let host = self.hosts.get(agent)?;
-            capacity.has_room(host, &tasks).then_some(highest)
-        });
-        obstacle.map_or(Room::Missing, Room::Behind)
-    }
-
+impl Hosts {
     /// Returns the active agents that match a job, and on which no framework uses its fixed ports.
-    pub(super) fn agents_for<'a>(&'a self, spec: &'a Spec) -> impl Iterator<Item = Host<'a>> {
+    pub(super) fn agents_for<'a>(
+        &'a self,
+        spec: &Spec,
+        role: &'a str,
+    ) -> impl Iterator<Item = Host<'a>> + use<'a> {
         let (constraints, ports) = (Constraints::of(&spec.constraints), task::fixed_ports(spec));
-        self.hosts.iter().filter(move |host| {
+        self.iter().filter(move |host| {
             let mut vacancy = match host.stock.is_shared && host.stock.is_offerable {
                 true => host.unused(),
                 false => host.empty(),
@@ -96,7 +96,7 @@ impl Jobs {
             vacancy.give(&host.stock.used_by_jobs.unallocated(), Holder::Jobs);
             host.accepts_tasks()
                 && constraints.matches(&host.stock.info)
-                && (vacancy.regular(self.role_of(spec)).ports()).contains(&ports)
+                && (vacancy.regular(role).ports()).contains(&ports)
         })
     }
 }

@@ -5,9 +5,9 @@
 
 use caprock_model::{DurationMs, Millis};
 
-use super::Jobs;
+use super::JobTable;
+use super::mode::Mode;
 use crate::job::Live;
-use crate::record::Key;
 
 /// The first log revision whose leaders record the time.
 const REVISION: u32 = 8;
@@ -21,43 +21,40 @@ pub(super) struct Downtime {
     checked_at: Option<Millis>,
 }
 
-impl Jobs {
+impl Downtime {
     /// Keeps the time that the records had when this leader restored them.
-    pub(super) fn note_downtime(&mut self, now: Millis) {
-        self.downtime.between = self.common.led_at.map(|at| (at, now));
+    pub fn between(led_at: Option<Millis>, now: Millis) -> Self {
+        Self {
+            between: led_at.map(|at| (at, now)),
+            checked_at: None,
+        }
+    }
+
+    /// Returns the time up to which a task is charged, which is that of its exit if that is known.
+    pub fn held_until(&self, now: Millis, task: &Live, exit: Option<Millis>) -> Millis {
+        exit.unwrap_or_else(|| now - self.since_launch(task))
     }
 
     /// Returns how long there has certainly been no leader since a task was launched.
-    pub(super) fn downtime_of(&self, task: &Live) -> DurationMs {
-        let between = self.downtime.between;
-        between.map_or(DurationMs::ZERO, |(led_at, resumed_at)| {
+    fn since_launch(&self, task: &Live) -> DurationMs {
+        (self.between).map_or(DurationMs::ZERO, |(led_at, resumed_at)| {
             resumed_at.since(led_at.max(task.launched_at) + INTERVAL + INTERVAL)
         })
     }
 
-    fn records_presence(&self) -> bool {
-        self.is_enabled() && self.common_revision.is_none_or(|it| it >= REVISION)
-    }
-
-    /// Has the time recorded, if that is due.
-    pub(super) fn prove_presence(&mut self, now: Millis) {
+    /// Returns whether the time has to be recorded now.
+    pub fn needs_stamp(&mut self, now: Millis, mode: &Mode, jobs: &JobTable) -> bool {
         let is_old = |at: Millis| now.since(at) >= INTERVAL;
-        let is_due = self.hosts.are_known && self.downtime.checked_at.is_none_or(is_old);
-        if !is_due || !self.records_presence() {
-            return;
+        if !self.checked_at.is_none_or(is_old) || Self::stamp(now, mode).is_none() {
+            return false;
         }
-        self.downtime.checked_at = Some(now);
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
-        let mut tasks = unfinished.flat_map(|job| job.live());
-        if tasks.any(|task| is_old(task.launched_at)) {
-            self.changed.insert(Key::Common);
-        }
+        self.checked_at = Some(now);
+        let mut tasks = jobs.unfinished().flat_map(|job| job.live());
+        tasks.any(|task| is_old(task.launched_at))
     }
 
-    /// Adds the time to the common record, if that is about to be written.
-    pub(super) fn stamp_presence(&mut self) {
-        if self.changed.contains(&Key::Common) {
-            self.common.led_at = self.records_presence().then_some(self.fairness.now);
-        }
+    /// Returns the time for the common record, unless it must have none.
+    pub fn stamp(now: Millis, mode: &Mode) -> Option<Millis> {
+        (mode.is_enabled() && mode.supports(REVISION)).then_some(now)
     }
 }

@@ -83,7 +83,7 @@ impl Jobs {
         self.begin_drain(now, agent, kills);
         let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
         others.retain(|(id, index, number)| {
-            let is_spared = self.run(*id, *index).and_then(progress) == Some(*number);
+            let is_spared = self.jobs.run(*id, *index).and_then(progress) == Some(*number);
             if !is_spared && ids.contains(id) {
                 counts.entry((Fate::Repeated, *id)).or_default().1 += 1;
             }
@@ -91,7 +91,10 @@ impl Jobs {
         });
         self.finish_drain(now, &ids);
         for (id, index, number) in others {
-            let eviction = self.run(id, index).and_then(|run| run.eviction.as_ref());
+            let eviction = self
+                .jobs
+                .run(id, index)
+                .and_then(|run| run.eviction.as_ref());
             let claimant = eviction
                 .filter(|it| it.number == number)
                 .and_then(|it| it.for_job);

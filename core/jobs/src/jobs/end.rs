@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::TaskState;
 use super::{Jobs, gangs};
 use crate::faults::{self, Fault};
 use crate::job::{Ended, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
+use crate::queue::Order;
 use crate::record::Key;
 use crate::spec::Spec;
 use crate::task::{Place, prologue};
@@ -127,14 +128,19 @@ impl Jobs {
         task: &Live,
         end: &End,
     ) {
-        let until = self.held_until(now, task, end.exited_at(now, task));
-        self.charge(now, id, task, until);
+        let until = self
+            .downtime
+            .held_until(now, task, end.exited_at(now, task));
+        if self.common.rules.order == Order::Fair {
+            self.fairness
+                .charge(now, &self.jobs[&id], task, until, &mut self.changed);
+        }
         self.count_attempt(until, (id, index), task, end.exit.used);
         let explained = self.end_by_prologue(id, index, end);
         let end = explained.as_ref().unwrap_or(end);
-        let excused = self.end_by_eviction(id, index, task, end);
-        let excused = excused.or_else(|| self.end_by_time_limit(now, id, task, end));
-        let excused = excused.or_else(|| self.end_by_peer(id, task, end));
+        let excused = self.jobs.end_by_eviction(id, index, task, end);
+        let excused = excused.or_else(|| self.jobs[&id].end_by_time_limit(now, task, end));
+        let excused = excused.or_else(|| self.jobs[&id].end_by_peer(&self.hosts, task, end));
         let end = excused.as_ref().unwrap_or(end);
         self.continue_run(now, id, index, task, end);
         let Some(gang) = self.jobs.get(&id).filter(|job| job.spec.gang) else {

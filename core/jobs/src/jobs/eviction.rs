@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::TaskState;
 
-use super::Jobs;
 use super::end::End;
+use super::live::LiveRuns;
+use super::{JobTable, Jobs};
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live};
 use crate::record::Key;
@@ -65,6 +66,23 @@ impl Evictions {
         self.claimants.remove(&job.id);
         self.graces.remove(&job.id);
     }
+
+    /// Counts the evicted tasks that have not exited, by the job that waits and by their own job.
+    pub fn victims(
+        &self,
+        jobs: &JobTable,
+        live: &LiveRuns,
+    ) -> BTreeMap<JobId, BTreeMap<JobId, usize>> {
+        let mut victims: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        if self.lowest_priority().is_some() {
+            for (id, _, eviction) in live.evicted_tasks(jobs) {
+                if let Some(for_job) = eviction.for_job {
+                    *victims.entry(for_job).or_default().entry(id).or_default() += 1;
+                }
+            }
+        }
+        victims
+    }
 }
 
 impl Job {
@@ -75,10 +93,52 @@ impl Job {
     }
 }
 
+impl LiveRuns {
+    /// Returns the runs whose evicted tasks have not exited yet.
+    fn evicted_tasks<'a>(
+        &'a self,
+        jobs: &'a JobTable,
+    ) -> impl Iterator<Item = (JobId, Index, &'a Eviction)> {
+        self.batch_tasks(jobs).filter_map(|(job, index, live)| {
+            Some((
+                job.id,
+                index,
+                job.runs.get(index.position())?.eviction_of(live)?,
+            ))
+        })
+    }
+}
+
+impl JobTable {
+    /// Returns how an evicted task counts as having ended. Its exit status does not matter, because
+    /// many programs fail when they are stopped, or when their peers are.
+    pub(super) fn end_by_eviction(
+        &self,
+        id: JobId,
+        index: Index,
+        task: &Live,
+        end: &End,
+    ) -> Option<End> {
+        let eviction = self.run(id, index)?.eviction_of(task)?;
+        let message = match end.state {
+            // The task has finished before it received the signal.
+            TaskState::TaskFinished if !self.is_in_broken_gang(id, index) => return None,
+            TaskState::TaskFailed => format!("{} ({})", eviction.reason, end.message),
+            _ => eviction.reason.clone(),
+        };
+        let state = TaskState::TaskKilled;
+        Some(End {
+            state,
+            message,
+            ..*end
+        })
+    }
+}
+
 impl Jobs {
     /// Evicts a task of a run, unless that was already decided.
     pub(super) fn evict(&mut self, id: JobId, index: Index, eviction: &Eviction) {
-        let Some(run) = self.run_mut(id, index) else {
+        let Some(run) = self.jobs.run_mut(id, index) else {
             return;
         };
         if run
@@ -108,6 +168,7 @@ impl Jobs {
     /// Records that an agent is stopping a task, or has stopped it, to take back its resources.
     pub(super) fn evicted_by_agent(&mut self, now: Millis, place: &Place, message: &str) {
         let live = self
+            .jobs
             .run_mut(place.job, place.index)
             .and_then(|run| run.live.as_mut());
         let Some(live) = live.filter(|live| live.number == place.number) else {
@@ -125,7 +186,7 @@ impl Jobs {
     }
 
     fn kill_evicted(&mut self, id: JobId, index: Index) {
-        let is_due = self.run(id, index).is_some_and(|run| {
+        let is_due = self.jobs.run(id, index).is_some_and(|run| {
             let live = run.live.as_ref().filter(|live| live.killed.is_none());
             live.is_some_and(|live| run.eviction_of(live).is_some())
         });
@@ -139,59 +200,12 @@ impl Jobs {
     pub(super) fn resume_evictions(&mut self, now: Millis) {
         self.evictions.since.get_or_insert(now);
         let evicted = self
-            .evicted_tasks()
+            .live
+            .evicted_tasks(&self.jobs)
             .map(|(id, index, it)| (id, index, it.for_job));
         for (id, index, for_job) in evicted.collect::<Vec<_>>() {
             self.evictions.claimants.extend(for_job);
             self.kill_evicted(id, index);
         }
-    }
-
-    /// Counts the evicted tasks that have not exited, by the job that waits and by their own job.
-    pub(super) fn victims(&self) -> BTreeMap<JobId, BTreeMap<JobId, usize>> {
-        let mut victims: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-        if self.evictions.lowest_priority().is_some() {
-            for (id, _, eviction) in self.evicted_tasks() {
-                if let Some(for_job) = eviction.for_job {
-                    *victims.entry(for_job).or_default().entry(id).or_default() += 1;
-                }
-            }
-        }
-        victims
-    }
-
-    /// Returns the runs whose evicted tasks have not exited yet.
-    pub(super) fn evicted_tasks(&self) -> impl Iterator<Item = (JobId, Index, &Eviction)> {
-        self.batch_tasks().filter_map(|(job, index, live)| {
-            Some((
-                job.id,
-                index,
-                job.runs.get(index.position())?.eviction_of(live)?,
-            ))
-        })
-    }
-
-    /// Returns how an evicted task counts as having ended. Its exit status does not matter, because
-    /// many programs fail when they are stopped, or when their peers are.
-    pub(super) fn end_by_eviction(
-        &self,
-        id: JobId,
-        index: Index,
-        task: &Live,
-        end: &End,
-    ) -> Option<End> {
-        let eviction = self.run(id, index)?.eviction_of(task)?;
-        let message = match end.state {
-            // The task has finished before it received the signal.
-            TaskState::TaskFinished if !self.is_in_broken_gang(id, index) => return None,
-            TaskState::TaskFailed => format!("{} ({})", eviction.reason, end.message),
-            _ => eviction.reason.clone(),
-        };
-        let state = TaskState::TaskKilled;
-        Some(End {
-            state,
-            message,
-            ..*end
-        })
     }
 }

@@ -75,12 +75,12 @@ impl<'a> Explainer<'a> {
 
     /// Returns the reason why the runner cannot launch any task.
     pub fn trouble(&self) -> Option<String> {
-        Some(self.jobs.trouble.clone()).filter(|trouble| !trouble.is_empty())
+        Some(self.jobs.mode.trouble.clone()).filter(|trouble| !trouble.is_empty())
     }
 
     /// Explains what a restore keeps a batch job or a schedule from doing.
     pub fn why_held(&self, job: &Job) -> Option<String> {
-        self.jobs.why_job_is_held(job.id)
+        self.jobs.hold.why_job_is_held(job.id)
     }
 
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
@@ -98,7 +98,7 @@ impl<'a> Explainer<'a> {
                 "task {index} has failed; waiting briefly for task 0 to exit"
             ));
         }
-        if spec.gang && !self.jobs.is_assembled(job) {
+        if spec.gang && !self.jobs.queue.is_assembled(job) {
             let attempt = job.attempt();
             let eviction = attempt.cause.filter(|_| !attempt.placement.is_empty())?;
             return Some(format!(
@@ -108,21 +108,21 @@ impl<'a> Explainer<'a> {
         }
         if let Some(victims) = self
             .victims
-            .get_or_init(|| self.jobs.victims())
+            .get_or_init(|| (self.jobs.evictions).victims(&self.jobs.jobs, &self.jobs.live))
             .get(&job.id)
         {
             return Some(self.say(Reason::Evicting(victims)));
         }
-        if let Some(full) = self.jobs.lack_of_space(job).of_run(job, *index) {
+        if let Some(full) = self.jobs.sizes.lack_of_space(job).of_run(job, *index) {
             return Some(full.to_string());
         }
-        if self.jobs.free_slots(job) == 0 {
+        if self.jobs.live.free_slots(job) == 0 {
             return Some(format!("max_running allows {} at a time", spec.max_running));
         }
         if self.jobs.waits_for_exits(job) || job.waits_for_exit(*index) {
             return Some("waiting for an earlier instance to exit (stop_first)".to_owned());
         }
-        if let Some(problem) = self.jobs.role_problem(spec) {
+        if let Some(problem) = self.jobs.roles.problem(spec) {
             return Some(problem);
         }
         let need = Need::new(self.jobs, job, *index);
@@ -205,13 +205,13 @@ impl<'a> Explainer<'a> {
             let (usage, mut rivals) = (jobs.usage(), Rivals::new());
             let waiting = jobs.queue.batch.values().flat_map(|it| it.lanes.all());
             for job in waiting.filter_map(|id| jobs.jobs.get(&id)) {
-                let users = rivals.entry((jobs.role_of(&job.spec), job.spec.priority));
+                let users = rivals.entry((jobs.roles.role_of(&job.spec), job.spec.priority));
                 let share = usage.get(&*job.member()).copied().unwrap_or(0.0);
                 users.or_default().insert(job.member(), share);
             }
             rivals
         });
-        let users = rivals.get(&(jobs.role_of(&job.spec), job.spec.priority));
+        let users = rivals.get(&(jobs.roles.role_of(&job.spec), job.spec.priority));
         users.map_or(0, |users| {
             let own = users.get(&*job.member());
             users.values().filter(|share| Some(*share) < own).count()
@@ -233,7 +233,9 @@ impl<'a> Explainer<'a> {
 
     /// Names what keeps a gang from starting on agents that suit its tasks.
     fn lack_of_gang(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Finding {
-        let services = self.services.get_or_init(|| self.jobs.used_by_services());
+        let services = self
+            .services
+            .get_or_init(|| self.jobs.services.used_by_agent(&self.jobs.jobs));
         let (mut unused, mut attainable) = (0, 0);
         for host in hosts {
             let mut vacancy = host.unused();

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis, Quantities, account};
 
-use super::Jobs;
+use super::{Changed, Jobs};
 use crate::faults::{self, Fault};
-use crate::job::{Job, JobId, Live};
+use crate::job::{Job, Live};
 use crate::queue::Order;
 use crate::record::Key;
 
@@ -35,8 +35,6 @@ pub(crate) struct Average {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fairness {
     pub averages: BTreeMap<String, Average>,
-    /// The time of the last tick, for the views.
-    pub now: Millis,
 }
 
 fn amounts(resources: &Quantities) -> Amounts {
@@ -80,7 +78,7 @@ impl<'a> Shares<'a> {
                 decay(average.at, now),
             );
         }
-        for (job, _, live) in jobs.batch_tasks() {
+        for (job, _, live) in jobs.live.batch_tasks(&jobs.jobs) {
             let (owner, weight) = (
                 shares.owner(job.member()),
                 2.0 - decay(live.launched_at, now),
@@ -123,18 +121,20 @@ impl Job {
     }
 }
 
-impl Jobs {
+impl Fairness {
     /// Adds a batch task that has held its resources until a time to its owner's average.
-    pub(super) fn charge(&mut self, now: Millis, id: JobId, task: &Live, until: Millis) {
-        let is_fair = self.common.rules.order == Order::Fair;
-        let Some(job) = self
-            .jobs
-            .get(&id)
-            .filter(|job| is_fair && !job.is_service())
-        else {
+    pub fn charge(
+        &mut self,
+        now: Millis,
+        job: &Job,
+        task: &Live,
+        until: Millis,
+        changed: &mut Changed,
+    ) {
+        if job.is_service() {
             return;
-        };
-        let averages = &mut self.fairness.averages;
+        }
+        let averages = &mut self.averages;
         let average = averages.entry(job.member().into_owned()).or_default();
         let before = std::mem::take(average);
         average.at = now;
@@ -146,21 +146,23 @@ impl Jobs {
             weight,
         );
         if !faults::is(Fault::ForgetUsage) {
-            self.changed.insert(Key::Usage(job.member().into_owned()));
+            changed.insert(Key::Usage(job.member().into_owned()));
         }
         if averages.len() > USERS_MAX {
             let oldest = averages.iter().min_by_key(|(_, average)| average.at);
             if let Some(owner) = oldest.map(|(owner, _)| owner.clone()) {
                 averages.remove(&owner);
-                self.changed.insert(Key::Usage(owner));
+                changed.insert(Key::Usage(owner));
             }
         }
     }
+}
 
+impl Jobs {
     /// Returns the recent usage of each user and each team, as a share of the cluster. It is empty
     /// unless the policy is fair.
     pub(crate) fn usage(&self) -> BTreeMap<String, f64> {
-        let mut shares = Shares::of(self, self.fairness.now).unwrap_or_default();
+        let mut shares = Shares::of(self, self.clock.now()).unwrap_or_default();
         for (name, member) in shares.owners.clone() {
             let team = account::team_of(&name).map(|it| account::owner(Some(it), None, ""));
             if let Some(team) = team.filter(|team| *team != name) {

@@ -8,7 +8,9 @@ use caprock_model::Millis;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::end::End;
-use super::{Jobs, runs_of};
+use super::ready::Queue;
+use super::{JobTable, Jobs, runs_of};
+use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
@@ -39,6 +41,30 @@ impl Job {
             cause: evictions.into_iter().find(|it| Some(it.number) == number),
         }
     }
+
+    /// Returns how a failed task of a gang counts as having ended if one of its peers is being
+    /// killed, or is on an agent that is draining or lost. That is the likely cause, although it is
+    /// reported later.
+    pub(super) fn end_by_peer(&self, hosts: &Hosts, task: &Live, end: &End) -> Option<End> {
+        let is_leaving = |peer: &Live| {
+            let host = hosts.get(&peer.agent.id);
+            peer.lost_since().is_some()
+                || host.is_some_and(|it| it.is_draining() || it.silent_since.is_some())
+        };
+        let cause = match () {
+            () if !self.spec.gang || end.state != TaskState::TaskFailed => return None,
+            () if self.live().chain([task]).any(is_leaving) => {
+                "an agent of the gang is draining or lost"
+            }
+            () if self.live().any(|peer| peer.killed.is_some()) => "a task of the gang was killed",
+            () => return None,
+        };
+        Some(End {
+            state: TaskState::TaskLost,
+            message: format!("{cause} ({})", end.message),
+            ..*end
+        })
+    }
 }
 
 /// Returns whether a run has neither a task nor a success, so that its attempt cannot succeed.
@@ -46,19 +72,21 @@ fn is_broken(run: &Run) -> bool {
     run.live.is_none() && run.outcome != Some(Outcome::Succeeded)
 }
 
-impl Jobs {
+impl Queue {
     /// Returns whether no task of a gang is running or waiting for a retry.
     pub(super) fn is_assembled(&self, job: &Job) -> bool {
         let is_delayed = |(index, run): (Index, &Run)| {
-            (run.not_before).is_some_and(|at| self.queue.delayed.contains(&(at, job.id, index)))
+            (run.not_before).is_some_and(|at| self.delayed.contains(&(at, job.id, index)))
         };
-        self.queue.ready.range(runs_of(job.id)).count() == job.runs.len()
+        self.ready.range(runs_of(job.id)).count() == job.runs.len()
             && !Index::all().zip(&job.runs).any(is_delayed)
     }
+}
 
+impl JobTable {
     /// Returns whether the attempt of a gang cannot succeed because of a run other than this one.
     pub(super) fn is_in_broken_gang(&self, id: JobId, index: Index) -> bool {
-        let gang = self.jobs.get(&id).filter(|job| job.spec.gang);
+        let gang = self.get(&id).filter(|job| job.spec.gang);
         let is_decided =
             |job: &Job| job.has_rank_0_succeeded() || (job.spec.ends_with_rank_0 && index.0 == 0);
         let gang = gang.filter(|job| !is_decided(job));
@@ -72,7 +100,7 @@ impl Jobs {
     pub(crate) fn peers_of_failure(&self, status: &TaskStatus) -> Vec<String> {
         let place = self.place(&status.task_id.value);
         let place = place.filter(|_| status.state() == TaskState::TaskFailed);
-        let gang = place.and_then(|it| self.jobs.get(&it.job).filter(|job| job.spec.gang));
+        let gang = place.and_then(|it| self.get(&it.job).filter(|job| job.spec.gang));
         let attempt = gang.map(Job::attempt).filter(|it| it.cause.is_none());
         let peers = attempt.into_iter().flat_map(|it| it.placement);
         peers
@@ -80,40 +108,18 @@ impl Jobs {
             .filter(|it| *it != status.task_id.value)
             .collect()
     }
+}
 
+impl Jobs {
     /// Records that an operator has asked to kill a task.
     pub(crate) fn note_kill(&mut self, id: &str) {
         let run = self
+            .jobs
             .place(id)
-            .and_then(|place| self.run_mut(place.job, place.index));
+            .and_then(|place| self.jobs.run_mut(place.job, place.index));
         if let Some(live) = run.and_then(|run| run.live.as_mut().filter(|it| it.task == id)) {
             live.killed.get_or_insert(Killed::Replaced);
         }
-    }
-
-    /// Returns how a failed task of a gang counts as having ended if one of its peers is being
-    /// killed, or is on an agent that is draining or lost. That is the likely cause, although it is
-    /// reported later.
-    pub(super) fn end_by_peer(&self, id: JobId, task: &Live, end: &End) -> Option<End> {
-        let job = self.jobs.get(&id).filter(|job| job.spec.gang)?;
-        let is_leaving = |peer: &Live| {
-            let host = self.hosts.get(&peer.agent.id);
-            peer.lost_since().is_some()
-                || host.is_some_and(|it| it.is_draining() || it.silent_since.is_some())
-        };
-        let cause = match () {
-            () if end.state != TaskState::TaskFailed => return None,
-            () if job.live().chain([task]).any(is_leaving) => {
-                "an agent of the gang is draining or lost"
-            }
-            () if job.live().any(|peer| peer.killed.is_some()) => "a task of the gang was killed",
-            () => return None,
-        };
-        Some(End {
-            state: TaskState::TaskLost,
-            message: format!("{cause} ({})", end.message),
-            ..*end
-        })
     }
 
     /// Ends an attempt. The gang is queued again, unless it has used up its retries.
@@ -130,7 +136,7 @@ impl Jobs {
             .iter()
             .any(|run| run.outcome == Some(Outcome::Failed));
         // After a restore, the missing tasks may have succeeded, or be on an agent that is late.
-        if self.is_held_after_restore(id) && !has_failed && !eviction.is_preemption() {
+        if self.hold.is_held_after_restore(id) && !has_failed && !eviction.is_preemption() {
             return;
         }
         // If the remaining tasks finish before their signal, the attempt has succeeded after all.
@@ -141,9 +147,13 @@ impl Jobs {
         }
         // Its tasks on silent agents are now given up sooner.
         self.hosts.have_changed = true;
-        for index in self.indexes(id) {
+        for index in self.jobs.indexes(id) {
             self.evict(id, index, eviction);
-            let Some(run) = self.run_mut(id, index).filter(|run| run.live.is_none()) else {
+            let Some(run) = self
+                .jobs
+                .run_mut(id, index)
+                .filter(|run| run.live.is_none())
+            else {
                 continue;
             };
             match (run.outcome, has_failed) {

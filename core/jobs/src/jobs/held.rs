@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::Registry;
 
-use super::{Jobs, Refusal};
+use super::{Changed, Jobs, Refusal};
 use crate::hold::{self, Item};
 use crate::job::{Index, Job, JobId};
 use crate::record::Key;
@@ -21,7 +21,7 @@ const ADVICE: &str = "see 'caprock restore status'";
 
 /// The runner's part of the hold.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Hold {
+pub(crate) struct Hold {
     pub records: BTreeMap<(Subject, JobId), Held>,
     /// How many of the registry's found volumes have been given their claims.
     pub claimed_volumes: usize,
@@ -56,78 +56,102 @@ impl Hold {
     fn decision(&self, subject: Subject, id: JobId) -> Option<Decision> {
         self.records.get(&(subject, id)).map(|held| held.decision)
     }
-}
-
-impl Jobs {
-    /// Reads the registry's part of the hold. The supply must not be newer than the registry.
-    pub(crate) fn follow_hold(&mut self, registry: &Registry) {
-        if let Some(hold) = registry.hold().filter(|_| self.is_enabled()) {
-            self.hold.is_enabled = hold.is_enabled;
-            self.claim_found_volumes(registry, hold);
-        }
-    }
 
     /// Returns whether a decision or a claim has changed which tasks can be adopted.
     pub(crate) fn take_reconciliation_request(&mut self) -> bool {
-        std::mem::take(&mut self.hold.needs_reconciliation)
+        std::mem::take(&mut self.needs_reconciliation)
     }
 
     /// Returns whether a batch job may start no task, because of a user or a restore.
-    pub(super) fn is_held(&self, id: JobId) -> bool {
-        self.is_held_after_restore(id) || self.jobs.get(&id).is_some_and(|job| job.is_on_hold)
+    pub(super) fn holds(&self, job: &Job) -> bool {
+        job.is_on_hold || self.is_held_after_restore(job.id)
     }
 
     pub(super) fn is_held_after_restore(&self, id: JobId) -> bool {
-        self.hold.records.contains_key(&(Subject::Job, id))
+        self.records.contains_key(&(Subject::Job, id))
     }
 
     /// Returns whether a batch job is held, and has not been discarded.
     pub(super) fn awaits_operator(&self, id: JobId) -> bool {
-        self.hold.decision(Subject::Job, id) == Some(Decision::Open)
+        self.decision(Subject::Job, id) == Some(Decision::Open)
     }
 
     /// Returns the lowest number of a job's next task.
     pub(super) fn first_number(&self, id: JobId) -> u32 {
-        let held = self.hold.records.get(&(Subject::Service, id));
+        let held = self.records.get(&(Subject::Service, id));
         held.map_or(0, |held| held.first_number)
     }
 
-    fn set_held(&mut self, subject: Subject, id: JobId, held: Option<Held>) {
-        if self.hold.records.get(&(subject, id)) == held.as_ref() {
-            return;
+    /// Describes what the hold keeps a batch job or a schedule from doing.
+    pub(super) fn why_job_is_held(&self, id: JobId) -> Option<String> {
+        let schedule = self.records.get(&(Subject::Schedule, id));
+        if let Some(at) = schedule.and_then(|held| held.missed_at) {
+            let missed = hold::missed_run(Millis(at));
+            return Some(format!("held after a restore: {missed}; {ADVICE}"));
         }
-        self.changed.insert(Key::Held(subject, id));
-        if let Some(held) = held {
-            return self.hold.insert(subject, id, held);
-        }
-        self.hold.records.remove(&(subject, id));
-        self.hold.due.remove(&(subject, id));
+        Some(match self.decision(Subject::Job, id)? {
+            Decision::Discard => "discarded after a restore: it starts no further task".to_owned(),
+            Decision::Open | Decision::Proceed => format!(
+                "held after a restore: it starts no task until an administrator runs 'caprock \
+                 restore resolve job/{id}'"
+            ),
+        })
     }
 
-    fn decide(&mut self, subject: Subject, id: JobId, decision: Decision) {
-        if let Some(held) = self.hold.records.get(&(subject, id)).cloned() {
-            self.hold.needs_reconciliation |= held.decision != decision;
-            self.set_held(subject, id, Some(Held { decision, ..held }));
+    fn set(&mut self, subject: Subject, id: JobId, held: Option<Held>, changed: &mut Changed) {
+        if self.records.get(&(subject, id)) == held.as_ref() {
+            return;
+        }
+        changed.insert(Key::Held(subject, id));
+        if let Some(held) = held {
+            return self.insert(subject, id, held);
+        }
+        self.records.remove(&(subject, id));
+        self.due.remove(&(subject, id));
+    }
+
+    fn decide(&mut self, subject: Subject, id: JobId, decision: Decision, changed: &mut Changed) {
+        if let Some(held) = self.records.get(&(subject, id)).cloned() {
+            self.needs_reconciliation |= held.decision != decision;
+            self.set(subject, id, Some(Held { decision, ..held }), changed);
         }
     }
 
     /// Records that a user has submitted a service. Its definition is then current, and replaces
     /// the instances that the lost entries have started.
-    pub(super) fn confirm_service(&mut self, id: JobId) {
-        self.decide(Subject::Service, id, Decision::Proceed);
+    pub(super) fn confirm_service(&mut self, id: JobId, changed: &mut Changed) {
+        self.decide(Subject::Service, id, Decision::Proceed, changed);
     }
 
     /// Kills the strays of a service that a user has cancelled.
-    pub(super) fn cancel_strays(&mut self, id: JobId) {
-        if self.hold.records.contains_key(&(Subject::Service, id)) {
-            self.decide(Subject::Tasks, id, Decision::Proceed);
+    pub(super) fn cancel_strays(&mut self, id: JobId, changed: &mut Changed) {
+        if self.records.contains_key(&(Subject::Service, id)) {
+            self.decide(Subject::Tasks, id, Decision::Proceed, changed);
         }
     }
 
     /// Deletes the records of a job that has finished.
-    pub(super) fn end_hold(&mut self, id: JobId) {
+    pub(super) fn forget(&mut self, id: JobId, changed: &mut Changed) {
         for subject in [Subject::Job, Subject::Schedule, Subject::Service] {
-            self.set_held(subject, id, None);
+            self.set(subject, id, None, changed);
+        }
+    }
+}
+
+impl Jobs {
+    /// Reads the registry's part of the hold. The supply must not be newer than the registry.
+    pub(crate) fn follow_hold(&mut self, registry: &Registry) {
+        if let Some(hold) = registry.hold().filter(|_| self.mode.is_enabled()) {
+            self.hold.is_enabled = hold.is_enabled;
+            let mut recovery = volumes::Recovery {
+                registry,
+                jobs: &self.jobs,
+                services: &mut self.services,
+                hold: &mut self.hold,
+                changed: &mut self.changed,
+            };
+            let has_changed = recovery.claim_found_volumes(&self.hosts, hold);
+            self.queue.wake_if(has_changed);
         }
     }
 
@@ -142,7 +166,7 @@ impl Jobs {
         items: &[Item],
         discard: bool,
     ) -> Result<(), Refusal> {
-        self.require_enabled()?;
+        self.mode.require_enabled()?;
         for (subject, id) in items
             .iter()
             .filter_map(|it| it.kind.subject().zip(it.job()))
@@ -152,19 +176,23 @@ impl Jobs {
             }
             match (subject, discard) {
                 (Subject::Schedule, _) => {
-                    self.set_held(subject, id, None);
+                    self.hold.set(subject, id, None, &mut self.changed);
                     if !discard {
                         self.make_up_for_run(now, id);
                     }
                 }
                 (Subject::Job, false) => {
-                    self.set_held(subject, id, None);
+                    self.hold.set(subject, id, None, &mut self.changed);
                     self.enqueue(id);
                     // A gang of which only a part runs has to start again.
                     self.hold.needs_reconciliation = true;
                 }
-                (_, false) => self.decide(subject, id, Decision::Proceed),
-                (_, true) => self.decide(subject, id, Decision::Discard),
+                (_, false) => self
+                    .hold
+                    .decide(subject, id, Decision::Proceed, &mut self.changed),
+                (_, true) => self
+                    .hold
+                    .decide(subject, id, Decision::Discard, &mut self.changed),
             }
         }
         self.review_hold(now);
@@ -186,10 +214,12 @@ impl Jobs {
     }
 
     fn hold_missed_run(&mut self, now: Millis, id: JobId) {
-        let wall = self.wall_time(now);
+        let wall = self.clock.wall_time(now);
         let job = self.jobs.get_mut(&id);
         let Some(job) = job.filter(|job| job.next_start.is_some_and(|at| at <= wall)) else {
-            return self.set_held(Subject::Schedule, id, None);
+            return self
+                .hold
+                .set(Subject::Schedule, id, None, &mut self.changed);
         };
         let held = Held {
             missed_at: job.next_start.map(|at| at.0),
@@ -198,7 +228,8 @@ impl Jobs {
         job.scheduled_to = Some(wall);
         self.changed.insert(Key::Job(id));
         self.schedules.plan(job);
-        self.set_held(Subject::Schedule, id, Some(held));
+        self.hold
+            .set(Subject::Schedule, id, Some(held), &mut self.changed);
     }
 
     /// Returns why a run of a service may not start, if the hold is the reason.
@@ -206,36 +237,20 @@ impl Jobs {
         if !job.is_service() {
             return None;
         }
-        if let Some(task) = self.stray_in_the_way(job, index) {
+        if let Some(task) = self.hold.stray_in_the_way(job, index) {
             return Some(format!(
                 "task {task} from before the restore runs in the place of instance {index}: \
                  submit the service again to replace it, or {ADVICE}"
             ));
         }
         let (spec, host) = (job.target(index).0, self.hold.awaited_agent.as_ref()?);
-        let may_have_moved = !self.hold.is_late && !self.is_confirmed(job.id);
+        let may_have_moved = !self.hold.is_late && !self.hold.is_confirmed(job.id);
         let is_unsure = may_have_moved || self.binding_claim(spec, index).is_none();
         (spec.is_stateful() && is_unsure).then(|| {
             format!(
                 "instance {index} may have volumes on {host}, which has not reported since the \
                  restore: start that agent, or {ADVICE}"
             )
-        })
-    }
-
-    /// Describes what the hold keeps a batch job or a schedule from doing.
-    pub(super) fn why_job_is_held(&self, id: JobId) -> Option<String> {
-        let schedule = self.hold.records.get(&(Subject::Schedule, id));
-        if let Some(at) = schedule.and_then(|held| held.missed_at) {
-            let missed = hold::missed_run(Millis(at));
-            return Some(format!("held after a restore: {missed}; {ADVICE}"));
-        }
-        Some(match self.hold.decision(Subject::Job, id)? {
-            Decision::Discard => "discarded after a restore: it starts no further task".to_owned(),
-            Decision::Open | Decision::Proceed => format!(
-                "held after a restore: it starts no task until an administrator runs 'caprock \
-                 restore resolve job/{id}'"
-            ),
         })
     }
 }

@@ -14,7 +14,7 @@ impl Jobs {
     pub fn check_invariants(&self) -> Result<(), Vec<String>> {
         let mut found = Vec::new();
         let mut expect = |holds: bool, text: &dyn Fn() -> String| found.extend((!holds).then(text));
-        if !self.is_enabled() {
+        if !self.mode.is_enabled() {
             return Ok(());
         }
         let (queue, mut live, mut queued) = (&self.queue, BTreeSet::new(), 0);
@@ -29,7 +29,7 @@ impl Jobs {
                 let text = || format!("run {index} of job {id} is queued but not open");
                 expect(!is_queued || (is_open && !job.phase.is_finished()), &text);
                 let must_wait = is_open && job.phase == Phase::Active && !job.is_service();
-                let must_wait = must_wait && !self.is_held(id);
+                let must_wait = must_wait && !self.hold.holds(job);
                 let text = || format!("run {index} of job {id} is open but not queued");
                 expect(!must_wait || is_queued, &text);
             }
@@ -37,7 +37,7 @@ impl Jobs {
             let text = || format!("gang {} runs the attempts {numbers:?}", job.id);
             expect(!job.spec.gang || numbers.len() <= 1, &text);
         }
-        expect(live == self.live, &|| {
+        expect(live == *self.live, &|| {
             format!("the live runs are {live:?}, not {:?}", self.live)
         });
         let text = || "the queue has a run that does not exist".to_owned();
@@ -72,7 +72,7 @@ impl Jobs {
             let text = || format!("the index of {name} has {indexed:?}, not {expected:?}");
             expect(indexed == *expected, &text);
         }
-        let waiting: BTreeSet<JobId> = self.dependents.iter().map(|it| it.1).collect();
+        let waiting: BTreeSet<JobId> = self.dependents.waiting().collect();
         let blocked = ids(&|job| !job.blockers.is_empty());
         let text = || format!("the jobs {waiting:?} wait for others, not {blocked:?}");
         expect(waiting == blocked, &text);

@@ -55,14 +55,15 @@ impl Jobs {
         let mut claims = Claims::default();
         for start in decisions.starts {
             let first = self.jobs.get(&start.job).zip(start.tasks.first());
-            if first.is_some_and(|(job, task)| self.may_launch_now(job, task.0)) {
+            if first.is_some_and(|(job, task)| self.sizes.may_launch_now(job, task.0)) {
                 self.launch(now, start, &mut claims);
             } else {
                 is_complete = false;
                 break;
             }
         }
-        self.claims
+        self.outbox
+            .claims
             .extend(claims.all.into_iter().map(JobCall::Claim));
         let mut booked = decisions.booked;
         if decisions.is_cut {
@@ -84,7 +85,7 @@ impl Jobs {
     fn announce(&mut self, booked: BTreeMap<AgentId, Vec<Booked>>, has_seen_all: bool) {
         let (roles, seen) = (self.waiting_roles(), self.hosts.supply.serial);
         let demand = (self.queue).announce(roles, booked, has_seen_all.then_some(seen));
-        self.claims.extend(demand.map(JobCall::Demand));
+        self.outbox.claims.extend(demand.map(JobCall::Demand));
     }
 
     fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
@@ -130,7 +131,7 @@ impl Jobs {
     ) {
         let (Some(job), Some(run), Some(host)) = (
             self.jobs.get(&id),
-            self.run(id, index),
+            self.jobs.run(id, index),
             self.hosts.get(agent),
         ) else {
             return;
@@ -139,7 +140,7 @@ impl Jobs {
         let place = Place {
             job: id,
             index,
-            number: run.next_number().max(self.first_number(id)),
+            number: run.next_number().max(self.hold.first_number(id)),
         };
         let at = Agent {
             id: agent.to_string(),
@@ -183,7 +184,7 @@ impl Jobs {
         self.dequeue(id, index);
         self.live.insert((id, index));
         self.evictions.note_task(id, &live);
-        if let Some(run) = self.run_mut(id, index) {
+        if let Some(run) = self.jobs.run_mut(id, index) {
             (run.live, run.not_before) = (Some(live), None);
         }
     }
@@ -196,11 +197,11 @@ impl Jobs {
             .iter()
             .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))
         {
-            let Some(Place { job, index, .. }) = self.place(id) else {
+            let Some(Place { job, index, .. }) = self.jobs.place(id) else {
                 continue;
             };
             self.wake_service(job);
-            let Some(run) = self.run_mut(job, index) else {
+            let Some(run) = self.jobs.run_mut(job, index) else {
                 continue;
             };
             run.previous.retain(|it| it.task != *id);

@@ -8,7 +8,8 @@ use caprock_allocator::{Holder, Vacancy};
 use caprock_model::lending::as_revocable;
 use caprock_model::{Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
 
-use super::Jobs;
+use super::services::Services;
+use super::{JobTable, Jobs};
 use crate::cluster::{Host, attribute};
 use crate::constraint::Constraints;
 use crate::job::{Index, Job};
@@ -110,7 +111,7 @@ impl<'a> Need<'a> {
         let mut need = Self {
             job,
             spec,
-            role: jobs.role_of(spec).into(),
+            role: jobs.roles.role_of(spec).into(),
             index,
             demand: task::demand(spec),
             tasks: if spec.gang { job.runs.len() } else { 1 },
@@ -124,7 +125,9 @@ impl<'a> Need<'a> {
             avoided: Vec::new(),
             whole: None,
         };
-        need.without_its_ports = jobs.agents_with_kept_ports(job, &need.fixed_ports);
+        need.without_its_ports =
+            jobs.services
+                .agents_with_kept_ports(&jobs.jobs, job, &need.fixed_ports);
         need.grow_to_an_agent(jobs);
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
@@ -162,7 +165,7 @@ impl<'a> Need<'a> {
         if self.spec.whole_resources().next().is_none() {
             return;
         }
-        let services = jobs.used_by_services();
+        let services = jobs.services.used_by_agent(&jobs.jobs);
         let hosts = jobs.hosts.iter();
         let hosts =
             hosts.filter(|it| it.accepts_tasks() && self.constraints.matches(&it.stock.info));
@@ -398,25 +401,24 @@ impl Host<'_> {
     }
 }
 
-impl Jobs {
-    /// Returns the only agent on which a run can start, if it is tied to one.
-    pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
-        let claim = self.binding_claim(job.target(index).0, index);
-        job.pins.get(index.position()).or(claim.map(|it| &it.agent))
-    }
-
+impl Services {
     /// Returns what the instances of services use on each agent, in allocated form. They do not
     /// finish, so waiting does not free it.
-    pub(super) fn used_by_services(&self) -> BTreeMap<&str, Resources> {
-        let services = self.services.ids().iter();
-        let tasks = services
-            .filter_map(|id| self.jobs.get(id))
-            .flat_map(Job::live);
+    pub fn used_by_agent<'a>(&'a self, jobs: &'a JobTable) -> BTreeMap<&'a str, Resources> {
+        let tasks = self.all(jobs).flat_map(Job::live);
         let mut used: BTreeMap<&str, Resources> = BTreeMap::new();
         for task in tasks {
             *used.entry(&task.agent.id).or_default() += &task.resources;
         }
         used
+    }
+}
+
+impl Jobs {
+    /// Returns the only agent on which a run can start, if it is tied to one.
+    pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
+        let claim = self.binding_claim(job.target(index).0, index);
+        job.pins.get(index.position()).or(claim.map(|it| &it.agent))
     }
 }
 

@@ -63,10 +63,10 @@ impl<'a> Outlooks<'a> {
     }
 
     pub fn of(&self, id: JobId) -> Option<Outlook> {
-        let (jobs, now) = (self.jobs, self.jobs.fairness.now);
+        let (jobs, now) = (self.jobs, self.jobs.clock.now());
         let (_, index) = jobs.queue.ready.range(runs_of(id)).next()?;
         let job: &'a Job = &jobs.jobs[&id];
-        let role = jobs.role_of(job.target(*index).0);
+        let role = jobs.roles.role_of(job.target(*index).0);
         let (mut keys, mut orders) = (self.keys.borrow_mut(), self.orders.borrow_mut());
         let keys = keys.get_or_insert_with(|| round::Keys::new(jobs, now));
         let order = orders.entry(role).or_insert_with(|| keys.order_of(role));

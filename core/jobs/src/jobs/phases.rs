@@ -1,10 +1,47 @@
 //! Phase transitions of jobs: dependencies and completion.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use caprock_model::Millis;
 
-use super::{Jobs, linked};
+use super::{JobTable, Jobs, linked};
 use crate::job::{Index, JobId, Outcome, Phase, Run};
 use crate::record::Key;
+
+/// Pairs of an unfinished job and a job that waits for it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Dependents(BTreeSet<(JobId, JobId)>);
+
+impl Dependents {
+    /// Returns the jobs that wait for another.
+    pub fn waiting(&self) -> impl Iterator<Item = JobId> {
+        self.0.iter().map(|(_, id)| *id)
+    }
+
+    /// Indexes the unfinished dependencies of a blocked job or of a pending update.
+    pub fn link(&mut self, jobs: &mut JobTable, id: JobId) {
+        let job = &jobs[&id];
+        if job.phase != Phase::Blocked && job.pending.is_none() {
+            return;
+        }
+        let mut blockers = BTreeMap::new();
+        for dependency in &job.after {
+            let other = jobs.get(&dependency.job);
+            // A finished dependency was evaluated when it finished, or at submission.
+            if other.is_some_and(|other| !other.phase.is_finished()) {
+                *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
+                self.0.insert((dependency.job, id));
+            }
+        }
+        jobs[&id].blockers = blockers;
+    }
+
+    pub fn unlink(&mut self, jobs: &mut JobTable, id: JobId) {
+        for blocker in std::mem::take(&mut jobs[&id].blockers).into_keys() {
+            self.0.remove(&(blocker, id));
+        }
+    }
+}
 
 impl Jobs {
     /// Finishes a job if all of its runs have an outcome.
@@ -45,9 +82,9 @@ impl Jobs {
         self.mark_finished(now, id, phase);
         let mut finished = vec![id];
         while let Some(done) = finished.pop() {
-            let dependents: Vec<JobId> = linked(&self.dependents, done).collect();
+            let dependents: Vec<JobId> = linked(&self.dependents.0, done).collect();
             for dependent in dependents {
-                self.dependents.remove(&(done, dependent));
+                self.dependents.0.remove(&(done, dependent));
                 if self.dependency_finished(now, dependent, done) {
                     finished.push(dependent);
                 }
@@ -56,8 +93,8 @@ impl Jobs {
     }
 
     fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
-        self.end_hold(id);
-        self.unlink_dependencies(id);
+        self.hold.forget(id, &mut self.changed);
+        self.dependents.unlink(&mut self.jobs, id);
         let job = &mut self.jobs[&id];
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         job.is_on_hold = false;
@@ -67,30 +104,6 @@ impl Jobs {
         self.history.add(now, job);
         self.occupancy.note(job);
         (self.schedules).note_result(id, &mut self.jobs, &mut self.changed);
-    }
-
-    /// Indexes the unfinished dependencies of a blocked job or of a pending update.
-    pub(super) fn link_dependencies(&mut self, id: JobId) {
-        let job = &self.jobs[&id];
-        if job.phase != Phase::Blocked && job.pending.is_none() {
-            return;
-        }
-        let mut blockers = std::collections::BTreeMap::new();
-        for dependency in &job.after {
-            let other = self.jobs.get(&dependency.job);
-            // A finished dependency was evaluated when it finished, or at submission.
-            if other.is_some_and(|other| !other.phase.is_finished()) {
-                *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
-                self.dependents.insert((dependency.job, id));
-            }
-        }
-        self.jobs[&id].blockers = blockers;
-    }
-
-    pub(super) fn unlink_dependencies(&mut self, id: JobId) {
-        for blocker in std::mem::take(&mut self.jobs[&id].blockers).into_keys() {
-            self.dependents.remove(&(blocker, id));
-        }
     }
 
     /// Tells a job that one of its dependencies has finished. Returns whether the job failed.
@@ -124,7 +137,7 @@ impl Jobs {
                 job.pending = None;
                 job.update_failed = format!("the update did not start: {reason}");
                 self.changed.insert(Key::Job(id));
-                self.unlink_dependencies(id);
+                self.dependents.unlink(&mut self.jobs, id);
             }
             (None, Phase::Blocked) if job.blockers.is_empty() => {
                 job.phase = Phase::Active;

@@ -10,6 +10,7 @@ use caprock_leader::{JobCall, Stock};
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
+use super::outbox::Outbox;
 use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{Index, JobId, Phase, Run};
@@ -86,7 +87,7 @@ impl Jobs {
             if !is_complete && job.fallback.is_some() {
                 plan.notes
                     .push("only the first steps of the update were simulated".to_owned());
-            } else if self.free_slots(job) > 0 {
+            } else if self.live.free_slots(job) > 0 {
                 plan.unplaced = self.queue.ready.range(runs_of(*id)).count();
                 plan.reason = explainer.why_waiting(job).unwrap_or_default();
                 if plan.unplaced == 0 && job.fallback.is_some() {
@@ -119,8 +120,7 @@ impl Jobs {
         (self.planning, self.hosts.are_known) = (true, true);
         self.queue.open();
         self.evictions.since.get_or_insert(now);
-        self.calls.clear();
-        self.claims.clear();
+        self.outbox = Outbox::default();
         // A framework's turn on an agent lasts only a moment.
         let supply = Arc::make_mut(&mut self.hosts.supply);
         for (id, stock) in supply
@@ -197,7 +197,7 @@ impl Jobs {
     /// these assumptions in the plan.
     fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
         let mut notes = Vec::new();
-        self.unlink_dependencies(id);
+        self.dependents.unlink(&mut self.jobs, id);
         let Some(job) = self.jobs.get_mut(&id) else {
             return notes;
         };
@@ -249,14 +249,16 @@ impl Jobs {
         self.queue.wake();
         self.tick(now);
         let mut updates = self.grant_claims();
-        let kills = std::mem::take(&mut self.calls)
+        let kills = std::mem::take(&mut self.outbox.calls)
             .into_iter()
             .filter_map(|call| call.kill);
         let killed: BTreeSet<String> = kills.map(|kill| kill.task_id.value).collect();
         updates.extend(killed.into_iter().map(|id| (id, TaskState::TaskKilled)));
         for (id, state) in updates {
-            let place = self.place(&id);
-            let run = place.as_ref().and_then(|it| self.run(it.job, it.index));
+            let place = self.jobs.place(&id);
+            let run = place
+                .as_ref()
+                .and_then(|it| self.jobs.run(it.job, it.index));
             let task = run
                 .and_then(|run| run.tasks().find(|it| it.task == id))
                 .cloned();
@@ -291,7 +293,7 @@ impl Jobs {
     /// Judges the pending claims as the leader would, and returns the tasks that then run.
     fn grant_claims(&mut self) -> Vec<(String, TaskState)> {
         let mut running = Vec::new();
-        for call in std::mem::take(&mut self.claims) {
+        for call in std::mem::take(&mut self.outbox.claims) {
             let JobCall::Claim(claim) = &call else {
                 continue;
             };

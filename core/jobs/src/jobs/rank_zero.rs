@@ -43,8 +43,8 @@ impl Job {
 impl Jobs {
     /// Stops the remaining tasks of a gang whose task 0 has succeeded.
     pub(super) fn stop_other_ranks(&mut self, now: Millis, id: JobId) {
-        for index in self.indexes(id) {
-            let Some(run) = self.run(id, index).filter(|run| run.outcome.is_none()) else {
+        for index in self.jobs.indexes(id) {
+            let Some(run) = self.jobs.run(id, index).filter(|run| run.outcome.is_none()) else {
                 continue;
             };
             if let Some(number) = run.live.as_ref().map(|it| it.number) {
@@ -59,14 +59,14 @@ impl Jobs {
     /// Counts a failure that task 0 has outlived, or arranges to be called when it would have. A
     /// new leader starts the wait again.
     pub(super) fn review_uncounted_failure(&mut self, now: Millis, id: JobId) {
-        let running = self.running_time(now);
+        let running = self.clock.running_time(now);
         let job = &self.jobs[&id];
         let (Some((index, last)), Some(first)) = (job.uncounted_failure(), job.deciding_task())
         else {
             return;
         };
         let since = self.evictions.graces.entry(id).or_insert(running);
-        let deadline = *since + GRACE + self.paused;
+        let deadline = *since + GRACE + self.clock.paused();
         if now < deadline {
             let next = self.hosts.next_lost.map_or(deadline, |at| at.min(deadline));
             self.hosts.next_lost = Some(next);
@@ -74,7 +74,9 @@ impl Jobs {
         }
         let failure = End::unreported(TaskState::TaskFailed, last.message.clone());
         let (number, agent) = (first.number, last.agent.id.clone());
-        let end = self.end_by_peer(id, first, &failure).unwrap_or(failure);
+        let end = job
+            .end_by_peer(&self.hosts, first, &failure)
+            .unwrap_or(failure);
         if end.state == TaskState::TaskFailed {
             self.count_failure(now, id, index, &agent);
         }

@@ -11,6 +11,7 @@ use super::agenda::Agenda;
 use super::classes::{Class, Classes};
 use super::estimates::{self, Estimates};
 use super::lanes::Lanes;
+use super::roles::Roles;
 use super::{Changed, JobTable, Jobs, runs_of};
 use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live};
@@ -22,16 +23,16 @@ const BOUNDED: [&str; 2] = ["cpus", "mem"];
 
 /// The waiting runs, and what one round passes on to the next.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     /// The runs that wait for resources. Those of a gang are here during its backoff too, so that
     /// it keeps its room.
     pub ready: BTreeSet<(JobId, Index)>,
     /// The runs that wait for the end of a backoff.
     pub delayed: BTreeSet<(Millis, JobId, Index)>,
     /// The batch jobs with runs in `ready`, by the role that they name.
-    pub batch: BTreeMap<Option<String>, BatchJobs>,
-    pub estimates: Estimates,
-    pub agenda: Agenda,
+    pub(super) batch: BTreeMap<Option<String>, BatchJobs>,
+    pub(super) estimates: Estimates,
+    pub(super) agenda: Agenda,
     /// Whether the runner is subscribed and knows its tasks.
     is_open: bool,
     /// Whether the next tick has to place the queue.
@@ -219,25 +220,46 @@ impl Queue {
         self.demand.clone_from(&demand);
         demand
     }
+
+    /// Returns the likely duration of a job's runs.
+    pub fn expected(&self, job: &Job) -> Option<DurationMs> {
+        self.estimates.expected(job)
+    }
+
+    /// Returns the ready batch jobs of a role.
+    pub(super) fn batch_in<'a>(
+        &'a self,
+        role: &str,
+        roles: &Roles,
+    ) -> impl Iterator<Item = &'a BatchJobs> {
+        let all = self.batch.iter();
+        all.filter(move |(named, _)| named.as_deref().unwrap_or(roles.default_role()) == role)
+            .map(|(_, batch)| batch)
+    }
+
+    /// Returns amounts that every ready run needs.
+    pub(super) fn smallest_demand<'a>(
+        &self,
+        services: impl Iterator<Item = &'a Job>,
+    ) -> Quantities {
+        let services = services.flat_map(Job::specs);
+        let batch = self.batch.values().map(BatchJobs::smallest);
+        let all = batch.chain(services.map(|spec| task::demand(spec)));
+        all.reduce(|one, other| one.least(&other))
+            .unwrap_or_default()
+    }
 }
 
 impl Jobs {
     pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
-        if self.run(id, index).is_some_and(|run| run.live.is_none()) && !self.is_held(id) {
+        if self
+            .jobs
+            .run(id, index)
+            .is_some_and(|run| run.live.is_none())
+            && !self.hold.holds(&self.jobs[&id])
+        {
             self.queue.insert(&self.jobs[&id], index);
         }
-    }
-
-    /// Returns the likely duration of a job's runs.
-    pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
-        self.queue.estimates.expected(self.jobs.get(&id)?)
-    }
-
-    /// Returns the ready batch jobs of a role.
-    pub(super) fn batch_in<'a>(&'a self, role: &str) -> impl Iterator<Item = &'a BatchJobs> {
-        let all = self.queue.batch.iter();
-        all.filter(move |(named, _)| named.as_deref().unwrap_or(self.default_role()) == role)
-            .map(|(_, batch)| batch)
     }
 
     pub(super) fn ready_services(&self) -> impl Iterator<Item = &Job> {
@@ -254,33 +276,16 @@ impl Jobs {
         role: &'a str,
     ) -> impl Iterator<Item = Index> + 'a {
         let ready = self.queue.ready.range(runs_of(job.id)).map(|it| it.1);
-        let ready = ready.filter(move |index| self.role_of(job.target(*index).0) == role);
+        let ready = ready.filter(move |index| self.roles.role_of(job.target(*index).0) == role);
         let is_held = self.waits_for_exits(job);
         let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
         let ready = ready.filter(move |index| self.why_instance_is_held(job, *index).is_none());
-        let lack = self.lack_of_space(job);
+        let lack = self.sizes.lack_of_space(job);
         let slots = match lack.stops_all() {
             true => 0,
-            false => self.free_slots(job),
+            false => self.live.free_slots(job),
         };
         let ready = ready.filter(move |index| lack.of_run(job, *index).is_none());
         ready.take(if job.spec.gang { slots.min(1) } else { slots })
-    }
-
-    /// Returns how many more tasks of a job its `max_running` allows.
-    pub(super) fn free_slots(&self, job: &Job) -> usize {
-        match job.spec.max_running as usize {
-            0 => usize::MAX,
-            limit => limit.saturating_sub(self.live.range(runs_of(job.id)).count()),
-        }
-    }
-
-    /// Returns amounts that every ready run needs.
-    pub(super) fn smallest_demand(&self) -> Quantities {
-        let services = self.ready_services().flat_map(Job::specs);
-        let batch = self.queue.batch.values().map(BatchJobs::smallest);
-        let all = batch.chain(services.map(|spec| task::demand(spec)));
-        all.reduce(|one, other| one.least(&other))
-            .unwrap_or_default()
     }
 }

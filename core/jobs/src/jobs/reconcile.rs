@@ -9,8 +9,9 @@ use caprock_model::task::is_terminal;
 use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
-use super::Jobs;
 use super::end::End;
+use super::outbox::Outbox;
+use super::{Changed, JobTable, Jobs};
 use crate::faults::{self, Fault};
 use crate::job::{Agent, Index, JobId, Killed, Live, Phase};
 use crate::task::{self, Place};
@@ -72,71 +73,24 @@ fn sidecar_resources<'a>(
     by_main
 }
 
-impl Jobs {
-    /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
-    pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
-        // The last demand may not have reached the leader.
-        self.queue.open();
-        self.hosts.are_known = true;
-        self.kill_stray_sidecars(&tasks);
-        self.clear_strays();
-        let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
-        let missed = self.missed_attempts(now, &tasks);
-        let mut seen = BTreeSet::new();
-        let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
-        let running = tasks.iter().filter(|it| it.state == TaskState::TaskRunning);
-        let checked = running.filter(|it| it.info.health_check.is_some());
-        let checked: Vec<KnownTask> = checked.cloned().collect();
-        let mut placed: Vec<(Place, KnownTask)> = tasks
-            .into_iter()
-            .filter_map(|task| Some((self.place(&task.info.task_id.value)?, task)))
+impl Outbox {
+    /// Kills the sidecars whose main task has finished, which agents up to 0.3.0 leave running.
+    fn kill_stray_sidecars(&mut self, tasks: &[KnownTask]) {
+        let live = tasks.iter().filter(|task| !is_terminal(task.state));
+        let ids: BTreeSet<&str> = live
+            .clone()
+            .map(|it| it.info.task_id.value.as_str())
             .collect();
-        // The newest task of a run is its live task, until a service has sorted its tasks.
-        placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
-        for (place, task) in placed {
-            self.reserve_number(&place);
-            if is_terminal(task.state) {
-                let run = (place.job, place.index);
-                terminal.entry(run).or_insert((place, task));
-            } else {
-                seen.insert(task.info.task_id.value.clone());
-                let sidecars = sidecars.get(&task.info.task_id.value).cloned();
-                if !self.keep_as_stray(&place, &task) {
-                    self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
-                }
+        for task in live {
+            let id = &task.info.task_id.value;
+            if task::group::main_task(id).is_some_and(|main| !ids.contains(main)) {
+                self.kill(id, &task.agent.id);
             }
         }
-        self.record_strays();
-        for task in checked {
-            self.note_check(&task.info.task_id.value, task.healthy, &task.message);
-        }
-        for (id, index, task) in self.missing(&seen) {
-            let end = match terminal.get(&(id, index)) {
-                Some((_, known)) if known.info.task_id.value == task => known.end(),
-                _ => End::unreported(
-                    TaskState::TaskLost,
-                    "the master no longer knows the task".to_owned(),
-                ),
-            };
-            self.record_end(now, id, index, &task, &end);
-        }
-        for (run, live, task) in missed {
-            let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
-            let ended_at = self.held_until(now, &live, ended_at).min(now);
-            self.count_attempt(ended_at, run, &live, task.exit.used);
-        }
-        for (place, task) in terminal.into_values() {
-            self.record_missed_end(now, &place, &task);
-        }
-        self.repeat_kills(now);
-        self.repeat_task_cancellations(now);
-        self.resume_evictions(now);
-        self.stop_partial_gangs(now);
-        let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
-        self.queue.wake_if(has_changed);
-        self.review_agents(now);
     }
+}
 
+impl JobTable {
     /// Returns the terminal tasks that are not in the usage totals, oldest first.
     fn missed_attempts(
         &self,
@@ -161,31 +115,94 @@ impl Jobs {
         missed
     }
 
-    /// Kills the sidecars whose main task has finished, which agents up to 0.3.0 leave running.
-    fn kill_stray_sidecars(&mut self, tasks: &[KnownTask]) {
-        let live = tasks.iter().filter(|task| !is_terminal(task.state));
-        let ids: BTreeSet<&str> = live
-            .clone()
-            .map(|it| it.info.task_id.value.as_str())
-            .collect();
-        for task in live {
-            let id = &task.info.task_id.value;
-            if task::group::main_task(id).is_some_and(|main| !ids.contains(main)) {
-                self.kill(id, &task.agent.id);
+    /// Returns the tasks of runs that are not among `seen`.
+    fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
+        let mut missing = Vec::new();
+        for job in self.unfinished() {
+            for (index, run) in Index::all().zip(&job.runs) {
+                let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
+                missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
             }
         }
+        missing
     }
 
     /// Reserves the number of a task whose instance was removed before the runner learned of the
     /// task, so that a later scale-up does not reuse the task ID.
-    fn reserve_number(&mut self, place: &Place) {
-        if let Some(job) = self.jobs.get_mut(&place.job)
+    fn reserve_number(&mut self, place: &Place, changed: &mut Changed) {
+        if let Some(job) = self.get_mut(&place.job)
             && place.index.position() >= job.runs.len()
             && place.number > job.number_floor
         {
             job.number_floor = place.number;
-            self.changed.insert(crate::record::Key::Job(place.job));
+            changed.insert(crate::record::Key::Job(place.job));
         }
+    }
+}
+
+impl Jobs {
+    /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
+    pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+        // The last demand may not have reached the leader.
+        self.queue.open();
+        self.hosts.are_known = true;
+        self.outbox.kill_stray_sidecars(&tasks);
+        self.hold.clear_strays();
+        let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
+        let missed = self.jobs.missed_attempts(now, &tasks);
+        let mut seen = BTreeSet::new();
+        let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
+        let running = tasks.iter().filter(|it| it.state == TaskState::TaskRunning);
+        let checked = running.filter(|it| it.info.health_check.is_some());
+        let checked: Vec<KnownTask> = checked.cloned().collect();
+        let mut placed: Vec<(Place, KnownTask)> = tasks
+            .into_iter()
+            .filter_map(|task| Some((self.jobs.place(&task.info.task_id.value)?, task)))
+            .collect();
+        // The newest task of a run is its live task, until a service has sorted its tasks.
+        placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
+        for (place, task) in placed {
+            self.jobs.reserve_number(&place, &mut self.changed);
+            if is_terminal(task.state) {
+                let run = (place.job, place.index);
+                terminal.entry(run).or_insert((place, task));
+            } else {
+                seen.insert(task.info.task_id.value.clone());
+                let sidecars = sidecars.get(&task.info.task_id.value).cloned();
+                if !self.keep_as_stray(&place, &task) {
+                    self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
+                }
+            }
+        }
+        self.hold.record_strays(&self.jobs, &mut self.changed);
+        for task in checked {
+            self.note_check(&task.info.task_id.value, task.healthy, &task.message);
+        }
+        for (id, index, task) in self.jobs.missing(&seen) {
+            let end = match terminal.get(&(id, index)) {
+                Some((_, known)) if known.info.task_id.value == task => known.end(),
+                _ => End::unreported(
+                    TaskState::TaskLost,
+                    "the master no longer knows the task".to_owned(),
+                ),
+            };
+            self.record_end(now, id, index, &task, &end);
+        }
+        for (run, live, task) in missed {
+            let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
+            let ended_at = self.downtime.held_until(now, &live, ended_at).min(now);
+            self.count_attempt(ended_at, run, &live, task.exit.used);
+        }
+        for (place, task) in terminal.into_values() {
+            self.record_missed_end(now, &place, &task);
+        }
+        self.repeat_kills(now);
+        self.repeat_task_cancellations(now);
+        self.resume_evictions(now);
+        self.stop_partial_gangs(now);
+        let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
+        self.queue.wake_if(has_changed);
+        self.review_agents(now);
     }
 
     fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask, sidecars: &Resources) {
@@ -193,22 +210,22 @@ impl Jobs {
             return;
         }
         let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
-        let running = self.running_time(now);
+        let running = self.clock.running_time(now);
         self.add_surplus_run(id, index);
         let mut live = task.live(place, sidecars, running);
-        let is_lost_version = task.has_lost_launch && self.is_lost_version(id, live.version);
+        let is_lost_version = task.has_lost_launch && self.hold.is_lost_version(id, live.version);
         let Some(job) = self
             .jobs
             .get_mut(&id)
             .filter(|job| !job.phase.is_finished())
         else {
-            return self.kill(task_id, &task.agent.id);
+            return self.outbox.kill(task_id, &task.agent.id);
         };
         let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
         let pin = job.pins.get(index.position());
         let is_misplaced = pin.is_some_and(|agent| *agent != task.agent.id);
         let Some(run) = job.runs.get_mut(index.position()) else {
-            return self.kill(task_id, &task.agent.id);
+            return self.outbox.kill(task_id, &task.agent.id);
         };
         if let Some(known) = run.tasks_mut().find(|known| known.task == *task_id) {
             // A task that returns with its agent may send no status update.
@@ -233,7 +250,7 @@ impl Jobs {
             .as_ref()
             .is_none_or(|service| service.stop_first || live.has_volumes);
         if is_abandoned {
-            self.kill(task_id, &task.agent.id);
+            self.outbox.kill(task_id, &task.agent.id);
         } else if run.outcome.is_some()
             || is_misplaced
             || is_detached
@@ -249,26 +266,14 @@ impl Jobs {
         } else if is_service {
             self.stop(id, index, live);
         } else {
-            self.kill(task_id, &task.agent.id);
+            self.outbox.kill(task_id, &task.agent.id);
         }
-    }
-
-    /// Returns the tasks of runs that are not among `seen`.
-    fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
-        let mut missing = Vec::new();
-        for job in self.jobs.values().filter(|job| !job.phase.is_finished()) {
-            for (index, run) in Index::all().zip(&job.runs) {
-                let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
-                missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
-            }
-        }
-        missing
     }
 
     /// Records a terminal status that needed no acknowledgement and is therefore not sent again.
     fn record_missed_end(&mut self, now: Millis, place: &Place, task: &KnownTask) {
-        let (id, index, running) = (place.job, place.index, self.running_time(now));
-        let Some(run) = self.run_mut(id, index) else {
+        let (id, index, running) = (place.job, place.index, self.clock.running_time(now));
+        let Some(run) = self.jobs.run_mut(id, index) else {
             return;
         };
         if place.number <= run.ended || run.outcome.is_some() {
@@ -294,7 +299,7 @@ impl Jobs {
             .map(|live| (live.task.clone(), live.agent.id.clone()))
             .collect();
         for (task, agent) in tasks {
-            self.kill(&task, &agent);
+            self.outbox.kill(&task, &agent);
         }
         let cancelling = self.jobs.values();
         let cancelling = cancelling.filter(|job| job.phase == Phase::Cancelling);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::Millis;
 
+use super::downtime::Downtime;
 use super::{Average, Claim, Common, Jobs, Learnt};
 use crate::job::{Job, JobId, Phase, Run, Version};
 use crate::record::{Key, Stored};
@@ -31,7 +32,7 @@ impl Jobs {
         records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Self, RestoreError> {
         let mut jobs = Self::default();
-        jobs.fairness.now = now;
+        jobs.clock.tick(now);
         for (key, value) in sorted(records) {
             jobs.load_record(now, &key, value)
                 .map_err(|error| RestoreError {
@@ -39,14 +40,14 @@ impl Jobs {
                     reason: error.to_string(),
                 })?;
         }
-        jobs.note_downtime(now);
+        jobs.downtime = Downtime::between(jobs.common.led_at, now);
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
             jobs.history.add(now, job);
         }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
         for id in ids {
-            jobs.link_dependencies(id);
+            jobs.dependents.link(&mut jobs.jobs, id);
             jobs.enqueue(id);
             jobs.schedules.plan(&mut jobs.jobs[&id]);
             jobs.wake_service(id);
@@ -73,7 +74,7 @@ impl Jobs {
         }
         // Nothing is written unless a job is cancelled.
         jobs.changed.clear();
-        (jobs.disabled, jobs.trouble) = (Some(corrupt), reason);
+        jobs.mode.disable(corrupt, reason);
         jobs
     }
 
@@ -90,8 +91,7 @@ impl Jobs {
     /// Marks a job as cancelled and deletes its corrupt records. The runner kills its tasks and
     /// fails its dependents when it is enabled again.
     pub(super) fn cancel_while_disabled(&mut self, id: JobId) {
-        let corrupt = self.disabled.as_mut().and_then(|all| all.remove(&id));
-        self.changed.extend(corrupt.into_iter().flatten());
+        self.changed.extend(self.mode.take_corrupt(id));
         if let Some(job) = self
             .jobs
             .get_mut(&id)
@@ -102,6 +102,8 @@ impl Jobs {
         }
     }
 
+    /// Loads a record, or deletes it if it has no job. When a leader of an older release deletes a
+    /// job, it leaves behind the kinds of records that it does not know.
     fn load_record(&mut self, now: Millis, key: &Key, value: &[u8]) -> serde_json::Result<()> {
         match key {
             Key::Common => self.common = Common::decode(value)?,
@@ -115,12 +117,12 @@ impl Jobs {
             }
             Key::Run(id, index) => {
                 self.add_surplus_run(*id, *index);
-                match self.run_mut(*id, *index) {
+                match self.jobs.run_mut(*id, *index) {
                     Some(run) => {
                         *run = Run::decode(value)?;
                         run.limit_backoff(now);
                     }
-                    None => self.delete_orphan(key),
+                    None => self.changed.extend([key.clone()]),
                 }
             }
             Key::Version(id, number) => match self.jobs.get_mut(id) {
@@ -128,7 +130,7 @@ impl Jobs {
                     job.history.insert(*number, Version::decode(value)?);
                     self.changed.remove(key);
                 }
-                None => self.delete_orphan(key),
+                None => self.changed.extend([key.clone()]),
             },
             Key::Claim(name, index) => {
                 let claim = Claim::decode(value)?;
@@ -150,12 +152,6 @@ impl Jobs {
             }
         }
         Ok(())
-    }
-
-    /// Deletes an orphaned record. When a leader of an older release deletes a job, it leaves
-    /// behind the kinds of records that it does not know.
-    fn delete_orphan(&mut self, key: &Key) {
-        self.changed.insert(key.clone());
     }
 }
 

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::Role;
 use caprock_model::account::{self, Share, Work};
 use caprock_proto::mesos::v1::FrameworkInfo;
-use caprock_proto::mesos::v1::scheduler::call;
 
 use super::submit::invalid;
-use super::{Jobs, Refusal};
+use super::{JobTable, Jobs, Refusal};
 use crate::job::Job;
 use crate::registry::framework_info;
 use crate::spec::Spec;
@@ -19,7 +18,7 @@ const DEFAULT_ROLE: &str = "jobs";
 const ROLES_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Roles {
+pub(crate) struct Roles {
     /// The masters' `--roles`.
     allowed: Option<BTreeSet<String>>,
     /// The user of the framework.
@@ -41,19 +40,11 @@ impl Roles {
     fn allows(&self, role: &str) -> bool {
         role == "*" || self.allowed.as_ref().is_none_or(|all| all.contains(role))
     }
-}
-
-impl Jobs {
-    /// Sets the user of the framework, and the roles that the masters allow. `None` allows all
-    /// roles.
-    pub fn configure(&mut self, user: &str, allowed_roles: Option<BTreeSet<String>>) {
-        (self.roles.user, self.roles.allowed) = (user.to_owned(), allowed_roles);
-    }
 
     /// Returns the role of jobs that specify no role: `jobs`, or `*` if the masters do not allow
     /// that.
     pub fn default_role(&self) -> &'static str {
-        match self.roles.allows(DEFAULT_ROLE) {
+        match self.allows(DEFAULT_ROLE) {
             true => DEFAULT_ROLE,
             false => "*",
         }
@@ -65,51 +56,46 @@ impl Jobs {
     }
 
     /// Returns the default role, and at least the allowed roles of all unfinished jobs.
-    fn known_roles(&self) -> impl Iterator<Item = &str> {
-        let named = self.roles.named.iter().map(String::as_str);
-        let named = named.filter(|role| *role != self.default_role() && self.roles.allows(role));
+    fn known(&self) -> impl Iterator<Item = &str> {
+        let named = self.named.iter().map(String::as_str);
+        let named = named.filter(|role| *role != self.default_role() && self.allows(role));
         [self.default_role()].into_iter().chain(named)
     }
 
     /// Updates the runner's roles, and returns the `FrameworkInfo` with which it subscribes.
-    pub fn subscription(&mut self) -> FrameworkInfo {
-        self.roles.named = self.named_roles();
-        self.roles.held = self.known_roles().map(str::to_owned).collect();
-        let roles = self.roles.held.iter().cloned().collect();
-        framework_info(&self.framework_id(), &self.roles.user, roles)
+    pub fn subscription(&mut self, jobs: &JobTable, framework_id: &str) -> FrameworkInfo {
+        self.named = named_roles(jobs);
+        self.held = self.known().map(str::to_owned).collect();
+        let roles = self.held.iter().cloned().collect();
+        framework_info(framework_id, &self.user, roles)
     }
 
     /// Records the roles that the registry has for the framework, in case an update was lost.
-    pub fn set_held_roles(&mut self, roles: impl IntoIterator<Item = String>) {
-        self.roles.held = roles.into_iter().collect();
-    }
-
-    fn named_roles(&self) -> BTreeSet<String> {
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
-        let specs = unfinished.flat_map(Job::specs);
-        specs.filter_map(|spec| spec.role.clone()).collect()
+    pub fn set_held(&mut self, roles: impl IntoIterator<Item = String>) {
+        self.held = roles.into_iter().collect();
     }
 
     /// Returns why the tasks of a job cannot start in their role.
-    pub(super) fn role_problem(&self, spec: &Spec) -> Option<String> {
+    pub(super) fn problem(&self, spec: &Spec) -> Option<String> {
         let role = self.role_of(spec);
-        let is_allowed = self.roles.allows(role);
+        let is_allowed = self.allows(role);
         (!is_allowed).then(|| format!("the masters' --roles do not allow the role '{role}'"))
     }
 
     /// Checks that the masters allow the roles of a submission, and that its owners may add them.
-    pub(super) fn check_roles(
+    pub(super) fn check(
         &self,
+        jobs: &JobTable,
         specs: &[Spec],
         principal: Option<&str>,
     ) -> Result<(), Refusal> {
         let (mut all, mut by_owner) = (None, BTreeMap::new());
         for spec in specs {
             let Some(role) = &spec.role else { continue };
-            if let Some(text) = self.role_problem(spec) {
+            if let Some(text) = self.problem(spec) {
                 return Err(invalid(spec, "role", text));
             }
-            let all = all.get_or_insert_with(|| self.named_roles());
+            let all = all.get_or_insert_with(|| named_roles(jobs));
             let used = all.len();
             if !all.insert(role.clone()) {
                 continue;
@@ -117,7 +103,7 @@ impl Jobs {
             let owner = account::owner(spec.team(), principal, &spec.user);
             let own = by_owner
                 .entry(owner)
-                .or_insert_with_key(|owner| self.number_of_roles(owner));
+                .or_insert_with_key(|owner| number_of_roles(jobs, owner));
             let share = Share {
                 own: *own,
                 used,
@@ -135,12 +121,16 @@ impl Jobs {
         Ok(())
     }
 
-    fn number_of_roles(&self, owner: &str) -> usize {
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
-        let specs = unfinished
-            .filter(|job| job.owner() == owner)
-            .flat_map(Job::specs);
-        BTreeSet::from_iter(specs.filter_map(|spec| spec.role.as_ref())).len()
+    pub(super) fn is_held(&self, role: &str) -> bool {
+        role == self.default_role() || self.held.contains(role)
+    }
+}
+
+impl Jobs {
+    /// Sets the user of the framework, and the roles that the masters allow. `None` allows all
+    /// roles.
+    pub fn configure(&mut self, user: &str, allowed_roles: Option<BTreeSet<String>>) {
+        (self.roles.user, self.roles.allowed) = (user.to_owned(), allowed_roles);
     }
 
     /// Returns the allowed roles of the ready runs.
@@ -148,36 +138,35 @@ impl Jobs {
         let batch = self.queue.batch.keys().map(Option::as_deref);
         let services = self.ready_services().flat_map(Job::specs);
         let named = batch.chain(services.map(|spec| spec.role.as_deref()));
-        let roles = named.map(|role| role.unwrap_or(self.default_role()));
+        let roles = named.map(|role| role.unwrap_or(self.roles.default_role()));
         roles
             .filter(|role| self.roles.allows(role))
             .map(Role::from)
             .collect()
     }
 
-    /// Returns the waiting roles in which the framework can launch tasks now.
-    pub(super) fn claimable_roles(&self) -> BTreeSet<Role> {
-        let mut roles = self.waiting_roles();
-        roles.retain(|role| self.planning || self.has_role(role));
-        roles
-    }
-
-    fn has_role(&self, role: &str) -> bool {
-        role == self.default_role() || self.roles.held.contains(role)
-    }
-
     /// Gives the framework the waiting roles that it lacks. Returns whether there are any.
     pub(super) fn add_roles(&mut self) -> bool {
-        if self.waiting_roles().iter().all(|role| self.has_role(role)) {
+        if self
+            .waiting_roles()
+            .iter()
+            .all(|role| self.roles.is_held(role))
+        {
             return false;
         }
-        let (mut call, info) = (self.call(call::Type::UpdateFramework), self.subscription());
-        call.update_framework = Some(call::UpdateFramework {
-            suppressed_roles: info.roles.clone(),
-            framework_info: info,
-            ..call::UpdateFramework::default()
-        });
-        self.calls.push(call);
+        let info = self.roles.subscription(&self.jobs, &self.framework_id());
+        self.outbox.update_framework(info);
         true
     }
+}
+
+fn named_roles(jobs: &JobTable) -> BTreeSet<String> {
+    let specs = jobs.unfinished().flat_map(Job::specs);
+    specs.filter_map(|spec| spec.role.clone()).collect()
+}
+
+fn number_of_roles(jobs: &JobTable, owner: &str) -> usize {
+    let own = jobs.unfinished().filter(|job| job.owner() == owner);
+    let specs = own.flat_map(Job::specs);
+    BTreeSet::from_iter(specs.filter_map(|spec| spec.role.as_ref())).len()
 }

@@ -115,7 +115,7 @@ impl Schedules {
 impl Jobs {
     /// Starts the schedules that are due. If several start times were missed, only one run starts.
     pub(super) fn start_scheduled(&mut self, now: Millis) {
-        let wall = self.wall_time(now);
+        let wall = self.clock.wall_time(now);
         while let Some((at, id)) = self.schedules.starts.first().copied()
             && at <= wall
         {
@@ -138,7 +138,7 @@ impl Jobs {
         let Some(spec) = parent.filter(|it| it.is_scheduled()).map(Job::spec_of_runs) else {
             return;
         };
-        let spec = self.within_team_limits(spec);
+        let spec = spec.within_team_limits(&self.teams);
         let is_waiting = |run: &&Job| {
             run.phase == Phase::Active
                 && !run.is_on_hold
@@ -177,7 +177,7 @@ impl Jobs {
         {
             return Err(NotStarted::Overlap(running));
         }
-        let spec = self.within_team_limits(parent.spec_of_runs());
+        let spec = parent.spec_of_runs().within_team_limits(&self.teams);
         let child = Job {
             principal: parent.principal.clone(),
             started_by: Some(id),
@@ -186,7 +186,8 @@ impl Jobs {
         if self.check_limits(&child.owner(), 1, child.width()).is_err() {
             return Err(NotStarted::QueueFull);
         }
-        self.take_space(std::slice::from_ref(&child))?;
+        self.sizes
+            .take_space(&self.jobs, &self.live, std::slice::from_ref(&child))?;
         self.add(now, child);
         Ok(self.common.last_id)
     }

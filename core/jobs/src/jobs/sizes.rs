@@ -7,7 +7,8 @@ use caprock_model::account::{self, Work};
 use caprock_model::sizes::{self, SizeLimits, StateFull};
 use caprock_registry::Accounts;
 
-use super::{Jobs, Record, Refusal, runs_of};
+use super::live::LiveRuns;
+use super::{JobTable, Jobs, Record, Refusal, runs_of};
 use crate::job::{Fallback, Index, Job, JobId};
 use crate::record::Key;
 use crate::spec::Spec;
@@ -47,11 +48,30 @@ impl Change {
             false => Self::NewVersion,
         }
     }
+
+    /// Classifies a change of a service or a schedule. Only one that grows it is new work, and
+    /// `None` means that it needs no space.
+    fn work(self, old: &Job, new: &Spec, live: &LiveRuns) -> Option<Work> {
+        let (old_size, size) = (size_of(&old.spec), size_of(&new.with_count(old.spec.count)));
+        let running = live.range(runs_of(old.id)).count().min(old.width());
+        let instances = match new.every_agent {
+            true => old.width(),
+            false => new.count as usize,
+        };
+        let frees_space = running * old_size >= (instances + VERSION_COPIES) * size;
+        let grows = size > old_size || new.count > old.spec.count;
+        match self {
+            _ if frees_space => None,
+            Self::InPlace | Self::NewVersion if grows => Some(Work::New),
+            Self::InPlace => None,
+            Self::NewVersion | Self::EarlierVersion => Some(Work::Accepted),
+        }
+    }
 }
 
 /// The sizes that the runner tracks.
 #[derive(Clone, Debug)]
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     /// The state, including what this step has added.
     accounts: Accounts,
     pub quota: usize,
@@ -98,6 +118,86 @@ impl Sizes {
         self.accounts.exchange(&job.owner(), 0, copies * size);
         self.accepted += size;
         Ok(())
+    }
+
+    /// Returns whether the caller must take the effects before it passes another request.
+    pub fn is_step_full(&self) -> bool {
+        self.accepted >= STEP_BYTES
+    }
+
+    /// Takes space in the state for new jobs and for updates.
+    pub(super) fn take_space(
+        &mut self,
+        table: &JobTable,
+        live: &LiveRuns,
+        jobs: &[Job],
+    ) -> Result<(), Refusal> {
+        let each: Vec<usize> = jobs.iter().map(|job| size_of(&job.spec)).collect();
+        let total = each.iter().sum();
+        let remedy = "submit fewer jobs at a time";
+        sizes::check("the submission", total, SUBMISSION_BYTES_MAX, remedy)
+            .map_err(|error| Refusal::Conflict(error.to_string()))?;
+        let before = (self.accounts.clone(), self.accepted);
+        let taken = jobs.iter().zip(each).try_for_each(|(job, size)| {
+            let work = match table.get(&job.id) {
+                Some(old) => Change::of(old, &job.spec).work(old, &job.spec, live),
+                None => Some(Work::New),
+            };
+            self.take(job, (size, copies_of(&job.spec)), work)
+        });
+        if taken.is_err() {
+            (self.accounts, self.accepted) = before;
+        }
+        taken
+    }
+
+    /// Checks that the state has the space to accept a finished job as a new one.
+    pub(super) fn take_to_reopen(&mut self, job: &Job) -> Result<(), Refusal> {
+        let size = (size_of(&job.spec), copies_of(&job.spec));
+        self.take(job, size, Some(Work::New))
+    }
+
+    /// Takes space in the state for an action that gives a service this specification.
+    pub(super) fn take_to_change(
+        &mut self,
+        old: &Job,
+        live: &LiveRuns,
+        spec: &Spec,
+        change: Change,
+    ) -> Result<(), Refusal> {
+        let work = change.work(old, spec, live);
+        self.take(old, (size_of(spec), copies_of(spec)), work)
+    }
+
+    /// Returns why the state has no space for the next tasks of this job.
+    pub(super) fn lack_of_space(&self, job: &Job) -> Lack {
+        // Measuring a job is expensive, and unnecessary while a task of any size would fit.
+        let share = self.accounts.share(&job.owner(), self.quota);
+        if share.fits(REQUEST_BYTES_MAX, Work::Accepted) {
+            return Lack::default();
+        }
+        let size = size_of(&job.spec) * if job.spec.gang { job.width() } else { 1 };
+        let first_task = self.admit(job, size, Work::Accepted).err();
+        // An update to much larger instances is growth, although each of them replaces one.
+        let keeps_size = |old: &Fallback| account::replaces(size, size_of(&old.spec));
+        let replacement = match job.is_service() && job.fallback.as_ref().is_none_or(keeps_size) {
+            true => self.admit(job, size, Work::Essential).err(),
+            false => first_task.clone(),
+        };
+        Lack {
+            first_task,
+            replacement,
+        }
+    }
+
+    /// Returns whether this step may still launch a run.
+    pub(super) fn may_launch_now(&self, job: &Job, index: Index) -> bool {
+        self.launched < LAUNCH_BYTES && self.lack_of_space(job).of_run(job, index).is_none()
+    }
+
+    /// Resets the budgets of the step.
+    pub(super) fn end_step(&mut self) {
+        (self.accepted, self.launched) = (0, 0);
     }
 }
 
@@ -147,101 +247,6 @@ impl Jobs {
     /// call.
     pub fn take_space_refusals(&mut self) -> u64 {
         std::mem::take(&mut self.sizes.refusals)
-    }
-
-    /// Returns whether the caller must take the effects before it passes another request.
-    pub fn is_step_full(&self) -> bool {
-        self.sizes.accepted >= STEP_BYTES
-    }
-
-    /// Takes space in the state for new jobs and for updates.
-    pub(super) fn take_space(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
-        let each: Vec<usize> = jobs.iter().map(|job| size_of(&job.spec)).collect();
-        let total = each.iter().sum();
-        let remedy = "submit fewer jobs at a time";
-        sizes::check("the submission", total, SUBMISSION_BYTES_MAX, remedy)
-            .map_err(|error| Refusal::Conflict(error.to_string()))?;
-        let before = (self.sizes.accounts.clone(), self.sizes.accepted);
-        let taken = jobs.iter().zip(each).try_for_each(|(job, size)| {
-            let work = match self.jobs.get(&job.id) {
-                Some(old) => self.work_of_change(old, &job.spec, Change::of(old, &job.spec)),
-                None => Some(Work::New),
-            };
-            self.sizes.take(job, (size, copies_of(&job.spec)), work)
-        });
-        if taken.is_err() {
-            (self.sizes.accounts, self.sizes.accepted) = before;
-        }
-        taken
-    }
-
-    /// Checks that the state has the space to accept a finished job as a new one.
-    pub(super) fn take_space_to_reopen(&mut self, id: JobId) -> Result<(), Refusal> {
-        let job = &self.jobs[&id];
-        let size = (size_of(&job.spec), copies_of(&job.spec));
-        self.sizes.take(job, size, Some(Work::New))
-    }
-
-    /// Takes space in the state for an action that gives a service this specification.
-    pub(super) fn take_space_to_change(
-        &mut self,
-        id: JobId,
-        spec: &Spec,
-        change: Change,
-    ) -> Result<(), Refusal> {
-        let old = &self.jobs[&id];
-        let work = self.work_of_change(old, spec, change);
-        self.sizes.take(old, (size_of(spec), copies_of(spec)), work)
-    }
-
-    /// Classifies a change of a service or a schedule. Only one that grows it is new work, and
-    /// `None` means that it needs no space.
-    fn work_of_change(&self, old: &Job, new: &Spec, change: Change) -> Option<Work> {
-        let (old_size, size) = (size_of(&old.spec), size_of(&new.with_count(old.spec.count)));
-        let running = self.live.range(runs_of(old.id)).count().min(old.width());
-        let instances = match new.every_agent {
-            true => old.width(),
-            false => new.count as usize,
-        };
-        let frees_space = running * old_size >= (instances + VERSION_COPIES) * size;
-        let grows = size > old_size || new.count > old.spec.count;
-        match change {
-            _ if frees_space => None,
-            Change::InPlace | Change::NewVersion if grows => Some(Work::New),
-            Change::InPlace => None,
-            Change::NewVersion | Change::EarlierVersion => Some(Work::Accepted),
-        }
-    }
-
-    /// Returns why the state has no space for the next tasks of this job.
-    pub(super) fn lack_of_space(&self, job: &Job) -> Lack {
-        // Measuring a job is expensive, and unnecessary while a task of any size would fit.
-        let share = self.sizes.accounts.share(&job.owner(), self.sizes.quota);
-        if share.fits(REQUEST_BYTES_MAX, Work::Accepted) {
-            return Lack::default();
-        }
-        let size = size_of(&job.spec) * if job.spec.gang { job.width() } else { 1 };
-        let first_task = self.sizes.admit(job, size, Work::Accepted).err();
-        // An update to much larger instances is growth, although each of them replaces one.
-        let keeps_size = |old: &Fallback| account::replaces(size, size_of(&old.spec));
-        let replacement = match job.is_service() && job.fallback.as_ref().is_none_or(keeps_size) {
-            true => self.sizes.admit(job, size, Work::Essential).err(),
-            false => first_task.clone(),
-        };
-        Lack {
-            first_task,
-            replacement,
-        }
-    }
-
-    /// Returns whether this step may still launch a run.
-    pub(super) fn may_launch_now(&self, job: &Job, index: Index) -> bool {
-        self.sizes.launched < LAUNCH_BYTES && self.lack_of_space(job).of_run(job, index).is_none()
-    }
-
-    /// Resets the budgets of the step.
-    pub(super) fn end_step(&mut self) {
-        (self.sizes.accepted, self.sizes.launched) = (0, 0);
     }
 }
 

@@ -4,7 +4,6 @@ use caprock_model::Millis;
 use caprock_model::exit::ExitReport;
 use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::task::is_terminal;
-use caprock_proto::mesos::v1::scheduler::call;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
@@ -18,40 +17,35 @@ impl Jobs {
     /// Handles a status update. It is acknowledged after its consequences are written.
     pub fn update(&mut self, now: Millis, status: &TaskStatus) {
         self.apply_status(now, status);
-        let uuid = status.uuid.clone().filter(|uuid| !uuid.is_empty());
-        if let (Some(uuid), Some(agent_id)) = (uuid, status.agent_id.clone()) {
-            let mut call = self.call(call::Type::Acknowledge);
-            call.acknowledge = Some(call::Acknowledge {
-                agent_id,
-                task_id: status.task_id.clone(),
-                uuid,
-            });
-            self.calls.push(call);
-        }
+        self.outbox.acknowledge(status);
     }
 
     fn apply_status(&mut self, now: Millis, status: &TaskStatus) {
-        let running = self.running_time(now);
+        let running = self.clock.running_time(now);
         let id = status.task_id.value.as_str();
         let state = status.state();
         if state == TaskState::TaskRunning {
             self.note_check(id, status.healthy, status.message());
         }
-        let Some(place) = self.place(id) else {
+        let Some(place) = self.jobs.place(id) else {
             return;
         };
         let (job, index) = (place.job, place.index);
         // The master reports TASK_UNKNOWN for a task that never started or is long gone.
         let has_ended = is_terminal(state) || state == TaskState::TaskUnknown;
-        let run = self.run_mut(job, index);
+        let run = self.jobs.run_mut(job, index);
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
             if has_ended {
-                self.stray_ended(job, id);
+                let was_stray = self
+                    .hold
+                    .stray_ended((job, id), &self.jobs, &mut self.changed);
+                self.queue.wake_if(was_stray);
                 self.accept_late_success(now, &place, &end(status));
-            } else if state != TaskState::TaskUnreachable && !self.is_stray(job, id) {
+            } else if state != TaskState::TaskUnreachable && !self.hold.is_stray(job, id) {
                 let agent = status.agent_id.as_ref();
-                self.kill(id, agent.map_or("", |agent| agent.value.as_str()));
+                self.outbox
+                    .kill(id, agent.map_or("", |agent| agent.value.as_str()));
             }
             return;
         };
@@ -80,10 +74,10 @@ impl Jobs {
     /// Records the result of the health check of a running task or sidecar.
     pub(super) fn note_check(&mut self, id: &str, healthy: Option<bool>, message: &str) {
         let main = task::group::main_task(id).unwrap_or(id);
-        let Some(place) = self.place(main) else {
+        let Some(place) = self.jobs.place(main) else {
             return;
         };
-        let run = self.run_mut(place.job, place.index);
+        let run = self.jobs.run_mut(place.job, place.index);
         if let Some(live) = run.and_then(|run| run.tasks_mut().find(|it| it.task == main)) {
             live.note_check(id, healthy, message);
             if !live.failing_sidecars.is_empty() {
@@ -105,8 +99,8 @@ impl Jobs {
         self.queue.wake();
         // The instances of `every_agent` services wait for the other tasks of a draining agent.
         let is_draining = |run: &Run| run.tasks().any(|it| it.task == task && it.draining);
-        self.hosts.have_changed |= self.run(job, index).is_some_and(is_draining);
-        let Some(run) = self.run_mut(job, index) else {
+        self.hosts.have_changed |= self.jobs.run(job, index).is_some_and(is_draining);
+        let Some(run) = self.jobs.run_mut(job, index) else {
             return;
         };
         let is_this = |other: &mut Live| other.task == task;
@@ -118,7 +112,9 @@ impl Jobs {
         let previous = run.previous.extract_if(.., is_this).next();
         let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
         if let Some(replaced) = replaced {
-            let until = self.held_until(now, &replaced, end.exited_at(now, &replaced));
+            let until = self
+                .downtime
+                .held_until(now, &replaced, end.exited_at(now, &replaced));
             self.count_attempt(until, (job, index), &replaced, end.exit.used);
             self.other_task_ended(now, (job, index), &replaced, end);
         }
@@ -126,43 +122,37 @@ impl Jobs {
 
     /// Kills the live task of a run. The run continues only when that task is terminal.
     pub(super) fn kill_live(&mut self, id: JobId, index: Index, why: Killed) {
-        if let Some(live) = self.run_mut(id, index).and_then(|run| run.live.as_mut()) {
+        if let Some(live) = self
+            .jobs
+            .run_mut(id, index)
+            .and_then(|run| run.live.as_mut())
+        {
             (live.killed, live.stable) = (Some(why), false);
             let (task, agent) = (live.task.clone(), live.agent.id.clone());
-            self.kill(&task, &agent);
+            self.outbox.kill(&task, &agent);
         }
     }
 
     /// Kills the live task of a run, and allows its successor to start immediately.
     pub(super) fn stop_live(&mut self, id: JobId, index: Index) {
-        if let Some(live) = self.run_mut(id, index).and_then(|run| run.live.take()) {
+        if let Some(live) = self.jobs.run_mut(id, index).and_then(|run| run.live.take()) {
             self.live.remove(&(id, index));
             self.stop(id, index, live);
         }
     }
 
     pub(super) fn stop_previous(&mut self, id: JobId, index: Index) {
-        let run = self.run_mut(id, index);
+        let run = self.jobs.run_mut(id, index);
         for previous in run.map_or_else(Vec::new, |run| std::mem::take(&mut run.previous)) {
             self.stop(id, index, previous);
         }
     }
 
     pub(super) fn stop(&mut self, id: JobId, index: Index, mut task: Live) {
-        self.kill(&task.task, &task.agent.id);
+        self.outbox.kill(&task.task, &task.agent.id);
         self.hosts.have_changed |= task.lost_since().is_some();
         (task.killed, task.stable) = (Some(Killed::Replaced), false);
         self.jobs[(id, index)].stopping.push(task);
-    }
-
-    pub(super) fn kill(&mut self, task: &str, agent: &str) {
-        let mut call = self.call(call::Type::Kill);
-        call.kill = Some(call::Kill {
-            task_id: task.into(),
-            agent_id: (!agent.is_empty()).then(|| agent.into()),
-            ..call::Kill::default()
-        });
-        self.calls.push(call);
     }
 }
 

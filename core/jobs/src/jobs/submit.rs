@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use caprock_model::{Millis, team};
-use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION, REVISION};
+use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION};
 
 use super::services::Versions;
 use super::{Jobs, QueueLimits};
@@ -66,7 +66,7 @@ impl Jobs {
     /// # Errors
     /// See [`Refusal`].
     pub fn submit(&mut self, now: Millis, submission: Submission) -> Result<Vec<JobId>, Refusal> {
-        self.require_enabled()?;
+        self.mode.require_enabled()?;
         if let Some(ids) = self.repeated(&submission) {
             return Ok(ids);
         }
@@ -78,14 +78,14 @@ impl Jobs {
         let specs = specs.into_iter().map(|spec| self.as_update(spec));
         let mut specs: Vec<Spec> = specs.collect();
         for spec in &mut specs {
-            self.admit_time_limit(spec)?;
+            spec.admit_time_limit(&self.teams)?;
         }
         let mut positions = Positions::new();
         for (at, spec) in specs.iter().enumerate() {
             positions.entry(spec.qualified_name()).or_default().push(at);
         }
         let ids = self.assign_ids(&specs, &positions)?;
-        self.check_roles(&specs, principal.as_deref())?;
+        self.roles.check(&self.jobs, &specs, principal.as_deref())?;
         self.check_routes(&specs)?;
         let dependencies = (0..specs.len()).map(|at| self.resolve(at, &specs, &ids, &positions));
         let dependencies: Vec<Vec<Dependency>> = dependencies.collect::<Result<_, _>>()?;
@@ -105,12 +105,12 @@ impl Jobs {
                     false => Phase::Active,
                 },
                 after,
-                scheduled_to: spec.schedule.is_some().then_some(self.wall_time(now)),
+                scheduled_to: spec.schedule.is_some().then_some(self.clock.wall_time(now)),
                 ..Job::new(Arc::new(spec), now)
             });
         }
         self.check_admission(&jobs)?;
-        self.take_space(&jobs)?;
+        self.sizes.take_space(&self.jobs, &self.live, &jobs)?;
         for job in jobs {
             match self.jobs.contains_key(&job.id) {
                 true => self.resubmit(now, job),
@@ -119,7 +119,7 @@ impl Jobs {
         }
         // A dependency may come later in the submission, so all jobs are added first.
         for id in &ids {
-            self.link_dependencies(*id);
+            self.dependents.link(&mut self.jobs, *id);
             self.replace_waiting_runs(now, *id);
         }
         Ok(ids)
@@ -185,8 +185,8 @@ impl Jobs {
                 problem,
             })?;
             let (revision, feature) = revision::needed_by(spec);
-            self.require_revision(revision, &feature)?;
-            (self.services.volumes).check(&self.hosts, spec, self.role_of(spec))?;
+            self.mode.require_revision(revision, &feature)?;
+            (self.services.volumes).check(&self.hosts, spec, self.roles.role_of(spec))?;
             let is_first = positions[&spec.qualified_name()].first() == Some(&at);
             if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
                 return Err(Refusal::Conflict(format!(
@@ -212,7 +212,7 @@ impl Jobs {
             .of(&name)
             .filter(|_| spec.is_stateful());
         let users = claims.map(|(_, claim)| &claim.user).chain(job);
-        let strays = self.users_of_strays(&name).into_iter();
+        let strays = self.hold.users_of_strays(&name).into_iter();
         let users = users.chain(strays.filter(|_| spec.service.is_some()));
         users.map(String::as_str).collect()
     }
@@ -257,6 +257,7 @@ impl Jobs {
                     earlier.last().or(next).copied()
                 });
             let existing = self
+                .jobs
                 .find_awaited(spec, name)
                 .and_then(|id| self.jobs.get(&id));
             let (job, other, phase) = match (sibling, existing) {
@@ -334,7 +335,7 @@ impl Jobs {
             };
             removed += present.runs.len();
             if job.phase == Phase::Blocked && present.phase == Phase::Active {
-                self.require_revision(
+                self.mode.require_revision(
                     JOBS_SCHEMA_2_REVISION,
                     "an update that waits for other jobs",
                 )?;
@@ -344,23 +345,6 @@ impl Jobs {
         let owners: BTreeSet<_> = jobs.iter().map(Job::owner).collect();
         let mut owners = owners.into_iter();
         owners.try_for_each(|owner| self.check_limits(&owner, new_jobs, more_runs))
-    }
-
-    pub(super) fn require_enabled(&self) -> Result<(), Refusal> {
-        match self.disabled {
-            Some(_) => Err(Refusal::Conflict(self.trouble.clone())),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn require_revision(&self, revision: u32, feature: &str) -> Result<(), Refusal> {
-        match revision > self.common_revision.unwrap_or(REVISION) {
-            true => Err(Refusal::Conflict(format!(
-                "a master runs an older release that does not support {feature}: try again when \
-                 all masters are upgraded"
-            ))),
-            false => Ok(()),
-        }
     }
 
     /// Adds a job under the next ID.
@@ -388,7 +372,8 @@ impl Jobs {
     /// A master does not support the policy.
     pub fn set_rules(&mut self, rules: Rules) -> Result<(), Refusal> {
         if rules.order == Order::Fair {
-            self.require_revision(JOB_ROUTES_REVISION, "the fair policy")?;
+            self.mode
+                .require_revision(JOB_ROUTES_REVISION, "the fair policy")?;
         }
         if self.common.rules != rules {
             self.common.rules = rules;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{self, Deref};
 
 use crate::job::{Index, Job, JobId, Run};
+use crate::task::{self, Place};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobTable {
@@ -80,6 +81,35 @@ impl JobTable {
     /// Returns the service or schedule that a submission with this qualified name updates.
     pub fn updatable_named(&self, name: &str) -> Option<&Job> {
         Some(&self[self.updatable.get(name)?]).filter(|job| job.is_updatable())
+    }
+
+    pub fn unfinished(&self) -> impl Iterator<Item = &Job> {
+        self.values().filter(|job| !job.phase.is_finished())
+    }
+
+    pub fn run(&self, id: JobId, index: Index) -> Option<&Run> {
+        self.get(&id)?.runs.get(index.position())
+    }
+
+    pub fn run_mut(&mut self, id: JobId, index: Index) -> Option<&mut Run> {
+        self.get_mut(&id)?.runs.get_mut(index.position())
+    }
+
+    /// Returns the indexes of a job's runs.
+    pub fn indexes(&self, id: JobId) -> impl Iterator<Item = Index> + use<> {
+        let width = self.get(&id).map_or(0, |job| job.runs.len());
+        Index::first(width)
+    }
+
+    /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
+    /// not create the ID.
+    pub fn place(&self, task: &str) -> Option<Place> {
+        let (job, index, number) = task::parse_id(task)?;
+        let run = self
+            .get(&job)
+            .map_or(Some(Index(index)), |it| it.spec.run_of(index));
+        let index = run.unwrap_or(Index::MAX);
+        Some(Place { job, index, number })
     }
 }
 

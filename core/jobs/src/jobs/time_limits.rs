@@ -4,6 +4,7 @@
 //! limit of the job has become shorter, the runner stops the task itself. That follows from the job
 //! and the task alone, so a new leader continues it.
 
+use caprock_model::team::Teams;
 use caprock_model::{DurationMs, Millis, team};
 use caprock_proto::mesos::v1::TaskState;
 
@@ -45,13 +46,23 @@ impl Job {
             "{tasks} time limit of {earlier}; a longer limit applies only to tasks that start later"
         ))
     }
+
+    /// Returns how a task that was stopped at a shortened limit counts as having ended.
+    pub(super) fn end_by_time_limit(&self, now: Millis, task: &Live, end: &End) -> Option<End> {
+        let limit = self.shortened_limit(task)?;
+        (end.state == TaskState::TaskKilled && task.ran_for(now) >= limit).then(|| End {
+            state: TaskState::TaskFailed,
+            message: EXCEEDED.to_owned(),
+            ..*end
+        })
+    }
 }
 
-impl Jobs {
+impl Spec {
     /// Returns the default and the maximum time limit of a job. Services have neither.
-    fn team_limits(&self, spec: &Spec) -> (Option<Span>, Option<Span>) {
-        let team = self.teams.get(spec.team());
-        let policy = team.filter(|_| spec.service.is_none()).map(|it| &it.policy);
+    fn team_limits(&self, teams: &Teams) -> (Option<Span>, Option<Span>) {
+        let team = teams.get(self.team());
+        let policy = team.filter(|_| self.service.is_none()).map(|it| &it.policy);
         let maximum = policy.and_then(|it| it.max_time_limit).map(Span);
         let default = policy.and_then(|it| it.default_time_limit).map(Span);
         (default.into_iter().chain(maximum).min(), maximum)
@@ -59,55 +70,57 @@ impl Jobs {
 
     /// Checks a submitted job, and gives it the default of its team if it names no limit. A
     /// schedule stays as it is, so that each run gets the default of its own time.
-    pub(super) fn admit_time_limit(&self, spec: &mut Spec) -> Result<(), Refusal> {
-        let named = spec.time_limit;
-        spec.time_limit = named.or(self.team_limits(spec).0);
-        self.check_team_maximum(spec)?;
-        if spec.warn_before.is_some() && spec.time_limit.is_none() && spec.service.is_none() {
+    pub(super) fn admit_time_limit(&mut self, teams: &Teams) -> Result<(), Refusal> {
+        let named = self.time_limit;
+        self.time_limit = named.or(self.team_limits(teams).0);
+        self.check_team_maximum(teams)?;
+        if self.warn_before.is_some() && self.time_limit.is_none() && self.service.is_none() {
             let text = "there is no 'time_limit': add one, or remove this";
-            return Err(invalid(spec, "warn_before", text.to_owned()));
+            return Err(invalid(self, "warn_before", text.to_owned()));
         }
-        if spec.schedule.is_some() {
-            spec.time_limit = named;
+        if self.schedule.is_some() {
+            self.time_limit = named;
         }
         Ok(())
     }
 
     /// Checks that no task of a job can outlast the maximum of its team.
-    pub(super) fn check_team_maximum(&self, spec: &Spec) -> Result<(), Refusal> {
-        let Some(maximum) = self.team_limits(spec).1 else {
+    pub(super) fn check_team_maximum(&self, teams: &Teams) -> Result<(), Refusal> {
+        let Some(maximum) = self.team_limits(teams).1 else {
             return Ok(());
         };
-        let team = spec.team().unwrap_or(team::DEFAULT);
-        if spec.time_limit.is_none_or(|limit| limit > maximum) {
+        let team = self.team().unwrap_or(team::DEFAULT);
+        if self.time_limit.is_none_or(|limit| limit > maximum) {
             let text = format!(
                 "the team '{team}' allows at most {}: set a limit within that, or ask an \
                  administrator for 'caprock team update {team} --max-time-limit'",
                 maximum.0
             );
-            return Err(invalid(spec, "time_limit", text));
+            return Err(invalid(self, "time_limit", text));
         }
-        if spec.stop_grace > Some(GRACE_MAX) {
+        if self.stop_grace > Some(GRACE_MAX) {
             let text = format!(
                 "the team '{team}' has a maximum time limit, so it can be at most {}: use \
                  'warn_before' for a task that needs longer",
                 GRACE_MAX.0
             );
-            return Err(invalid(spec, "stop_grace", text));
+            return Err(invalid(self, "stop_grace", text));
         }
         Ok(())
     }
 
     /// Fits the run of a schedule into its team's limits, which may be newer than the schedule.
-    pub(super) fn within_team_limits(&self, mut spec: Spec) -> Spec {
-        let (default, maximum) = self.team_limits(&spec);
-        spec.time_limit = spec.time_limit.or(default).into_iter().chain(maximum).min();
+    pub(super) fn within_team_limits(mut self, teams: &Teams) -> Self {
+        let (default, maximum) = self.team_limits(teams);
+        self.time_limit = self.time_limit.or(default).into_iter().chain(maximum).min();
         if maximum.is_some() {
-            spec.stop_grace = spec.stop_grace.map(|grace| grace.min(GRACE_MAX));
+            self.stop_grace = self.stop_grace.map(|grace| grace.min(GRACE_MAX));
         }
-        spec
+        self
     }
+}
 
+impl Jobs {
     /// Stops the tasks that have reached a shortened limit, and arranges to be called for the next.
     pub(super) fn enforce_shortened_limit(&mut self, now: Millis, id: JobId) {
         let job = &self.jobs[&id];
@@ -125,21 +138,5 @@ impl Jobs {
                 self.hosts.next_lost = Some(self.hosts.next_lost.map_or(at, |it| it.min(at)));
             }
         }
-    }
-
-    /// Returns how a task that was stopped at a shortened limit counts as having ended.
-    pub(super) fn end_by_time_limit(
-        &self,
-        now: Millis,
-        id: JobId,
-        task: &Live,
-        end: &End,
-    ) -> Option<End> {
-        let limit = self.jobs[&id].shortened_limit(task)?;
-        (end.state == TaskState::TaskKilled && task.ran_for(now) >= limit).then(|| End {
-            state: TaskState::TaskFailed,
-            message: EXCEEDED.to_owned(),
-            ..*end
-        })
     }
 }

@@ -33,9 +33,10 @@ impl Guarded<'_> {
         let principal = self.judge().rights.principal().map(str::to_owned);
         let mut jobs = self.permit(Request::Submit(&specs))?;
         // The receipt of a late retry has expired. Others may have changed its jobs since.
-        let is_retry = jobs.has_submitted(&edit.key);
+        let is_retry = jobs.preconditions().has_submitted(&edit.key);
         if !is_retry {
-            jobs.check_submission(&specs, &edit.precondition)?;
+            jobs.preconditions()
+                .check_submission(&specs, &edit.precondition)?;
         }
         let count_changes = specs
             .iter()
@@ -54,7 +55,9 @@ impl Guarded<'_> {
         let lasting = ids
             .iter()
             .filter(|id| !is_retry && jobs.spec(**id).is_some_and(is_lasting));
-        let revisions = lasting.filter_map(|id| jobs.revision(*id)).collect();
+        let revisions = lasting
+            .filter_map(|id| jobs.preconditions().revision(*id))
+            .collect();
         Ok(Submitted {
             ids,
             count_changes,
@@ -72,7 +75,7 @@ impl Guarded<'_> {
         precondition: &Precondition,
     ) -> Result<Cancelled, Rejection> {
         let mut jobs = self.permit(Request::Cancel(id))?;
-        jobs.check_change(id, precondition, "")?;
+        jobs.preconditions().check_change(id, precondition, "")?;
         let already_finished = jobs.state(id).filter(|state| state.is_finished());
         jobs.cancel_id(now, id, with_runs);
         let kept_volumes = jobs.volumes_of_service(id).len();
@@ -92,17 +95,18 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Affected, Rejection> {
         let mut jobs = self.permit(Request::Act(id, action))?;
-        jobs.check_change(id, &edit.precondition, &edit.key)?;
-        let is_retry = jobs.has_acted(&edit.key);
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
+        let is_retry = jobs.preconditions().has_acted(&edit.key);
         let mut answer = Affected {
             id: jobs.act(now, id, action, &edit.key)?,
             version: None,
             restores: None,
-            revision: jobs.revision(id).filter(|_| !is_retry),
+            revision: jobs.preconditions().revision(id).filter(|_| !is_retry),
             warning: None,
         };
         if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
-            answer.warning = jobs.time_limit_warning(id);
+            answer.warning = jobs.jobs[&id].note_on_earlier_limits();
         }
         if let Action::Rollback(requested) = action
             && let Some((version, original)) = jobs.deployed_version(id)
@@ -122,7 +126,8 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Option<IndexSet>, Rejection> {
         let mut jobs = self.permit(Request::Cancel(id))?;
-        jobs.check_change(id, &edit.precondition, &edit.key)?;
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
         Ok(jobs.cancel_tasks(now, id, indexes, &edit.key)?)
     }
 
@@ -134,7 +139,8 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Option<IndexSet>, Rejection> {
         let mut jobs = self.permit(Request::Retry(id))?;
-        jobs.check_change(id, &edit.precondition, &edit.key)?;
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
         Ok(jobs.retry(id, indexes, &edit.key)?)
     }
 
@@ -150,13 +156,13 @@ impl Guarded<'_> {
         let jobs = self.permit(Request::Administer(AclAction::ManageTeams))?;
         let moved = jobs.moved_spec(id, team)?;
         let mut jobs = self.permit(Request::Move(id, &moved))?;
-        jobs.check_change(id, precondition, "")?;
+        jobs.preconditions().check_change(id, precondition, "")?;
         jobs.move_job(now, id, moved, renames_volumes)?;
         Ok(Affected {
             id,
             version: None,
             restores: None,
-            revision: jobs.revision(id),
+            revision: jobs.preconditions().revision(id),
             warning: None,
         })
     }

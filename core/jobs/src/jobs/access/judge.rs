@@ -221,7 +221,7 @@ impl Judge<'_> {
         }
         self.check_environment(before, spec)?;
         self.check_role(jobs, spec)?;
-        let role = jobs.role_of(spec);
+        let role = jobs.roles.role_of(spec);
         let mut actions = [Action::ReserveResources, Action::CreateVolumes].into_iter();
         match actions.find(|action| spec.is_stateful() && denies(*action, role)) {
             Some(action) => Err(Forbidden::Volumes(role.to_owned(), action)),
@@ -244,13 +244,13 @@ impl Judge<'_> {
     /// Checks that the role belongs to the job's team, so that the team's quota binds the job. A
     /// service keeps a role that has passed to another team.
     fn check_role(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
-        let (role, team) = (jobs.role_of(spec), spec.team());
-        let replaced = jobs.spec_replaced_by(spec);
-        let owner = match replaced.is_some_and(|it| jobs.role_of(it) == role) {
+        let (role, team) = (jobs.roles.role_of(spec), spec.team());
+        let replaced = jobs.jobs.spec_replaced_by(spec);
+        let owner = match replaced.is_some_and(|it| jobs.roles.role_of(it) == role) {
             true => team,
             false => self.rights.teams().of_role(role),
         };
-        let is_allowed = (team.is_none() && role == jobs.default_role())
+        let is_allowed = (team.is_none() && role == jobs.roles.default_role())
             || (self.rights).allows_in(Action::RegisterFrameworks, owner, Some(role));
         if !is_allowed {
             return Err(Forbidden::Role(self.rights.denial_of_role(owner, role)));
@@ -305,7 +305,10 @@ impl Judge<'_> {
                 if team.is_some() && !self.rights.sees_job(Owner { team, user: "" }) {
                     return Err(Forbidden::Awaited(name.to_owned()));
                 }
-                let awaited = jobs.find_awaited(spec, name).and_then(|id| jobs.spec(id));
+                let awaited = jobs
+                    .jobs
+                    .find_awaited(spec, name)
+                    .and_then(|id| jobs.spec(id));
                 let is_hidden = |it: &Spec| !self.sees(it) && !self.may_change(it);
                 if awaited.is_some_and(is_hidden) {
                     return Err(Forbidden::Awaited(name.to_owned()));
@@ -319,12 +322,17 @@ impl Judge<'_> {
     /// `Web` would join that of `web`.
     fn check_dns_names(&self, jobs: &Jobs, specs: &[Spec]) -> Result<(), Forbidden> {
         let is_published = |spec: &Spec| spec.service.is_some() && spec.team().is_none();
-        let is_new = |spec: &&Spec| is_published(spec) && jobs.spec_replaced_by(spec).is_none();
+        let is_new =
+            |spec: &&Spec| is_published(spec) && jobs.jobs.spec_replaced_by(spec).is_none();
         let mut new = specs.iter().filter(is_new).peekable();
         if new.peek().is_none() {
             return Ok(());
         }
-        let existing = jobs.unfinished_specs().into_iter().map(|(_, spec)| spec);
+        let existing = jobs
+            .jobs
+            .unfinished_specs()
+            .into_iter()
+            .map(|(_, spec)| spec);
         let foreign = existing.filter(|spec| is_published(spec) && !self.may_change(spec));
         let taken: BTreeSet<String> = foreign
             .map(|it| caprock_discovery::label(&it.name))

@@ -35,8 +35,10 @@ impl Guarded<'_> {
     pub fn find(&self, name: &str) -> Result<Visible<'_>, Rejection> {
         let (jobs, judge) = (self.jobs(), self.judge());
         self.check_team_of_name(name, Action::ViewTasks)?;
-        let own = jobs.find_where(name, |spec| judge.may_change(spec) && judge.sees(spec));
-        if let Some(id) = own.or_else(|| jobs.find_where(name, |spec| judge.sees(spec))) {
+        let own = jobs
+            .jobs
+            .find_where(name, |spec| judge.may_change(spec) && judge.sees(spec));
+        if let Some(id) = own.or_else(|| jobs.jobs.find_where(name, |spec| judge.sees(spec))) {
             let rights = judge.rights;
             return Ok(Visible { jobs, rights, id });
         }
@@ -51,7 +53,9 @@ impl Guarded<'_> {
     pub fn find_to_change(&self, name: &str) -> Result<JobId, Rejection> {
         let (jobs, judge) = (self.jobs(), self.judge());
         self.check_team_of_name(name, Action::RunTasks)?;
-        let own = jobs.find_to_change_where(name, |spec| judge.may_change(spec));
+        let own = jobs
+            .jobs
+            .find_to_change_where(name, |spec| judge.may_change(spec));
         let id = own.map_or_else(|| jobs.find_to_cancel(name), Ok)?;
         judge.authorize(jobs, Request::Cancel(id))?;
         Ok(id)
@@ -110,7 +114,10 @@ impl Guarded<'_> {
 
     /// Returns which unfinished jobs use which secrets.
     pub fn secret_uses(&self) -> SecretUses {
-        let (specs, rights) = (self.jobs().unfinished_specs(), self.judge().rights.clone());
+        let (specs, rights) = (
+            self.jobs().jobs.unfinished_specs(),
+            self.judge().rights.clone(),
+        );
         SecretUses { specs, rights }
     }
 
@@ -243,7 +250,8 @@ impl Forecast {
             root_submissions,
         };
         judge.authorize(&jobs, Request::Submit(&specs))?;
-        jobs.check_submission(&specs, precondition)?;
+        jobs.preconditions()
+            .check_submission(&specs, precondition)?;
         let replaces_hidden = |spec: &Spec| {
             let (mut users, team) = (jobs.users_of_replaced(spec).into_iter(), spec.team());
             users.any(|user| !rights.sees_job(Owner { team, user }))

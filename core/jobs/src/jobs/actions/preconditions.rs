@@ -7,7 +7,7 @@
 
 use caprock_registry::{TEAMS_REVISION, request_digest};
 
-use super::Jobs;
+use super::{JobTable, Jobs};
 use crate::api::{Precondition, Unmet};
 use crate::job::{Job, JobId, Phase};
 use crate::record::Stored;
@@ -16,10 +16,25 @@ use crate::spec::Spec;
 /// The first log revision whose leaders check preconditions. Older ones would ignore them.
 const PRECONDITIONS_REVISION: u32 = TEAMS_REVISION;
 
+/// Checks preconditions against the jobs.
+pub(crate) struct Preconditions<'a> {
+    jobs: &'a JobTable,
+    are_supported: bool,
+}
+
 impl Jobs {
+    pub(crate) fn preconditions(&self) -> Preconditions<'_> {
+        Preconditions {
+            jobs: &self.jobs,
+            are_supported: self.mode.supports(PRECONDITIONS_REVISION),
+        }
+    }
+}
+
+impl Preconditions<'_> {
     /// Returns the revision of a job, unless a master might ignore it.
     pub fn revision(&self, id: JobId) -> Option<String> {
-        let job = self.jobs.get(&id).filter(|_| self.checks_preconditions());
+        let job = self.jobs.get(&id).filter(|_| self.are_supported);
         job.map(revision)
     }
 
@@ -31,7 +46,7 @@ impl Jobs {
     pub fn check_change(&self, id: JobId, wanted: &Precondition, key: &str) -> Result<(), Unmet> {
         match wanted {
             Precondition::None => Ok(()),
-            _ if !self.checks_preconditions() => Err(Unmet::Unsupported),
+            _ if !self.are_supported => Err(Unmet::Unsupported),
             _ if self.has_acted(key) => Ok(()),
             Precondition::Exists => Ok(()),
             Precondition::Absent => Err(Unmet::Exists(id)),
@@ -51,7 +66,7 @@ impl Jobs {
         if *wanted == Precondition::None {
             return Ok(());
         }
-        if !self.checks_preconditions() {
+        if !self.are_supported {
             return Err(Unmet::Unsupported);
         }
         let is_lasting = |spec: &&Spec| spec.service.is_some() || spec.schedule.is_some();
@@ -74,10 +89,6 @@ impl Jobs {
     /// Returns whether the last action on a job had this idempotency key.
     pub fn has_acted(&self, key: &str) -> bool {
         !key.is_empty() && self.jobs.values().any(|job| job.action_key == key)
-    }
-
-    fn checks_preconditions(&self) -> bool {
-        (self.common_revision).is_none_or(|common| common >= PRECONDITIONS_REVISION)
     }
 }
 

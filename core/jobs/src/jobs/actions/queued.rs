@@ -7,7 +7,7 @@ use crate::api::Amendment;
 use crate::check::check_time_limit;
 use crate::job::{Job, JobId, Phase};
 use crate::jobs::submit::invalid;
-use crate::jobs::{Jobs, Refusal};
+use crate::jobs::{JobTable, Jobs, Refusal};
 use crate::spec::Spec;
 
 /// The first log revision whose leaders know holds, and enforce a limit that was shortened.
@@ -24,11 +24,25 @@ impl Amendment {
     }
 }
 
+impl JobTable {
+    fn batch_job_to_change(&self, id: JobId, advice: &str) -> Result<&Job, Refusal> {
+        let job = &self[&id];
+        if job.is_scheduled() {
+            let text = format!("is a schedule: {advice}, or name one of its runs by its ID");
+            return Err(job.conflict(&text));
+        }
+        if job.is_service() {
+            return Err(job.conflict("is a service: scale it, or submit it again with the change"));
+        }
+        self.batch_job(id)
+    }
+}
+
 impl Jobs {
     /// Keeps a job from starting tasks, or lets it start them again. Running tasks continue.
     pub(super) fn set_on_hold(&mut self, id: JobId, is_on_hold: bool) -> Result<(), Refusal> {
-        self.require_revision(REVISION, "holding jobs")?;
-        let job = self.batch_job_to_change(id, "pause it or resume it")?;
+        self.mode.require_revision(REVISION, "holding jobs")?;
+        let job = self.jobs.batch_job_to_change(id, "pause it or resume it")?;
         if !matches!(job.phase, Phase::Active | Phase::Blocked) {
             let text = format!("has no tasks left to start: see 'caprock job status {id}'");
             return Err(job.conflict(&text));
@@ -39,15 +53,18 @@ impl Jobs {
 
     /// Changes a job that can still start tasks, which a failed one can if it is retried.
     pub(super) fn amend(&mut self, id: JobId, amendment: Amendment) -> Result<(), Refusal> {
-        self.require_revision(REVISION, "updating batch jobs")?;
-        let job = self.batch_job_to_change(id, "submit it again with the change")?;
+        self.mode
+            .require_revision(REVISION, "updating batch jobs")?;
+        let job = self
+            .jobs
+            .batch_job_to_change(id, "submit it again with the change")?;
         if job.phase == Phase::Succeeded {
             return Err(job.conflict("has succeeded: submit it again"));
         }
         let spec = amendment.apply(&job.spec);
         if amendment.time_limit.is_some() {
             check_time_limit(&spec).map_err(|it| invalid(&spec, it.field, it.text))?;
-            self.check_team_maximum(&spec)?;
+            spec.check_team_maximum(&self.teams)?;
             // The next review of the tasks applies a shorter limit to them.
             self.hosts.have_changed = true;
         } else if amendment.priority.is_none() {
@@ -58,26 +75,9 @@ impl Jobs {
         Ok(())
     }
 
-    /// Returns what a user should know after a change of the job's time limit.
-    pub fn time_limit_warning(&self, id: JobId) -> Option<String> {
-        self.jobs.get(&id)?.note_on_earlier_limits()
-    }
-
-    fn batch_job_to_change(&self, id: JobId, advice: &str) -> Result<&Job, Refusal> {
-        let job = &self.jobs[&id];
-        if job.is_scheduled() {
-            let text = format!("is a schedule: {advice}, or name one of its runs by its ID");
-            return Err(job.conflict(&text));
-        }
-        if job.is_service() {
-            return Err(job.conflict("is a service: scale it, or submit it again with the change"));
-        }
-        self.batch_job(id)
-    }
-
     /// Changes a job outside the indexes, which are sorted by its definition.
     fn requeue(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
-        for index in self.indexes(id) {
+        for index in self.jobs.indexes(id) {
             self.dequeue(id, index);
         }
         let job = &mut self.jobs[&id];

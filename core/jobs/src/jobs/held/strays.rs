@@ -7,8 +7,12 @@ use caprock_model::task::label_of;
 use caprock_model::team;
 use caprock_proto::mesos::v1::TaskState;
 
+use super::Hold;
 use crate::job::{Index, Job, JobId, Phase};
-use crate::jobs::{Jobs, KnownTask};
+use crate::jobs::outbox::Outbox;
+use crate::jobs::ready::Queue;
+use crate::jobs::services::Services;
+use crate::jobs::{Changed, JobTable, Jobs, KnownTask};
 use crate::record::Key;
 use crate::record::held::{Decision, Held, Subject};
 use crate::task::{self, Place};
@@ -38,54 +42,52 @@ fn version_of(task: &KnownTask) -> Option<u32> {
     label_of(&task.info, task::VERSION)?.parse().ok()
 }
 
-impl Jobs {
+impl Hold {
     /// Returns whether the runner has decided about a task.
-    pub(crate) fn knows_task(&self, id: &str) -> bool {
-        self.place(id).is_none_or(|place| {
-            let run = self.run(place.job, place.index);
+    pub(crate) fn knows_task(&self, jobs: &JobTable, id: &str) -> bool {
+        jobs.place(id).is_none_or(|place| {
+            let run = jobs.run(place.job, place.index);
             self.is_stray(place.job, id)
                 || run.is_some_and(|run| run.tasks().any(|it| it.task == id))
         })
     }
 
     pub(in crate::jobs) fn is_stray(&self, job: JobId, task: &str) -> bool {
-        let strays = self.hold.strays.get(&job);
+        let strays = self.strays.get(&job);
         strays.is_some_and(|strays| strays.tasks.contains_key(task))
     }
 
     /// Forgets the strays, which a reconciliation then finds again.
     pub(in crate::jobs) fn clear_strays(&mut self) {
-        self.hold.strays.clear();
+        self.strays.clear();
     }
 
-    /// Decides about a task that is not terminal. Returns whether it is a stray, and so must not
-    /// be adopted.
-    pub(in crate::jobs) fn keep_as_stray(&mut self, place: &Place, task: &KnownTask) -> bool {
+    /// Keeps a task whose launch was lost as a stray, unless its unfinished job can take it.
+    fn judge(
+        &mut self,
+        job: Option<&Job>,
+        (place, task): (&Place, &KnownTask),
+        services: &Services,
+        outbox: &mut Outbox,
+    ) -> bool {
         let id = &task.info.task_id.value;
-        if !task.has_lost_launch || self.knows_task(id) {
-            return false;
-        }
-        let job = self.jobs.get(&place.job);
-        let job = job.filter(|job| !job.phase.is_finished());
-        if job.is_some_and(|job| !job.is_service() && continues_run(job, place)) {
-            self.make_way(place);
-            return false;
-        }
-        let proceeds = |subject| self.hold.decision(subject, place.job) == Some(Decision::Proceed);
+        let proceeds = |subject| self.decision(subject, place.job) == Some(Decision::Proceed);
         let name = team::qualify(&task.info.name, label_of(&task.info, team::LABEL));
-        let is_detached = self.is_detached(&name, place, task);
-        let is_killed = !self.hold.is_enabled
+        let is_detached = is_detached(services, &name, place, task);
+        let is_killed = !self.is_enabled
             || task.state == TaskState::TaskKilling
             || proceeds(Subject::Tasks)
             || (proceeds(Subject::Service) && !is_detached);
-        let fits = |job: &Job| job.phase == Phase::Cancelling || self.is_instance(job, place, task);
+        let fits = |job: &Job| {
+            job.phase == Phase::Cancelling || self.is_instance(services, job, place, task)
+        };
         if job.is_some_and(|job| is_killed || fits(job)) {
             return false;
         }
         if is_killed {
-            self.kill(id, &task.agent.id);
+            outbox.kill(id, &task.agent.id);
         }
-        let strays = self.hold.strays.entry(place.job).or_default();
+        let strays = self.strays.entry(place.job).or_default();
         strays.name = name;
         let command = task.info.command.as_ref();
         strays.user = command.map_or("", |it| it.user()).to_owned();
@@ -102,7 +104,7 @@ impl Jobs {
     }
 
     /// Returns whether a task is an instance that a service should have.
-    fn is_instance(&self, job: &Job, place: &Place, task: &KnownTask) -> bool {
+    fn is_instance(&self, services: &Services, job: &Job, place: &Place, task: &KnownTask) -> bool {
         let is_wanted = version_of(task).is_some_and(|version| {
             !self.is_lost_version(job.id, version)
                 && (version == job.version || version == job.proven().1)
@@ -112,88 +114,62 @@ impl Jobs {
             && job.phase == Phase::Active
             && !job.is_surplus(place.index)
             && pin.is_none_or(|agent| *agent == task.agent.id)
-            && !self.is_detached(&job.spec.qualified_name(), place, task)
-    }
-
-    /// Returns whether a task has volumes that are not those of its instance.
-    fn is_detached(&self, name: &str, place: &Place, task: &KnownTask) -> bool {
-        let resources = task::resources_of(&task.info);
-        let claim = self.services.volumes.get(name, place.index);
-        resources.iter().any(|it| it.persistence_id().is_some())
-            && claim.is_none_or(|claim| claim.agent != task.agent.id)
+            && !is_detached(services, &job.spec.qualified_name(), place, task)
     }
 
     /// Returns whether the lost entries have assigned a version. An update reuses its number.
     pub(in crate::jobs) fn is_lost_version(&self, id: JobId, version: u32) -> bool {
-        let held = self.hold.records.get(&(Subject::Service, id));
+        let held = self.records.get(&(Subject::Service, id));
         held.is_some_and(|held| version > held.versions)
     }
 
-    /// Catches up with what the lost entries did before they launched this batch task: its
-    /// dependencies had finished, and its earlier attempts were given up.
-    fn make_way(&mut self, place: &Place) {
-        let id = place.job;
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
-        let is_gang = job.spec.gang;
-        if job.phase == Phase::Blocked {
-            job.phase = Phase::Active;
-            self.changed.insert(Key::Job(id));
-            self.unlink_dependencies(id);
-            self.enqueue(id);
+    /// Forgets a stray that is terminal. Returns whether the task was one.
+    pub(in crate::jobs) fn stray_ended(
+        &mut self,
+        (job, task): (JobId, &str),
+        jobs: &JobTable,
+        changed: &mut Changed,
+    ) -> bool {
+        let strays = self.strays.get_mut(&job);
+        let was_stray = strays.is_some_and(|strays| strays.tasks.remove(task).is_some());
+        if was_stray {
+            self.record_strays_of(job, jobs, changed);
         }
-        let peers = self.indexes(id).filter(|_| is_gang);
-        for index in peers.chain([place.index]) {
-            let Some(run) = self.run_mut(id, index) else {
-                continue;
-            };
-            if let Some(old) = run.live.take_if(|live| live.number < place.number) {
-                run.ended = run.ended.max(old.number);
-                self.changed.insert(Key::Run(id, index));
-                self.live.remove(&(id, index));
-                self.make_ready(id, index);
-                self.kill(&old.task, &old.agent.id);
-            }
-        }
-    }
-
-    /// Forgets a stray that is terminal.
-    pub(in crate::jobs) fn stray_ended(&mut self, job: JobId, task: &str) {
-        let strays = self.hold.strays.get_mut(&job);
-        if strays.is_some_and(|strays| strays.tasks.remove(task).is_some()) {
-            self.queue.wake();
-            self.record_strays_of(job);
-        }
+        was_stray
     }
 
     /// Updates the records that list the strays.
-    pub(in crate::jobs) fn record_strays(&mut self) {
+    pub(in crate::jobs) fn record_strays(&mut self, jobs: &JobTable, changed: &mut Changed) {
         let all = (Subject::Tasks, JobId::MIN)..=(Subject::Tasks, JobId::MAX);
-        let recorded = self.hold.records.range(all).map(|((_, id), _)| id);
-        let ids: Vec<JobId> = recorded.chain(self.hold.strays.keys()).copied().collect();
+        let recorded = self.records.range(all).map(|((_, id), _)| id);
+        let ids: Vec<JobId> = recorded.chain(self.strays.keys()).copied().collect();
         for id in ids {
-            self.record_strays_of(id);
+            self.record_strays_of(id, jobs, changed);
         }
     }
 
-    fn record_strays_of(&mut self, id: JobId) {
+    fn record_strays_of(&mut self, id: JobId, jobs: &JobTable, changed: &mut Changed) {
         // A decision stays, because it also covers the tasks on agents that return later.
-        let decision = self.hold.decision(Subject::Tasks, id).unwrap_or_default();
+        let decision = self.decision(Subject::Tasks, id).unwrap_or_default();
         if decision != Decision::Open {
             return;
         }
-        let held = self.hold.strays.get(&id).map(|strays| Held {
+        let held = self.strays.get(&id).map(|strays| Held {
             tasks: strays.tasks.values().filter(|it| !it.is_killed).count(),
-            is_job_known: self.jobs.contains_key(&id),
+            is_job_known: jobs.contains_key(&id),
             ..Held::named(strays.name.clone())
         });
-        self.set_held(Subject::Tasks, id, held.filter(|held| held.tasks > 0));
+        self.set(
+            Subject::Tasks,
+            id,
+            held.filter(|held| held.tasks > 0),
+            changed,
+        );
     }
 
     /// Returns the strays of the services with this qualified name.
     fn strays_named<'a>(&'a self, name: &str) -> impl Iterator<Item = (JobId, &'a Strays)> {
-        let all = self.hold.strays.iter().map(|(id, strays)| (*id, strays));
+        let all = self.strays.iter().map(|(id, strays)| (*id, strays));
         all.filter(move |(_, strays)| strays.is_service && strays.name == name)
     }
 
@@ -204,12 +180,12 @@ impl Jobs {
 
     /// Returns whether a service was submitted after the restore.
     pub(super) fn is_confirmed(&self, id: JobId) -> bool {
-        self.hold.decision(Subject::Service, id) != Some(Decision::Open)
+        self.decision(Subject::Service, id) != Some(Decision::Open)
     }
 
     /// Returns a stray beside which a run of a service must not start.
     pub(super) fn stray_in_the_way(&self, job: &Job, index: Index) -> Option<&str> {
-        if self.hold.strays.is_empty() {
+        if self.strays.is_empty() {
             return None;
         }
         let (name, pin) = (job.spec.qualified_name(), job.pins.get(index.position()));
@@ -224,24 +200,84 @@ impl Jobs {
 
     /// Kills the strays of each lost service that has been submitted again, as soon as its
     /// successor is ready, or waits for their resources or volumes. Call this after a round.
-    pub(in crate::jobs) fn replace_strays(&mut self) {
+    pub(in crate::jobs) fn replace_strays(
+        &mut self,
+        jobs: &JobTable,
+        queue: &Queue,
+        changed: &mut Changed,
+    ) {
         let is_replaced = |(id, strays): &(&JobId, &Strays)| {
-            let successor = self.jobs.updatable_named(&strays.name).filter(|job| {
+            let successor = jobs.updatable_named(&strays.name).filter(|job| {
                 job.is_service() && job.phase == Phase::Active && self.is_confirmed(job.id)
             });
             let takes_over = |job: &Job| {
                 let mut runs = job.used_runs();
-                self.queue.has_ready(job.id) || runs.all(|(_, run)| run.is_ready(job.version))
+                queue.has_ready(job.id) || runs.all(|(_, run)| run.is_ready(job.version))
             };
             strays.is_service
-                && self.hold.decision(Subject::Tasks, **id) != Some(Decision::Proceed)
+                && self.decision(Subject::Tasks, **id) != Some(Decision::Proceed)
                 && strays.tasks.values().all(|stray| !stray.is_detached)
                 && successor.is_some_and(takes_over)
         };
-        let strays = self.hold.strays.iter().filter(|_| self.queue.is_open());
+        let strays = self.strays.iter().filter(|_| queue.is_open());
         let replaced: Vec<JobId> = strays.filter(is_replaced).map(|(id, _)| *id).collect();
         for id in replaced {
-            self.decide(Subject::Tasks, id, Decision::Proceed);
+            self.decide(Subject::Tasks, id, Decision::Proceed, changed);
+        }
+    }
+}
+
+impl Jobs {
+    /// Decides about a task that is not terminal. Returns whether it is a stray, and so must not
+    /// be adopted.
+    pub(in crate::jobs) fn keep_as_stray(&mut self, place: &Place, task: &KnownTask) -> bool {
+        let id = &task.info.task_id.value;
+        if !task.has_lost_launch || self.hold.knows_task(&self.jobs, id) {
+            return false;
+        }
+        let job = self.jobs.get(&place.job);
+        let job = job.filter(|job| !job.phase.is_finished());
+        if job.is_some_and(|job| !job.is_service() && continues_run(job, place)) {
+            self.make_way(place);
+            return false;
+        }
+        (self.hold).judge(job, (place, task), &self.services, &mut self.outbox)
+    }
+
+    /// Returns whether a task has volumes that are not those of its instance.
+    fn is_detached(&self, name: &str, place: &Place, task: &KnownTask) -> bool {
+        let resources = task::resources_of(&task.info);
+        let claim = self.services.volumes.get(name, place.index);
+        resources.iter().any(|it| it.persistence_id().is_some())
+            && claim.is_none_or(|claim| claim.agent != task.agent.id)
+    }
+
+    /// Catches up with what the lost entries did before they launched this batch task: its
+    /// dependencies had finished, and its earlier attempts were given up.
+    fn make_way(&mut self, place: &Place) {
+        let id = place.job;
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let is_gang = job.spec.gang;
+        if job.phase == Phase::Blocked {
+            job.phase = Phase::Active;
+            self.changed.insert(Key::Job(id));
+            self.dependents.unlink(&mut self.jobs, id);
+            self.enqueue(id);
+        }
+        let peers = self.jobs.indexes(id).filter(|_| is_gang);
+        for index in peers.chain([place.index]) {
+            let Some(run) = self.jobs.run_mut(id, index) else {
+                continue;
+            };
+            if let Some(old) = run.live.take_if(|live| live.number < place.number) {
+                run.ended = run.ended.max(old.number);
+                self.changed.insert(Key::Run(id, index));
+                self.live.remove(&(id, index));
+                self.make_ready(id, index);
+                self.outbox.kill(&old.task, &old.agent.id);
+            }
         }
     }
 }
@@ -251,4 +287,12 @@ fn continues_run(job: &Job, place: &Place) -> bool {
     let run = job.runs.get(place.index.position());
     let is_latest = !job.spec.gang || place.number >= job.attempt().number;
     is_latest && run.is_some_and(|run| run.outcome.is_none() && place.number >= run.next_number())
+}
+
+/// Returns whether a task has volumes that are not those of its instance.
+fn is_detached(services: &Services, name: &str, place: &Place, task: &KnownTask) -> bool {
+    let resources = task::resources_of(&task.info);
+    let claim = services.volumes.get(name, place.index);
+    resources.iter().any(|it| it.persistence_id().is_some())
+        && claim.is_none_or(|claim| claim.agent != task.agent.id)
 }

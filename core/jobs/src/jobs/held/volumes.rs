@@ -5,18 +5,31 @@ use caprock_proto::caprock::registry::FoundVolume;
 use caprock_registry::hold::Hold;
 use caprock_registry::{Agent, Registry};
 
+use crate::cluster::Hosts;
 use crate::job::Index;
-use crate::jobs::{Claim, Jobs};
+use crate::jobs::services::Services;
+use crate::jobs::{Changed, Claim, JobTable};
 use crate::record::Key;
 use crate::task::volumes;
 
 /// Without a task or a job that names the user, only an administrator or its team gets a volume.
 const UNKNOWN_USER: &str = "root";
 
-impl Jobs {
+/// The parts that a found volume concerns.
+pub(super) struct Recovery<'a> {
+    pub registry: &'a Registry,
+    pub jobs: &'a JobTable,
+    pub services: &'a mut Services,
+    pub hold: &'a mut super::Hold,
+    pub changed: &'a mut Changed,
+}
+
+impl Recovery<'_> {
     /// Claims each found volume once, so that `job detach` can give it up again. Until all agents
-    /// have reported and all their volumes are claimed, no instance gets new volumes.
-    pub(super) fn claim_found_volumes(&mut self, registry: &Registry, hold: &Hold) {
+    /// have reported and all their volumes are claimed, no instance gets new volumes. Returns
+    /// whether the queue has to be placed again.
+    pub(super) fn claim_found_volumes(&mut self, hosts: &Hosts, hold: &Hold) -> bool {
+        let (registry, mut has_changed) = (self.registry, false);
         let mut awaited = registry.awaited_agents().next();
         while let Some(found) = hold.found_volumes.get(self.hold.claimed_volumes) {
             let agent = registry.agent(&AgentId::from(found.agent_id.as_str()));
@@ -24,12 +37,12 @@ impl Jobs {
             let volume = agent.and_then(|agent| agent.total.iter().find(is_found));
             if let Some((agent, volume)) = agent.zip(volume.filter(|it| it.is_job_volume())) {
                 // A claim ends if the supply lacks its volumes, and the supply follows the log.
-                let host = self.hosts.get(&found.agent_id);
+                let host = hosts.get(&found.agent_id);
                 if host.is_some_and(|host| !host.stock.total.iter().any(|it| is_found(&it))) {
                     awaited = Some(agent);
                     break;
                 }
-                self.claim_found_volume(registry, agent, found, volume);
+                has_changed |= self.claim_found_volume(agent, found, volume);
             }
             self.hold.claimed_volumes += 1;
             self.changed.insert(Key::ClaimedVolumes);
@@ -37,8 +50,9 @@ impl Jobs {
         let awaited = awaited.map(|agent| &agent.info.hostname);
         if self.hold.awaited_agent.as_ref() != awaited {
             self.hold.awaited_agent = awaited.cloned();
-            self.queue.wake();
+            has_changed = true;
         }
+        has_changed
     }
 
     /// Returns whether the claimed volumes of an instance may have newer data than a found one.
@@ -48,21 +62,23 @@ impl Jobs {
         else {
             return !is_found_in_use;
         };
-        let has_started_since = run.next_number() > self.first_number(job.id).max(1);
-        has_started_since || (!is_found_in_use && (run.live.is_some() || self.is_confirmed(job.id)))
+        let has_started_since = run.next_number() > self.hold.first_number(job.id).max(1);
+        has_started_since
+            || (!is_found_in_use && (run.live.is_some() || self.hold.is_confirmed(job.id)))
     }
 
+    /// Returns whether the volume gets a claim.
     fn claim_found_volume(
         &mut self,
-        registry: &Registry,
         agent: &Agent,
         found: &FoundVolume,
         volume: &Resource,
-    ) {
+    ) -> bool {
+        let registry = self.registry;
         let (Some((name, index)), Some(role)) =
             (volumes::instance_of(&found.id), volume.reservation_role())
         else {
-            return;
+            return false;
         };
         let tasks = agent.tasks.iter();
         let mut tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
@@ -76,7 +92,7 @@ impl Jobs {
                 && self.relies_on_claim(name, index, task.is_some())
         };
         if earlier.is_some_and(stays) {
-            return;
+            return false;
         }
         let user = task
             .and_then(|task| task.info.without_resources().command?.user)
@@ -91,8 +107,8 @@ impl Jobs {
             former: None,
         };
         let key = (name.to_owned(), index);
-        (self.services.volumes).set(key, Some(claim), &mut self.changed);
+        (self.services.volumes).set(key, Some(claim), self.changed);
         self.hold.needs_reconciliation = true;
-        self.queue.wake();
+        true
     }
 }

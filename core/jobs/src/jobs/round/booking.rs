@@ -79,7 +79,7 @@ impl<'a> Round<'a> {
         let spec = job.target(index).0;
         let is_special = job.is_service() || Class::is_special(spec);
         Shape {
-            role: self.jobs.role_of(spec),
+            role: self.jobs.roles.role_of(spec),
             priority: spec.priority,
             is_preemptible: spec.preemptible,
             demand: Amounts::of(&task::demand(spec)),
@@ -402,7 +402,8 @@ impl<'a> Round<'a> {
         }
         let (need, offers) = (Need::new(self.jobs, job, index), BTreeSet::new());
         let shortages = self.accounts.shortages(&need.role, &need.total(), &offers);
-        if shortages.iter().any(|it| it.is_limit) || (job.spec.gang && !self.jobs.is_assembled(job))
+        if shortages.iter().any(|it| it.is_limit)
+            || (job.spec.gang && !self.jobs.queue.is_assembled(job))
         {
             return false;
         }

@@ -87,7 +87,10 @@ impl<'a> Ends<'a> {
     fn running(&self) -> &BTreeMap<&'a str, Vec<Holding<'a>>> {
         self.running.get_or_init(|| {
             let jobs = self.jobs;
-            let batch = jobs.batch_tasks().map(|(job, _, task)| (job, task));
+            let batch = jobs
+                .live
+                .batch_tasks(&jobs.jobs)
+                .map(|(job, _, task)| (job, task));
             let services = jobs.services.ids().iter().map(|id| &jobs.jobs[id]);
             let instances = services.flat_map(|job| job.live().map(move |task| (job, task)));
             let mut running: BTreeMap<&'a str, Vec<Holding<'a>>> = BTreeMap::new();

@@ -91,11 +91,12 @@ impl<'a> Keys<'a> {
         let (jobs, mut keys) = (self.jobs, Vec::new());
         for job in jobs.ready_services() {
             let first = jobs.queue.ready.range(runs_of(job.id)).next();
-            let here = first.filter(|(_, index)| jobs.role_of(job.target(*index).0) == role);
+            let here = first.filter(|(_, index)| jobs.roles.role_of(job.target(*index).0) == role);
             keys.extend(here.map(|(_, index)| self.of(job, *index).of_job()));
         }
         for lane in jobs
-            .batch_in(role)
+            .queue
+            .batch_in(role, &jobs.roles)
             .flat_map(|it| it.lanes.positions(jobs.rules().order))
         {
             let Some((_, own, first)) = lane.first() else {

@@ -153,7 +153,7 @@ impl<'a> Line<'a> {
         let (jobs, order) = (round.jobs, round.jobs.rules().order);
         let is_here = |id: &JobId| {
             let job = jobs.jobs.get(id).filter(|_| jobs.queue.has_ready(*id));
-            job.is_some_and(|job| jobs.role_of(&job.spec) == role.as_str())
+            job.is_some_and(|job| jobs.roles.role_of(&job.spec) == role.as_str())
         };
         let mut line = Self {
             role,
@@ -190,7 +190,7 @@ impl<'a> Line<'a> {
         for job in jobs.ready_services() {
             line.add(round, Box::new([job.id].into_iter()), false);
         }
-        for batch in jobs.batch_in(role) {
+        for batch in jobs.queue.batch_in(role, &jobs.roles) {
             let classes = batch.classes.iter();
             if classes.len() <= CLASSES_MAX.max(batch.lanes.of(order).count()) {
                 classes.for_each(|it| line.add(round, Box::new(it.iter().copied()), true));

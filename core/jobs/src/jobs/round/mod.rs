@@ -142,7 +142,8 @@ struct Round<'a> {
 
 /// Places the ready runs.
 pub(super) fn run(jobs: &Jobs, now: Millis) -> Decisions {
-    let roles = jobs.claimable_roles();
+    let mut roles = jobs.waiting_roles();
+    roles.retain(|role| jobs.planning || jobs.roles.is_held(role));
     let mut round = Round::new(jobs, now);
     round.decisions.is_cut = round.serve(&roles, |round| round.started >= STARTS_MAX);
     if !round.decisions.is_cut {
@@ -235,7 +236,9 @@ impl<'a> Round<'a> {
         });
         search.turn_to(self, index, key);
         let verdict = match attempt {
-            _ if job.spec.gang && !self.jobs.is_assembled(job) => self.await_retry(line, &search),
+            _ if job.spec.gang && !self.jobs.queue.is_assembled(job) => {
+                self.await_retry(line, &search)
+            }
             Attempt::Book => line.book(self, &search, Purpose::Wait),
             Attempt::Start { may_borrow } => {
                 self.decisions.examined += 1;
@@ -316,6 +319,7 @@ impl<'a> Round<'a> {
     }
 
     fn services(&self) -> &BTreeMap<&'a str, Resources> {
-        self.services.get_or_init(|| self.jobs.used_by_services())
+        self.services
+            .get_or_init(|| self.jobs.services.used_by_agent(&self.jobs.jobs))
     }
 }

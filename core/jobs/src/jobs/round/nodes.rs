@@ -173,7 +173,7 @@ impl<'a> Nodes<'a> {
             jobs,
             nodes: Vec::new(),
             by_id: BTreeMap::new(),
-            smallest: jobs.smallest_demand(),
+            smallest: jobs.queue.smallest_demand(jobs.ready_services()),
             roomy: Vec::new(),
             filled: 0,
             rest: Box::new(jobs.hosts.iter().filter(|host| host.is_usable())),

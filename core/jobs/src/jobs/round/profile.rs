@@ -122,6 +122,7 @@ impl<'a> Round<'a> {
     fn turnover(&self, host: Host<'_>) -> Option<DurationMs> {
         let since = self
             .jobs
+            .clock
             .running_time(self.now)
             .since(host.stock.released_at?);
         (since < TURNOVER).then_some(since)
@@ -146,7 +147,10 @@ impl<'a> Round<'a> {
     }
 
     fn is_evictable(&self, run: &Party<'_>, task: &Holding<'_>) -> bool {
-        let (role, form) = (self.jobs.role_of(&task.job.spec), Form::of(&task.resources));
+        let (role, form) = (
+            self.jobs.roles.role_of(&task.job.spec),
+            Form::of(&task.resources),
+        );
         !task.is_killed && self.could_evict(run, task.job, role, form == Form::Borrowed)
     }
 
@@ -375,7 +379,7 @@ impl<'a> Round<'a> {
     }
 
     fn top_of(&self, task: &Holding<'a>) -> &'a str {
-        let role = self.jobs.role_of(&task.job.spec);
+        let role = self.jobs.roles.role_of(&task.job.spec);
         role.split('/').next().unwrap_or(role)
     }
 }

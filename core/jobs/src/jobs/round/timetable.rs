@@ -178,8 +178,10 @@ impl<'a> Round<'a> {
     /// Returns the start and the end of an agent's maintenance window on the steady clock.
     pub(super) fn window_of(&self, host: Host<'_>) -> Option<(Millis, Millis)> {
         let window = host.stock.maintenance?;
-        let end = window.end.map_or(NEVER, |end| self.jobs.steady_time(end));
-        (end > self.now).then(|| (self.jobs.steady_time(window.start), end))
+        let end = window
+            .end
+            .map_or(NEVER, |end| self.jobs.clock.steady_time(end));
+        (end > self.now).then(|| (self.jobs.clock.steady_time(window.start), end))
     }
 
     /// Returns the start of the maintenance window that a task would run into. Work that states no

@@ -86,13 +86,13 @@ impl<'a> Round<'a> {
         let instances = services.flat_map(|job| job.live().map(move |it| (job, it.index, it)));
         let mut staying: BTreeMap<usize, Resources> = BTreeMap::new();
         let mut victims: Vec<Victim<'a>> = Vec::new();
-        for (job, index, live) in jobs.batch_tasks().chain(instances) {
+        for (job, index, live) in jobs.live.batch_tasks(&jobs.jobs).chain(instances) {
             let node = self.nodes.find(&live.agent.id);
             let Some(node) = node.filter(|_| live.killed.is_none()) else {
                 continue;
             };
             *staying.entry(node).or_default() += &live.resources;
-            let role = Role::from(jobs.role_of(&job.spec));
+            let role = Role::from(jobs.roles.role_of(&job.spec));
             self.note_loan(&role, &live.resources, true);
             if !job.can_be_victim() {
                 continue;

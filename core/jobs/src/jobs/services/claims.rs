@@ -245,7 +245,7 @@ impl Jobs {
             agent: agent.to_owned(),
             hostname: self.hosts.get(agent).map_or("", Host::hostname).to_owned(),
             user: spec.user.clone(),
-            role: self.role_of(spec).to_owned(),
+            role: self.roles.role_of(spec).to_owned(),
             created: self.binding_claim(spec, index).is_some(),
             former: None,
         };
@@ -288,11 +288,11 @@ impl Jobs {
         }
         (self.services.volumes).set((name, index), None, &mut self.changed);
         self.queue.wake();
-        let run = self.run_mut(id, index);
+        let run = self.jobs.run_mut(id, index);
         match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {
             Some(live) => {
                 self.live.remove(&(id, index));
-                self.kill(&live.task, &live.agent.id);
+                self.outbox.kill(&live.task, &live.agent.id);
                 let message = "it was detached from its volumes".to_owned();
                 let end = End::unreported(TaskState::TaskUnreachable, message);
                 self.task_ended(now, id, index, &live, &end);

@@ -61,8 +61,9 @@ impl Jobs {
         spec: Spec,
         renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Result<(), Refusal> {
-        self.require_enabled()?;
-        self.require_revision(OWNERS_REVISION, "moving a job to another team")?;
+        self.mode.require_enabled()?;
+        self.mode
+            .require_revision(OWNERS_REVISION, "moving a job to another team")?;
         let job = &self.jobs[&id];
         if job.spec.team() == spec.team() {
             return Ok(());
@@ -73,13 +74,15 @@ impl Jobs {
             let text = format!("cannot move '{}': {obstacle}", spec.name);
             return Err(Refusal::Conflict(text));
         }
-        self.check_assignments(&spec)?;
-        self.check_roles(std::slice::from_ref(&spec), None)?;
-        self.take_space_to_change(id, &spec, Change::NewVersion)?;
+        spec.check_assignments(&self.teams)?;
+        self.roles
+            .check(&self.jobs, std::slice::from_ref(&spec), None)?;
+        self.sizes
+            .take_to_change(&self.jobs[&id], &self.live, &spec, Change::NewVersion)?;
         self.hand_over_claims(id, &spec);
-        self.confirm_service(id);
+        self.hold.confirm_service(id, &mut self.changed);
         // The queue and the table find a job by its role and its name, which both change.
-        for index in self.indexes(id) {
+        for index in self.jobs.indexes(id) {
             self.dequeue(id, index);
         }
         match self.jobs[&id].is_service() {
@@ -151,7 +154,7 @@ impl Jobs {
                     "the agent {agent} runs a release that cannot move volumes; upgrade it first"
                 ));
             }
-            let role = self.role_of(spec);
+            let role = self.roles.role_of(spec);
             let mut volumes = claim.volumes_on(host, key);
             let is_fixed = volumes.any(|(id, it)| volumes::renamed(it, role, id).is_none());
             is_fixed.then(|| {
@@ -166,7 +169,7 @@ impl Jobs {
 
     /// Stores the claims of a service under its new name, each with where its volumes still are.
     fn hand_over_claims(&mut self, id: JobId, spec: &Spec) {
-        let (job, role) = (&self.jobs[&id], self.role_of(spec));
+        let (job, role) = (&self.jobs[&id], self.roles.role_of(spec));
         let claims = self.services.volumes.of(&job.spec.qualified_name());
         let claims = claims.filter(|_| job.is_service());
         let claims: Vec<_> = claims.map(|(key, it)| (key.clone(), it.clone())).collect();
@@ -215,7 +218,7 @@ impl Jobs {
                     from: from.clone(),
                     to,
                 });
-                self.claims.extend(moved.map(JobCall::MoveVolume));
+                self.outbox.claims.extend(moved.map(JobCall::MoveVolume));
             }
         }
         for (key, claim) in done {

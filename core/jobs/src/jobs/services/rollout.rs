@@ -71,7 +71,7 @@ impl Jobs {
                     self.change_service(id, |versions| versions.skip_canaries());
                 }
                 self.restore_spread(now, id);
-                let was_settled = self.is_settled(id);
+                let was_settled = self.jobs[&id].may_respread();
                 if self.hosts.are_known {
                     self.extend_new_set(id, service.parallel as usize);
                     self.replace_instances(now, id, service.parallel as usize);
@@ -79,7 +79,7 @@ impl Jobs {
                 self.stop_surplus(id);
                 self.track_progress(now, id, &service);
                 // A change can end without a task exiting, and then nothing else checks the spread.
-                if !was_settled && self.is_settled(id) {
+                if !was_settled && self.jobs[&id].may_respread() {
                     self.wake_service(id);
                 }
             }
@@ -122,9 +122,12 @@ impl Jobs {
         }
         let progress = &mut job.progress;
         if progress.since.is_none() || ready > progress.ready {
-            (progress.since, progress.ready) = (Some(now - self.paused), ready);
+            (progress.since, progress.ready) = (Some(now - self.clock.paused()), ready);
         }
-        let deadline = progress.since.map_or(now, |since| since + self.paused) + limit;
+        let deadline = progress
+            .since
+            .map_or(now, |since| since + self.clock.paused())
+            + limit;
         progress.stalled = deadline <= now;
         if !progress.stalled && !faults::is(Fault::RollBackEarly) {
             self.services.wake_at(job, deadline);
@@ -155,7 +158,7 @@ impl Jobs {
         if task.killed.is_none() && job.has_joined(index) && !job.is_obsolete(index, task) {
             // The new instance had only made way for the launch of its cover.
             self.task_ended(now, id, index, task, end);
-        } else if let Some(run) = self.run_mut(id, index) {
+        } else if let Some(run) = self.jobs.run_mut(id, index) {
             run.ended = run.ended.max(task.number);
             self.changed.insert(Key::Run(id, index));
             self.settle(now, id);

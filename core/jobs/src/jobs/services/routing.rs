@@ -14,7 +14,9 @@ impl Jobs {
     /// another team, or in the default team another user. A service holds the routes of every
     /// version that it may still run.
     pub(in crate::jobs) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
-        specs.iter().try_for_each(|it| self.check_assignments(it))?;
+        specs
+            .iter()
+            .try_for_each(|it| it.check_assignments(&self.teams))?;
         if specs.iter().all(|spec| spec.routes().is_empty()) {
             return Ok(());
         }
@@ -36,7 +38,7 @@ impl Jobs {
                 let others = held.entry((route.tcp, &route.host)).or_default();
                 if is_new {
                     // Services that have moved to different teams keep the routes that they had.
-                    let before = self.spec_replaced_by(spec);
+                    let before = self.jobs.spec_replaced_by(spec);
                     let is_kept = before.is_some_and(|it| it.routes().contains(route));
                     let mut rivals = others
                         .iter()

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::check::COUNT_MAX;
 use crate::faults::{self, Fault};
 use crate::job::{Counted, Index, Job, JobId, Killed, Live, Phase, Run};
-use crate::jobs::capacity::Room;
+use crate::jobs::capacity::{Capacity, Room};
 use crate::jobs::{Jobs, runs_of};
 use crate::record::Key;
 
@@ -39,7 +39,7 @@ impl Jobs {
         };
         job.runs.resize(length, fresh);
         self.occupancy.note(job);
-        let added = self.indexes(id).skip(before);
+        let added = self.jobs.indexes(id).skip(before);
         self.changed.extend(added.map(|index| Key::Run(id, index)));
     }
 
@@ -69,7 +69,7 @@ impl Jobs {
         let mut needed = needed_surplus(job);
         if !needed.is_empty()
             && let Some((_, waiting)) = self.queue.ready.range(runs_of(id)).next()
-            && let Room::Behind(obstacle) = self.room_for(job, *waiting, &needed)
+            && let Room::Behind(obstacle) = Capacity::new(self, job, *waiting).room_beside(&needed)
         {
             needed.remove(&obstacle);
         }
@@ -83,7 +83,7 @@ impl Jobs {
             .filter(|index| !needed.contains_key(index));
         for index in runs.collect::<Vec<_>>() {
             self.stop_previous(id, index);
-            let run = self.run(id, index);
+            let run = self.jobs.run(id, index);
             let live = run.and_then(|run| run.live.as_ref());
             let is_exclusive = self.jobs.get(&id).is_some_and(Job::stops_first)
                 || live.is_some_and(|live| live.has_volumes);

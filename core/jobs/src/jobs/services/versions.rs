@@ -126,8 +126,8 @@ impl Jobs {
     pub(in crate::jobs) fn resubmit(&mut self, now: Millis, new: Job) {
         let id = new.id;
         self.roles.note(&new);
-        self.confirm_service(id);
-        self.unlink_dependencies(id);
+        self.hold.confirm_service(id, &mut self.changed);
+        self.dependents.unlink(&mut self.jobs, id);
         self.jobs.set_key(id, new.key);
         let job = &mut self.jobs[&id];
         (job.principal, job.after) = (new.principal, new.after);
@@ -197,14 +197,19 @@ impl Jobs {
         let undoes_routes = number.is_none() && job.routes_to_restore().is_some();
         let ends_update = job.update_ended_by_rollback(number).is_some();
         let spec = Arc::new(target.with_count(job.count_after_rollback(number)));
-        (self.services.volumes).check(&self.hosts, &spec, self.role_of(&spec))?;
+        (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
         self.check_routes(std::slice::from_ref(&spec))?;
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
         if changes_version && !ends_update {
-            self.take_space_to_change(id, &spec, Change::EarlierVersion)?;
+            self.sizes.take_to_change(
+                &self.jobs[&id],
+                &self.live,
+                &spec,
+                Change::EarlierVersion,
+            )?;
         }
-        self.unlink_dependencies(id);
+        self.dependents.unlink(&mut self.jobs, id);
         let job = &mut self.jobs[&id];
         job.pending = None;
         if let Some(old) = job.fallback.take_if(|_| ends_update) {
@@ -223,7 +228,7 @@ impl Jobs {
 
     /// Clears the backoffs and failure counts of the version that no longer applies.
     pub(super) fn restart_progress(&mut self, id: JobId) {
-        for index in self.indexes(id) {
+        for index in self.jobs.indexes(id) {
             self.dequeue(id, index);
             let run = &mut self.jobs[(id, index)];
             (run.failures, run.not_before) = (0, None);
@@ -239,7 +244,7 @@ impl Jobs {
     /// Queues the runs that a service should have. `surplus` stops the others.
     pub(in crate::jobs) fn resize(&mut self, id: JobId) {
         let width = self.jobs[&id].width();
-        for index in self.indexes(id).skip(width) {
+        for index in self.jobs.indexes(id).skip(width) {
             self.dequeue(id, index);
         }
         let job = &mut self.jobs[&id];

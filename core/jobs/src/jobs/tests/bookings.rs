@@ -289,7 +289,11 @@ fn durations_are_not_learnt_across_owners_or_from_default_names() {
         (job("test", "ann", Some("blog")), false),
     ] {
         let id = world.submit_all(vec![later.clone()]).unwrap()[0];
-        assert_eq!(world.jobs.expected(id).is_some(), is_known, "{later:?}");
+        assert_eq!(
+            world.jobs.queue.expected(&world.jobs.jobs[&id]).is_some(),
+            is_known,
+            "{later:?}"
+        );
     }
 }
 

@@ -62,30 +62,40 @@ fn filters_are_combined_and_pages_skip_hidden_jobs() {
 fn revision_follows_the_definition_and_survives_an_election() {
     let mut world = World::new(&[4]);
     let id = world.submit_all(vec![service("web")]).unwrap()[0];
-    let mut seen = vec![world.jobs.revision(id).unwrap()];
+    let mut seen = vec![world.jobs.preconditions().revision(id).unwrap()];
     world.elect();
-    assert_eq!(world.jobs.revision(id).as_ref(), seen.last());
+    assert_eq!(
+        world.jobs.preconditions().revision(id).as_ref(),
+        seen.last()
+    );
     for action in [Action::Scale(2), Action::Restart, Action::Rollback(None)] {
         let before = Precondition::Revision(seen.clone());
-        assert_eq!(world.jobs.check_change(id, &before, "key"), Ok(()));
+        assert_eq!(
+            world.jobs.preconditions().check_change(id, &before, "key"),
+            Ok(())
+        );
         world
             .jobs
             .act(world.now, id, action, &format!("{action:?}"))
             .unwrap();
         assert_eq!(
-            world.jobs.check_change(id, &before, "key"),
+            world.jobs.preconditions().check_change(id, &before, "key"),
             Err(Unmet::Changed(id))
         );
         assert_eq!(
-            world.jobs.check_change(id, &before, &format!("{action:?}")),
+            world
+                .jobs
+                .preconditions()
+                .check_change(id, &before, &format!("{action:?}")),
             Ok(())
         );
-        seen.extend(world.jobs.revision(id));
+        seen.extend(world.jobs.preconditions().revision(id));
     }
     world.jobs.set_common_revision(6);
-    assert_eq!(world.jobs.revision(id), None);
+    assert_eq!(world.jobs.preconditions().revision(id), None);
     let checked = world
         .jobs
+        .preconditions()
         .check_submission(&[service("new")], &Precondition::Absent);
     assert_eq!(checked, Err(Unmet::Unsupported));
 }
@@ -94,10 +104,14 @@ fn revision_follows_the_definition_and_survives_an_election() {
 fn precondition_applies_to_each_service_of_a_submission() {
     let mut world = World::new(&[]);
     let ids = world.submit_all(vec![service("a"), service("b")]).unwrap();
-    let revisions: Vec<String> = ids.iter().flat_map(|id| world.jobs.revision(*id)).collect();
+    let revisions: Vec<String> = ids
+        .iter()
+        .flat_map(|id| world.jobs.preconditions().revision(*id))
+        .collect();
     let of = |count: usize| Precondition::Revision(revisions[..count].to_vec());
     let all = [spec("migrate", "ok 1"), service("a"), service("b")];
-    let check = |specs: &[Spec], wanted| world.jobs.check_submission(specs, &wanted);
+    let check =
+        |specs: &[Spec], wanted| world.jobs.preconditions().check_submission(specs, &wanted);
     assert_eq!(check(&all, of(2)), Ok(()));
     assert_eq!(check(&all, of(1)), Err(Unmet::Changed(ids[1])));
     assert_eq!(
@@ -113,7 +127,7 @@ fn precondition_applies_to_each_service_of_a_submission() {
     world.jobs.cancel(world.now, "a").unwrap();
     let again = world.submit_all(vec![service("a")]).unwrap()[0];
     assert_eq!(
-        world.jobs.check_submission(&all, &of(2)),
+        world.jobs.preconditions().check_submission(&all, &of(2)),
         Err(Unmet::Changed(again))
     );
 }

@@ -180,7 +180,7 @@ fn shorter_limit_stops_running_tasks_whichever_leader_sees_their_end() {
         });
         world.run(5);
         world.act(id, time_limit(20)).unwrap();
-        assert_eq!(world.jobs.time_limit_warning(id), None);
+        assert_eq!(world.jobs.jobs[&id].note_on_earlier_limits(), None);
         world.run(5);
         world.elect();
         world.run(10);
@@ -204,7 +204,7 @@ fn longer_limit_reaches_only_later_tasks_and_says_so() {
     });
     world.run(2);
     world.act(id, time_limit(120)).unwrap();
-    let warning = world.jobs.time_limit_warning(id).unwrap();
+    let warning = world.jobs.jobs[&id].note_on_earlier_limits().unwrap();
     assert!(warning.starts_with("1 running task keeps"), "{warning}");
     world.run(7);
     let limit = world.serving("sweep")[0].max_completion_time;

@@ -59,7 +59,7 @@ fn task_carries_its_team_and_uses_its_secrets() {
             "image_secret": "key", "files": {"f": {"secret": "key"}},
             "labels": {"caprock_team": "forged"}});
         let job = submit(&mut jobs, &fields);
-        let place = jobs.place(&format!("web.{job}.0.1")).unwrap();
+        let place = jobs.jobs.place(&format!("web.{job}.0.1")).unwrap();
         let mut info = task::info(&jobs.jobs[&job], &place, &"a".into(), &Resources::new());
         assert_eq!(label_of(&info, team::LABEL), team);
         assert_eq!(Vec::from_iter(info.secret_names()), [secret]);

@@ -27,7 +27,9 @@ impl<'a> Overlap<'a> {
     pub fn new(jobs: &'a Jobs, job: &'a Job) -> Self {
         let is_exclusive = job.spec.one_per_agent || !task::fixed_ports(&job.spec).is_empty();
         let agents = (is_exclusive && !job.spec.every_agent).then(|| {
-            let hosts = jobs.agents_for(&job.spec);
+            let hosts = jobs
+                .hosts
+                .agents_for(&job.spec, jobs.roles.role_of(&job.spec));
             let ids: BTreeSet<&str> = hosts.map(|host| host.id.as_str()).collect();
             let is_elsewhere = |run: &Run| run.kept().any(|it| !ids.contains(it.agent.id.as_str()));
             let inside = job.used_runs().filter(|(_, run)| !is_elsewhere(run));

@@ -9,7 +9,7 @@ use super::overlap::Overlap;
 use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Killed, Live, Run};
 use crate::jobs::Jobs;
-use crate::jobs::capacity::Room;
+use crate::jobs::capacity::{Capacity, Room};
 
 /// How often an update checks whether a lost instance has found room, because other jobs free
 /// resources without waking the service.
@@ -95,10 +95,13 @@ impl Jobs {
         let proven = job.proven().1;
         // A version that keeps failing must not take the room of the update that corrects it.
         let is_loss = |index: &Index| {
-            let failures = self.run(id, *index).map(|run| match run.cover.is_next {
-                true => run.cover.failures,
-                false => run.failures,
-            });
+            let failures = self
+                .jobs
+                .run(id, *index)
+                .map(|run| match run.cover.is_next {
+                    true => run.cover.failures,
+                    false => run.failures,
+                });
             job.target(*index).1 == proven && failures.is_some_and(|it| it <= 1)
         };
         let Some(lost) = starting.iter().map(|step| step.index).find(is_loss) else {
@@ -111,9 +114,9 @@ impl Jobs {
         if job.fallback.is_none() && idle.is_empty() {
             return false;
         }
-        let room = self.room_for(job, lost, &idle);
+        let room = Capacity::new(self, job, lost).room_beside(&idle);
         if let Room::Behind(index) = room {
-            let tasks = self.run(id, index).into_iter().flat_map(Run::kept);
+            let tasks = self.jobs.run(id, index).into_iter().flat_map(Run::kept);
             let others = tasks.filter(|it| !is_idle(it));
             let kept: Vec<u32> = others.map(|it| it.number).collect();
             self.arrange(id, index, &kept, true);
