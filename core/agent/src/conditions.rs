@@ -15,7 +15,7 @@ const DOUBLINGS_MAX: u32 = 5;
 /// A checkpointed condition is dropped if its subject is not measured within this time, because the
 /// agent no longer uses that directory or runtime.
 const RESTORED_FOR: DurationMs = DurationMs::from_secs(60);
-const RECOVERING: &str = "the cause is gone, and the agent waits for the recovery period";
+const RECOVERING: &str = "no longer so; the agent waits for the recovery period";
 
 /// A reason why an agent cannot start tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,7 +143,7 @@ pub struct Reading {
 
 #[derive(Debug, Default)]
 struct Tracked {
-    /// Set while the condition holds.
+    /// The last bad finding. It is set while the condition holds.
     message: Option<String>,
     good_since: Option<Millis>,
     cleared_at: Option<Millis>,
@@ -178,7 +178,7 @@ impl Conditions {
             (Finding::Good, true) => {
                 // The clock may have been set back.
                 let since = tracked.good_since.map_or(now, |since| since.min(now));
-                (tracked.message, tracked.good_since) = (Some(RECOVERING.into()), Some(since));
+                tracked.good_since = Some(since);
                 if now.since(since) >= doubled(tracked.relapses) {
                     (tracked.message, tracked.good_since) = (None, None);
                     tracked.cleared_at = Some(now);
@@ -239,9 +239,16 @@ impl Conditions {
     }
 
     pub fn to_protos(&self) -> Vec<Condition> {
-        let conditions = self.raised().map(|((kind, _), message)| Condition {
-            kind: kind.name().to_owned(),
-            message: message.clone(),
+        let conditions = self.0.iter().filter_map(|((kind, _), tracked)| {
+            let cause = tracked.message.as_ref()?;
+            Some(Condition {
+                kind: kind.name().to_owned(),
+                // The alarm about a short problem may be raised only after it has passed.
+                message: match tracked.good_since {
+                    Some(_) => format!("{cause} ({RECOVERING})"),
+                    None => cause.clone(),
+                },
+            })
         });
         conditions.collect()
     }
@@ -279,6 +286,21 @@ mod tests {
         assert_eq!(judge(125, 2_000), Finding::Good);
         assert_eq!(judge(999, u64::MAX), Finding::Bad(text(1_000, 1_250)));
         assert_eq!(judge(0, 0), Finding::Good, "btrfs reports no inodes");
+    }
+
+    #[test]
+    fn condition_keeps_its_cause_while_the_agent_recovers() {
+        let mut conditions = Conditions::default();
+        for (at, free) in [(0, 50), (1, 500), (2, 500)] {
+            let reading = Reading {
+                kind: Kind::DiskPressure,
+                subject: "/work".into(),
+                finding: judge(free, 2_000),
+            };
+            conditions.note(reading, Millis(at), DurationMs::from_secs(10));
+        }
+        let expected = format!("below 100; the agent is offered again at 125 ({RECOVERING})");
+        assert_eq!(conditions.to_protos()[0].message, expected);
     }
 
     #[test]
