@@ -2,6 +2,7 @@
 
 mod catalog;
 mod dns;
+mod instances;
 mod owners;
 mod readiness;
 
@@ -153,7 +154,7 @@ impl World {
         self.apply(Command::RequestKill(RequestKill {
             framework_id: framework.to_owned(),
             task_id: task.to_owned(),
-            kill_policy: None,
+            ..RequestKill::default()
         }));
     }
 }

@@ -46,6 +46,9 @@ pub struct Task {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Kill {
     pub policy: Option<KillPolicy>,
+    /// The operator's principal, if the first request came from one. It is empty without
+    /// authentication.
+    pub requested_by: Option<Arc<str>>,
 }
 
 impl Task {
@@ -81,6 +84,11 @@ impl Task {
             is_command: info.executor.is_none() && !group,
             info: PackedTaskInfo::new(info),
         })
+    }
+
+    /// Returns the principal of the operator who has asked to kill the task.
+    pub fn killer(&self) -> Option<&str> {
+        self.kill.as_ref()?.requested_by.as_deref()
     }
 
     /// Returns whether the task has terminated on its agent and so uses no resources.
@@ -199,8 +207,10 @@ impl Task {
         task.status_uuid = copy(&record.status_uuid);
         task.launch_index = record.launch_index;
         task.launched_at = Millis(record.launched_ms);
-        let policy = record.kill_policy;
-        task.kill = record.kill_requested.then_some(Kill { policy });
+        task.kill = record.kill_requested.then(|| Kill {
+            policy: record.kill_policy,
+            requested_by: record.kill_requested_by.as_deref().map(Arc::from),
+        });
         Ok(task)
     }
 }

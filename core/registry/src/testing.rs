@@ -349,7 +349,7 @@ pub(crate) fn kill(framework: &str, task: &str) -> Command {
     Command::RequestKill(RequestKill {
         framework_id: framework.to_owned(),
         task_id: task.to_owned(),
-        kill_policy: None,
+        ..RequestKill::default()
     })
 }
 

@@ -52,7 +52,9 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 6 | `checkpoint` |
 /// | 7 | teams; not proposed before |
 /// | 8 | `discard_held`, `revoke_user` and `restore_user`; not proposed before |
+/// | 8 | `force_after_ms` and `cancels_drain`; not proposed before |
 /// | 8 | the team and the run in audit records; the policy of a team is not proposed before |
+/// | 8 | who has requested a kill |
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
@@ -64,6 +66,9 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
         let origins = entry.audit.iter_mut().flat_map(|it| &mut it.origin);
         for origin in origins.chain(&mut entry.origin) {
             origin.run.clear();
+        }
+        if let Some(Command::RequestKill(kill)) = &mut entry.command {
+            kill.requested_by = None;
         }
     }
     if revision < crate::CHECKPOINT_REVISION {
@@ -115,6 +120,8 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::ChangeTeam(it)) if has_policy(it) => crate::OWNERS_REVISION,
         Some(Command::ChangeTeam(_)) => crate::TEAMS_REVISION,
         Some(Command::RevokeUser(_) | Command::RestoreUser(_)) => crate::LOGIN_REVISION,
+        Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => crate::DRAINS_REVISION,
+        Some(Command::ReactivateAgent(it)) if it.cancels_drain => crate::DRAINS_REVISION,
         Some(Command::DiscardHeld(_)) => crate::HOLD_REVISION,
         Some(Command::Launch(it)) if it.borrows => crate::LENDING_REVISION,
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => crate::LENDING_REVISION,

@@ -10,7 +10,7 @@ use caprock_registry::{
     RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
 };
 use caprock_registry::{
-    HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION, needed_revision, to_revision,
+    DRAINS_REVISION, HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION, needed_revision, to_revision,
 };
 use prost::{Message, encoding};
 
@@ -84,6 +84,8 @@ const ADDED: &[(u32, &str)] = &[
     (OWNERS_REVISION, "TeamRecord.policy = 5"),
     (OWNERS_REVISION, "AuditRecord.team = 7"),
     (OWNERS_REVISION, "Origin.run = 3"),
+    (OWNERS_REVISION, "RequestKill.requested_by = 4"),
+    (OWNERS_REVISION, "TaskRecord.kill_requested_by = 14"),
     (LOGIN_REVISION, "Entry.revoke_user = 160"),
     (LOGIN_REVISION, "Entry.restore_user = 161"),
     (LOGIN_REVISION, "RestoreUser.principal = 1"),
@@ -91,6 +93,10 @@ const ADDED: &[(u32, &str)] = &[
     (LOGIN_REVISION, "RevokedUserRecord.revoked_ms = 2"),
     (LOGIN_REVISION, "RevokedUserRecord.revoked_by = 3"),
     (LOGIN_REVISION, "SnapshotChunk.revoked_user = 160"),
+    (DRAINS_REVISION, "DrainAgent.force_after_ms = 3"),
+    (DRAINS_REVISION, "DrainRecord.force_after_ms = 4"),
+    (DRAINS_REVISION, "DrainRecord.force_at_ms = 5"),
+    (DRAINS_REVISION, "ReactivateAgent.cancels_drain = 2"),
     (HOLD_REVISION, "Entry.discard_held = 150"),
     (HOLD_REVISION, "DiscardHeld.items = 1"),
     (HOLD_REVISION, "SnapshotChunk.hold = 150"),

@@ -45,6 +45,7 @@ pub(super) async fn kill(
                 nanoseconds: i64::from(ms) * 1_000_000,
             }),
         }),
+        ..RequestKill::default()
     };
     let (kill, event) = admit(&published.registry(), &caller, kill)?;
     Ok(Accepted::from(match driver.kill_task(kill, event).await {

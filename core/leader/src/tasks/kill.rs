@@ -56,6 +56,7 @@ impl TaskHandler<'_> {
             framework_id: framework.id.to_string(),
             task_id: task.to_string(),
             kill_policy: kill.kill_policy,
+            requested_by: None,
         };
         let pending = PendingKill {
             request: admitted.request,
@@ -85,7 +86,10 @@ impl TaskHandler<'_> {
             agent: None,
             by_operator: true,
         };
-        let command = Command::RequestKill(kill);
+        let command = Command::RequestKill(RequestKill {
+            requested_by: Some(principal.clone()),
+            ..kill
+        });
         self.proposals
             .propose_for(cx, principal, command, Pending::Kill(pending));
     }

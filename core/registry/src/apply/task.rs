@@ -122,8 +122,14 @@ pub(super) fn request_kill(
     if !task.has_ended() {
         let task_id = task.id.clone();
         edit(registry, &framework_id, &task_id, |task| {
+            // A later request can only hurry a task that is already being killed.
+            let requested_by = match task.kill.take() {
+                Some(first) => first.requested_by,
+                None => request.requested_by.as_deref().map(Into::into),
+            };
             task.kill = Some(Kill {
                 policy: request.kill_policy,
+                requested_by,
             });
         });
     }

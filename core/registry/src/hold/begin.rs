@@ -74,6 +74,7 @@ impl Registry {
                     framework_id: id.to_string(),
                     task_id: task_id.to_string(),
                     kill_policy: task.and_then(|task| task.kill.take()?.policy),
+                    requested_by: None,
                 };
                 hold.add(format!("kill/{id}/{task_id}"), Action::Kill(kill));
             }
@@ -92,6 +93,8 @@ impl Registry {
                 let drain = DrainAgent {
                     agent_id: id.to_string(),
                     config: Some(drain.config),
+                    // The deadline was meant for the cluster as it was before the restore.
+                    force_after_ms: None,
                 };
                 hold.add(format!("drain/{id}"), Action::Drain(drain));
             }

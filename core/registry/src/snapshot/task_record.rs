@@ -47,6 +47,7 @@ pub(super) fn encode(task: &Task, list: TaskList) -> Vec<u8> {
         group: task.group,
         unreachable: list == TaskList::Unreachable,
         executor_id: task.executor_id.to_string(),
+        kill_requested_by: task.killer().map(str::to_owned),
     };
     let info_len = info.iter().map(|part| part.len()).sum();
     let statuses = task

@@ -165,6 +165,20 @@ fn an_update_of_an_unreachable_task_is_ignored() {
 }
 
 #[test]
+fn operator_who_killed_a_task_outlasts_later_kills_and_a_snapshot() {
+    let mut cluster = Cluster::with_running_task();
+    cluster.done(Command::RequestKill(RequestKill {
+        framework_id: "f1".to_owned(),
+        task_id: "t1".to_owned(),
+        kill_policy: None,
+        requested_by: Some("ann".to_owned()),
+    }));
+    cluster.done(kill("f1", "t1"));
+    cluster.registry = crate::Registry::restore(cluster.registry.chunks()).unwrap();
+    assert_eq!(cluster.task("t1").unwrap().killer(), Some("ann"));
+}
+
+#[test]
 fn kill_request_is_kept_until_the_task_terminates() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(kill("f1", "t1"));
@@ -174,11 +188,13 @@ fn kill_request_is_kept_until_the_task_terminates() {
         framework_id: "f1".to_owned(),
         task_id: "t1".to_owned(),
         kill_policy: Some(policy),
+        requested_by: Some("ann".to_owned()),
     }));
     assert_eq!(
         cluster.task("t1").unwrap().kill,
         Some(Kill {
-            policy: Some(policy)
+            policy: Some(policy),
+            requested_by: None,
         })
     );
 
