@@ -150,13 +150,16 @@ pub struct BundleRecord {
     pub layers: Vec<PathBuf>,
 }
 
-/// The container was killed because it exceeded its memory or disk limit.
+/// The container was killed because it exceeded its memory or disk limit, or has failed after it
+/// reached its limit on processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitExceeded {
     pub message: String,
     pub used_bytes: u64,
     #[serde(default)]
     pub is_disk: bool,
+    #[serde(default)]
+    pub is_processes: bool,
 }
 
 /// What happens to a container's other processes when its command exits during a grace period.

@@ -177,6 +177,7 @@ impl Containerizer {
             message: format!("Disk usage ({used}MB) exceeds quota ({limit}MB)"),
             used_bytes,
             is_disk: true,
+            is_processes: false,
         };
         if let Err(error) = run.record_limitation(&exceeded) {
             tracing::warn!(%container, %error, "cannot record why the container is killed");

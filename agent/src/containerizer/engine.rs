@@ -25,7 +25,7 @@ use super::error::Error;
 use super::launchers::Launcher;
 use super::state::Containerizer;
 use super::supported::plain;
-use super::templates::Location;
+use super::templates::{Location, Templates};
 use crate::container::engine::{Engine, EngineContainer};
 use crate::container::run_dir::{LimitExceeded, RunDir};
 use crate::volumes::mounted::{self, Place};
@@ -111,6 +111,7 @@ impl Containerizer {
                 ..CommandInfo::default()
             },
             environment: own,
+            templates: Templates::default(),
             account: None,
             persistent_volumes: Vec::new(),
             read_only: Vec::new(),
@@ -126,6 +127,12 @@ impl Containerizer {
             .then(|| ("shm-size", shm.to_string()));
         let is_restricted = config.confinement.has(Protection::Privileges);
         let restriction = is_restricted.then(|| ("security-opt", "no-new-privileges".to_owned()));
+        let groups = self.settings().tools.groups.as_ref().ok();
+        let is_limited = config.confinement.has(Protection::Limits);
+        let processes = groups
+            .filter(|_| is_limited)
+            .and_then(|it| it.process_limit(&config.resources));
+        let processes = processes.map(|limit| ("pids-limit", limit.to_string()));
         let Some(docker) = &mut config.info.docker else {
             return Ok(());
         };
@@ -133,7 +140,7 @@ impl Containerizer {
             let protection = Protection::Privileges.name();
             return Err(Error::Confined("privileged containers", protection));
         }
-        let options = shm.into_iter().chain(restriction);
+        let options = shm.into_iter().chain(restriction).chain(processes);
         let options = options.map(|(key, value)| Parameter {
             key: key.into(),
             value,
@@ -151,8 +158,8 @@ impl Containerizer {
             host_address,
             sandbox: &self.settings().tools.allowed.defaults.sandbox_directory,
         };
-        let templates = std::mem::take(&mut config.templates);
-        Ok(templates.fill(location, &mut config.environment, &mut config.info)?)
+        let (templates, command) = (&config.templates, &mut config.command);
+        Ok(templates.fill(location, &mut config.environment, command, &mut config.info)?)
     }
 
     /// Returns the bind mounts of the container's volumes, its sandbox and its identity.
@@ -170,6 +177,7 @@ impl Containerizer {
             account: config.account.as_ref(),
             host_paths: &self.settings().tools.allowed.host_paths,
             is_docker: true,
+            modes: &config.templates.modes,
             images: &BTreeMap::new(),
         };
         let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;
@@ -240,6 +248,7 @@ impl Containerizer {
                 message: "Memory limit exceeded: the Docker engine killed the container".into(),
                 used_bytes: 0,
                 is_disk: false,
+                is_processes: false,
             };
             if let Err(error) = run.record_limitation(&exceeded) {
                 failed(&error);

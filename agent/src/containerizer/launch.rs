@@ -311,6 +311,13 @@ impl Containerizer {
 /// Returns the limit that a container was killed for exceeding, if any.
 pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     let exceeded = run.limitation()?;
+    if exceeded.is_processes {
+        return Some(Limitation {
+            reason: Reason::ContainerLimitation,
+            message: exceeded.message,
+            resources: Vec::new(),
+        });
+    }
     let value = exceeded.used_bytes as f64 / 1_048_576.0;
     let (name, reason) = match exceeded.is_disk {
         true => ("disk", Reason::ContainerLimitationDisk),

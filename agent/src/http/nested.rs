@@ -1,6 +1,7 @@
 //! LAUNCH_CONTAINER, WAIT_CONTAINER, KILL_CONTAINER, REMOVE_CONTAINER, and their older forms for
 //! nested containers (Mesos: src/slave/http.cpp `_launchContainer`, `_waitContainer`).
 
+use caprock_agent_core::Input;
 use caprock_http::{Reply, reply};
 use caprock_model::validate;
 use caprock_proto::mesos::v1::agent::call::{LaunchContainer, Type};
@@ -121,7 +122,7 @@ pub async fn wait(context: &Context, call: &Call) -> Result<Response, Refusal> {
 }
 
 /// Signals a container, with SIGKILL if the call names no signal.
-pub fn kill(context: &Context, call: &Call) -> Result<Reply, Refusal> {
+pub async fn kill(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let of_nested = call.kill_nested_container.as_ref();
     let of_any = call.kill_container.as_ref();
     let wanted = match call.r#type() {
@@ -135,7 +136,17 @@ pub fn kill(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let Some(signal) = Signal::from_named_raw(number) else {
         return Err(invalid(&format!("There is no signal {number}")));
     };
-    match context.containerizer.signal_any(&path_of(id)?, signal) {
+    let path = path_of(id)?;
+    if let Ok(signal) = u8::try_from(number) {
+        let principal = context.permission.principal().unwrap_or_default();
+        let input = Input::ContainerSignalled {
+            container: id.value.as_str().into(),
+            signal,
+            principal: principal.to_owned(),
+        };
+        context.inbox.input(input).await;
+    }
+    match context.containerizer.signal_any(&path, signal) {
         true => Ok(reply::empty(StatusCode::OK)),
         false => Err(not_found(id).into()),
     }

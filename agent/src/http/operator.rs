@@ -81,7 +81,7 @@ async fn carry_out(context: &Context, headers: &HeaderMap, call: Call) -> Result
             Err(reply::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into())
         }
         Type::LaunchContainer | Type::LaunchNestedContainer => nested::launch(context, call).await,
-        Type::KillContainer | Type::KillNestedContainer => nested::kill(context, &call),
+        Type::KillContainer | Type::KillNestedContainer => nested::kill(context, &call).await,
         Type::RemoveContainer | Type::RemoveNestedContainer => nested::remove(context, &call).await,
         Type::SetLoggingLevel => set_logging_level(context, &call),
         Type::UpdateContainerMemoryLimit => {

@@ -154,20 +154,23 @@ impl Group {
                 .memory_peak_bytes
                 .unwrap_or_default(),
             is_disk: false,
+            is_processes: false,
         }))
     }
 
     /// Explains a failure that the limit on processes may have caused. Programs only report that a
     /// resource is temporarily unavailable.
-    pub fn report_process_limit(&self) {
-        match self.container.reached_process_limit() {
-            Ok(None) => {}
-            Ok(Some(limit)) => eprintln!(
-                "caprock launch: the task has reached its limit of {limit} processes and threads; \
-                 start fewer, or request more `mem`"
+    pub fn reached_process_limit(&self) -> io::Result<Option<LimitExceeded>> {
+        let limit = self.container.reached_process_limit()?;
+        Ok(limit.map(|limit| LimitExceeded {
+            message: format!(
+                "The task has reached its limit of {limit} processes and threads; start fewer, or \
+                 request more `mem`"
             ),
-            Err(error) => eprintln!("caprock launch: cannot check the limit on processes: {error}"),
-        }
+            used_bytes: 0,
+            is_disk: false,
+            is_processes: true,
+        }))
     }
 
     /// Returns the cgroup of the container's pod, or else the container's own.

@@ -220,9 +220,21 @@ fn conclude(run: &RunDir, info: &LaunchInfo, group: &Group, status: i32) {
     if let Err(error) = record_limitation(run, group) {
         eprintln!("caprock launch: cannot check for OOM kills: {error}");
     }
-    if status != 0 && info.confinement.has(Protection::Limits) && run.limitation().is_none() {
-        group.report_process_limit();
+    if status != 0
+        && info.confinement.has(Protection::Limits)
+        && run.limitation().is_none()
+        && let Err(error) = record_process_limit(run, group)
+    {
+        eprintln!("caprock launch: cannot check the limit on processes: {error}");
     }
+}
+
+fn record_process_limit(run: &RunDir, group: &Group) -> io::Result<()> {
+    let Some(reached) = group.reached_process_limit()? else {
+        return Ok(());
+    };
+    eprintln!("caprock launch: {}", reached.message);
+    run.record_limitation(&reached)
 }
 
 /// Records an exceeded limit. This precedes the exit status, so that the limit is there when the

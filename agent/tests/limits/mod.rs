@@ -115,10 +115,11 @@ async fn confined_task_has_limits_without_isolation_and_learns_of_the_one_on_pro
     group.set(&few).unwrap();
     let dir = sandbox(world.work.path(), "t1");
     fs::write(dir.join("go"), "").unwrap();
-    world
+    let failed = world
         .master
         .receive_state("t1", TaskState::TaskFailed)
         .await;
+    assert_eq!(failed.status.unwrap().reason(), Reason::ContainerLimitation);
     let stderr = fs::read_to_string(dir.join("stderr")).unwrap();
     assert!(stderr.contains("its limit of 4 processes"), "{stderr}");
 }

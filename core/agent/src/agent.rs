@@ -184,6 +184,11 @@ impl Agent {
             Input::ContainerFailed { container, message } => {
                 self.container_failed(&container, &message);
             }
+            Input::ContainerSignalled {
+                container,
+                signal,
+                principal,
+            } => self.note_signal(&container, signal, &principal),
             Input::ContainerExited {
                 container,
                 wait_status,

@@ -2,7 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
-use caprock_model::exit::{Consumption, ExitReport};
+use caprock_model::exit::{Consumption, ExitReport, Intervention};
 use caprock_model::owner::RunOwner;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -343,6 +343,19 @@ impl Agent {
         }
     }
 
+    /// Remembers who signals the tasks in a container, in case they exit because of it.
+    pub(crate) fn note_signal(&mut self, container: &ContainerId, signal: u8, principal: &str) {
+        for owner in self.owners.values() {
+            let framework = self.frameworks.get_mut(&owner.framework);
+            let task = framework.and_then(|it| it.task_mut(owner.task.as_ref()?));
+            if let Some(process) = task.and_then(|task| task.process.as_mut())
+                && (process.container == *container || process.parent.as_ref() == Some(container))
+            {
+                process.signalled = Some((signal, principal.to_owned()));
+            }
+        }
+    }
+
     /// Handles the exit of a task's process. The cause determines the task's terminal state.
     pub(crate) fn process_exited(
         &mut self,
@@ -372,6 +385,7 @@ impl Agent {
             .failed_check()
             .filter(|_| self.is_job_runner(framework));
         let failed_check = failed_check.map(str::to_owned);
+        let signalled = task.process.as_ref().and_then(|it| it.signalled.clone());
         let lost = wait_status.is_none() && cause.is_none();
         let outside_cause = outside_cause.filter(|_| cause.is_none());
         let termination = destroyed
@@ -403,7 +417,12 @@ impl Agent {
                     status.healthy = Some(false);
                     status.message = failed_check.or(status.message);
                 }
-                Some(KillCause::Requested) | None => {}
+                Some(KillCause::Requested) => {}
+                None => {
+                    if let Some((_, principal)) = signalled.filter(|it| exit.is_from_signal(it.0)) {
+                        Intervention::Signal(principal).write(&mut status);
+                    }
+                }
             }
             exit.write(&mut status);
             status.timestamp = exited_at.map(Millis::seconds_f64).or(status.timestamp);

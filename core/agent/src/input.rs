@@ -109,6 +109,13 @@ pub enum Input {
         container: ContainerId,
         message: String,
     },
+    /// A caller of the operator API is about to signal a container, or all containers of a pod.
+    ContainerSignalled {
+        container: ContainerId,
+        signal: u8,
+        /// It is empty without authentication.
+        principal: String,
+    },
     /// The process exited. `wait_status` is the raw wait(2) status, or `None` if it is unknown.
     ContainerExited {
         container: ContainerId,

@@ -7,6 +7,7 @@
 //! Whatever stops the pod, its tasks stop in the reverse order, each when the later ones have
 //! exited.
 
+use caprock_model::exit::Intervention;
 use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, label_of};
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
@@ -187,6 +188,7 @@ impl Agent {
         {
             status.state = TaskState::TaskFailed as i32;
             (status.message, status.reason) = (Some(failure.clone()), None);
+            Intervention::Sidecar.write(status);
         }
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Process {
     pub unhealthy: u32,
     /// What the process has used, once it has exited. Its terminal status stores this.
     pub used: Consumption,
+    /// The last signal from the operator API, with the principal who sent it.
+    pub signalled: Option<(u8, String)>,
 }
 
 /// A kill in progress.
@@ -154,6 +156,7 @@ impl Process {
             is_warned: false,
             unhealthy: 0,
             used: Consumption::default(),
+            signalled: None,
         }
     }
 
@@ -193,6 +196,7 @@ impl Process {
             is_warned: record.is_warned,
             unhealthy: 0,
             used: Consumption::default(),
+            signalled: None,
         }
     }
 }

@@ -17,6 +17,8 @@ const CPU_LABEL: &str = "caprock_cpu_ms";
 const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
 const RAN_LABEL: &str = "caprock_ran_ms";
+const SIDECAR_LABEL: &str = "caprock_sidecar_failed";
+const KILLER_LABEL: &str = "caprock_killed_by";
 
 /// What a task has used from its start to its exit. `None` means that it was not measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +63,11 @@ impl ExitReport {
         }
     }
 
+    /// Returns whether this signal terminated the process, or the child of its shell.
+    pub fn is_from_signal(&self, signal: u8) -> bool {
+        self.signal == Some(signal) || self.code.is_some_and(|code| code == signal | 0x80)
+    }
+
     /// Reads the report from a terminal status.
     pub fn read(status: &TaskStatus) -> Self {
         Self {
@@ -83,6 +90,32 @@ impl ExitReport {
         add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
         add_label(status, MEM_LABEL, self.used.mem_mb_ms);
         add_label(status, RAN_LABEL, self.used.ran_ms);
+    }
+}
+
+/// A cause of an exit that only the agent knows, and for which Mesos has no reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Intervention {
+    /// The agent stopped the task because one of its sidecars had failed.
+    Sidecar,
+    /// This principal sent the fatal signal through the agent's operator API. It is empty without
+    /// authentication.
+    Signal(String),
+}
+
+impl Intervention {
+    /// Reads the cause from a terminal status.
+    pub fn read(status: &TaskStatus) -> Option<Self> {
+        let sidecar = label::<bool>(status, SIDECAR_LABEL).map(|_| Self::Sidecar);
+        sidecar.or_else(|| label(status, KILLER_LABEL).map(Self::Signal))
+    }
+
+    /// Adds the cause to a terminal status.
+    pub fn write(&self, status: &mut TaskStatus) {
+        match self {
+            Self::Sidecar => add_label(status, SIDECAR_LABEL, Some(true)),
+            Self::Signal(principal) => add_label(status, KILLER_LABEL, Some(principal)),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests that command tasks report the same states and messages as Mesos' command executor.
 
 use caprock_model::DurationMs;
+use caprock_model::exit::Intervention;
 use caprock_model::task::WARNING_LABEL;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
@@ -8,6 +9,29 @@ use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
 
 use caprock_agent_core::{Effect, Input, Signal};
 use caprock_core_testing::agent::*;
+
+#[test]
+fn job_reports_who_sent_the_signal_that_terminated_it() {
+    let by_ann = Some(Intervention::Signal("ann".to_owned()));
+    for (wait_status, expected) in [(15, by_ann.clone()), (143 << 8, by_ann), (9, None)] {
+        let (mut rig, mut runner) = (AgentRig::attached(), framework());
+        runner.id = Some("caprock-jobs-1".into());
+        (runner.name, runner.principal) = ("jobs".to_owned(), None);
+        let container = launches(&rig.launch_of(runner, task("t"), true))
+            .remove(0)
+            .container;
+        let effects = rig.started(&container);
+        rig.acknowledge_all(&effects);
+        rig.step(Input::ContainerSignalled {
+            container: container.clone(),
+            signal: 15,
+            principal: "ann".to_owned(),
+        });
+        let end = statuses(&rig.exited(&container, wait_status)).remove(0);
+        assert_eq!(end.state(), TaskState::TaskFailed);
+        assert_eq!(Intervention::read(&end), expected);
+    }
+}
 
 #[test]
 fn successful_command_reports_starting_running_and_finished() {
