@@ -2,6 +2,7 @@
 //! queries and errors as JSON.
 
 mod conditions;
+mod timeline;
 
 use std::time::Duration;
 

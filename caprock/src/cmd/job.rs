@@ -5,23 +5,26 @@ mod cancel;
 mod convert;
 mod definition;
 mod history;
+mod last_output;
 mod list;
 mod logs;
 mod owner;
 mod plan;
 mod policy;
 mod retry;
+mod scale;
 mod schema;
 pub mod script;
 mod status;
 mod submit;
+mod timeline;
 mod wait;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use caprock_client::{ClientError, Operator};
+use caprock_client::{ClientError, Masters, Operator};
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, Summary};
 use caprock_master::job_file as file;
@@ -69,8 +72,10 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::List {
             all,
             submitter,
+            filter,
             query,
-        } => list::run(*all, submitter.as_deref(), query),
+            // Variables such as CAPROCK_USER are meant for submissions.
+        } => list::run(*all, submitter.as_deref(), &filter.typed, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel {
@@ -89,16 +94,7 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             target,
             count,
             wait,
-        } => {
-            let outcome = format!("scaling to {count}");
-            act(
-                target,
-                "scale",
-                json!({ "count": count }),
-                &outcome,
-                Some(wait),
-            )
-        }
+        } => scale::run(target, *count, wait),
         JobCommand::Move {
             target,
             new_team,
@@ -169,6 +165,7 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
 /// A client of the leader's JSON routes. Its requests name the team that the user has selected.
 pub(super) struct Client {
     operator: Operator,
+    masters: Masters,
     selection: OnceCell<Selection>,
 }
 
@@ -193,6 +190,7 @@ impl Client {
     fn with_timeout(target: &Target, timeout: Duration) -> Self {
         Self {
             operator: Operator::new(target.masters.clone(), timeout),
+            masters: target.masters.clone(),
             selection: OnceCell::new(),
         }
     }
@@ -271,7 +269,7 @@ impl Client {
         read(&sent.await.map_err(plain)?)
     }
 
-    async fn detail(&self, job: &str) -> anyhow::Result<Detail> {
+    pub(super) async fn detail(&self, job: &str) -> anyhow::Result<Detail> {
         self.get(&path_of(job)).await
     }
 

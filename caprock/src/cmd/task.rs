@@ -7,6 +7,9 @@ mod logs;
 use std::process::ExitCode;
 
 use caprock_client::{Agent, ClientError, Operator};
+use caprock_jobs::job_of_task;
+use caprock_jobs::view::EndReason;
+use caprock_model::job_runner;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{Task, TaskStatus};
@@ -164,12 +167,46 @@ impl Row for StatusRow<'_> {
     }
 }
 
+/// Returns what the timeline of its job says about a terminal task.
+async fn ending(task: &Task, target: &Target) -> Vec<(&'static str, String)> {
+    let has_ended =
+        is_terminal(task.state()) && job_runner::is_reserved_id(&task.framework_id.value);
+    let Some((_, job)) = job_of_task(task.id()).filter(|_| has_ended) else {
+        return Vec::new();
+    };
+    let client = super::job::Client::for_cluster(target);
+    let detail = match Box::pin(client.detail(&job.to_string())).await {
+        Ok(detail) => detail,
+        Err(error) => {
+            let error = format!("{error:#}");
+            let error = output::visible(error.trim_end());
+            eprintln!("caprock: cannot read from job {job} why the task has ended: {error}");
+            return Vec::new();
+        }
+    };
+    let ending = detail.attempt(task.id());
+    let Some(ending) = ending.filter(|it| it.reason != EndReason::Unknown) else {
+        return Vec::new();
+    };
+    let mut facts = vec![
+        ("reason", ending.reason.name()),
+        ("message", ending.message.to_owned()),
+    ];
+    facts.extend(
+        ending
+            .requested_by
+            .map(|it| ("requested_by", it.to_owned())),
+    );
+    facts
+}
+
 async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let found = Found::new(named, &query.target).await?;
     let (task, cluster) = (&found.task, &found.cluster);
     let history: Vec<StatusRow<'_>> = task.statuses.iter().map(StatusRow::new).collect();
     let (framework, agent) = (&*task.framework_id.value, &*task.agent_id.value);
     let resources = summary(&task.resources);
+    let ending = ending(task, &query.target).await;
     let mut facts = vec![
         ("id", task.id()),
         ("name", task.name()),
@@ -182,6 +219,7 @@ async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode>
     ];
     let team = Owners::new(&cluster.frameworks).team_of(task);
     facts.extend(team.map(|team| ("team", team)));
+    facts.extend(ending.iter().map(|(name, value)| (*name, value.as_str())));
     if query.output == Format::Json {
         let mut document = serde_json::json!({ "history": history });
         for (name, value) in facts {

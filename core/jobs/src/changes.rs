@@ -1,12 +1,15 @@
-//! Finds the deployments, evictions and failures in a write of job records, for the event timeline.
+//! Finds the deployments, stops, evictions and failures in a write of job records, for the events.
 //! Comparing stored records means that each change is reported once, by the leader that writes it.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::record::Key;
+use crate::job::{Outcome, Run};
+use crate::record::{CauseRecord, Key, Stored};
+use crate::timeline::{Cause, EndReason};
 use crate::{JobId, Record};
 
 /// What happened to a job.
@@ -20,6 +23,8 @@ pub enum Change {
     RolledBack { version: u32, cause: String },
     /// The job failed for this reason.
     Failed(String),
+    /// This many tasks have exited that were stopped on purpose.
+    Stopped { tasks: usize, cause: Cause },
     /// This many runs lost their tasks to another job or to the owner of revocable resources, or
     /// else because their gang was stopped.
     Evicted {
@@ -70,6 +75,41 @@ struct EvictionFields {
     by_agent: bool,
 }
 
+/// The attempts in the record of a run or of a job.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct AttemptFields<'a> {
+    #[serde(borrow)]
+    last: Option<AttemptCause<'a>>,
+    #[serde(borrow)]
+    earlier: Vec<AttemptCause<'a>>,
+    #[serde(borrow)]
+    timeline: RemovedFields<'a>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct RemovedFields<'a> {
+    #[serde(borrow)]
+    removed: Vec<AttemptCause<'a>>,
+}
+
+#[derive(Deserialize)]
+struct AttemptCause<'a> {
+    #[serde(borrow)]
+    task: Cow<'a, str>,
+    cause: Option<CauseRecord>,
+}
+
+/// Returns the tasks in a record that were stopped on purpose.
+fn stops_in(value: Option<&[u8]>) -> impl Iterator<Item = (Cow<'_, str>, Cause)> {
+    let fields: AttemptFields<'_> = read(value).unwrap_or_default();
+    let all = fields.earlier.into_iter().chain(fields.last);
+    let all = all.chain(fields.timeline.removed);
+    let causes = all.filter_map(|it| Some((it.task, Cause::from_record(it.cause?))));
+    causes.filter(|(_, cause)| cause.reason.stop_words().is_some())
+}
+
 #[derive(Deserialize)]
 struct VersionFields {
     deployed: bool,
@@ -94,8 +134,8 @@ fn read<'a, T: Deserialize<'a>>(value: Option<&'a [u8]>) -> Option<T> {
 }
 
 impl Write<'_> {
-    /// Returns the changes that the write makes: its evictions, then the others in the order of its
-    /// records.
+    /// Returns the changes that the write makes: its evictions and stops, then the others in the
+    /// order of its records.
     pub fn changes(&self) -> Vec<(JobId, Label, Change)> {
         let change = |record: &Record| {
             let (before, after) = (|| (self.stored)(&record.key), Some(&record.value[..]));
@@ -114,7 +154,54 @@ impl Write<'_> {
             }
         };
         let changes = self.records.iter().filter_map(change);
-        self.evictions().chain(changes).collect()
+        self.evictions()
+            .chain(self.stops())
+            .chain(changes)
+            .collect()
+    }
+
+    /// Returns one change for all new attempts with the same job and cause. An attempt that moves
+    /// from its run to its job is not new.
+    fn stops(&self) -> impl Iterator<Item = (JobId, Label, Change)> {
+        let of_jobs = || {
+            self.records
+                .iter()
+                .filter_map(|it| match Key::parse(&it.key)? {
+                    Key::Job(id) | Key::Run(id, _) => Some((id, it)),
+                    _ => None,
+                })
+        };
+        let mut written: BTreeMap<JobId, Vec<_>> = BTreeMap::new();
+        for (id, record) in of_jobs() {
+            for stop in stops_in(Some(&record.value)) {
+                written.entry(id).or_default().push(stop);
+            }
+        }
+        let stored = of_jobs().filter(|(id, _)| written.contains_key(id));
+        let stored = stored.flat_map(|(_, record)| stops_in((self.stored)(&record.key)));
+        let known: BTreeSet<_> = stored.map(|(task, _)| task).collect();
+        let mut counts = BTreeMap::new();
+        for (id, stops) in written {
+            for (_, cause) in stops.into_iter().filter(|it| !known.contains(&it.0)) {
+                *counts.entry((id, cause)).or_default() += 1;
+            }
+        }
+        counts.into_iter().filter_map(|((id, cause), tasks)| {
+            Some((id, self.label(id)?, Change::Stopped { tasks, cause }))
+        })
+    }
+
+    /// Returns why the first failed task has ended, for each job of which this write records one.
+    pub fn failures(&self) -> BTreeMap<JobId, EndReason> {
+        let failures = self.records.iter().rev().filter_map(|record| {
+            let Key::Run(id, _) = Key::parse(&record.key)? else {
+                return None;
+            };
+            let run = Run::decode(&record.value).ok()?;
+            let last = run.attempts.last()?;
+            (run.outcome == Some(Outcome::Failed)).then_some((id, last.cause.reason))
+        });
+        failures.collect()
     }
 
     /// Returns one change for all new evictions with the same job and reason.

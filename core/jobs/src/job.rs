@@ -15,10 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::Millis;
-use caprock_model::exit::ExitReport;
 
+use crate::deployment::Deployments;
 pub use crate::ids::{Index, JobId};
 use crate::spec::Spec;
+use crate::timeline::{Attempts, Timeline};
+use crate::zones::ZoneRules;
 pub use live::{Agent, Killed, Live};
 
 /// The lifecycle phase of a job.
@@ -46,7 +48,7 @@ impl Phase {
     }
 }
 
-/// A job that has to finish first.
+/// A job that has to finish first, or a service that has to be ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
     pub job: JobId,
@@ -54,6 +56,19 @@ pub struct Dependency {
     pub any: bool,
     /// Whether success is the exception to `any`.
     pub unless_succeeded: bool,
+    /// Set if the job is a service that only has to be ready.
+    pub readiness: Option<Readiness>,
+}
+
+/// When a service in `after` counts as ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// When its deployment with this number is.
+    Deployment(u32),
+    /// When it has instances and all are ready. No deployment was open at the submission.
+    Instances,
+    /// It has been ready. Nothing that happens to it later matters.
+    Reached,
 }
 
 /// One version of a service.
@@ -162,10 +177,15 @@ pub struct Job {
     pub runs: Vec<Run>,
     /// The most recent versions of a service.
     pub history: BTreeMap<u32, Version>,
+    pub timeline: Timeline,
+    /// The results of the most recent requests that have changed a service or a schedule.
+    pub deployments: Deployments,
 
     /// The unfinished jobs of `after`, each with its `any` flag.
     pub blockers: BTreeMap<JobId, bool>,
     pub next_start: Option<Millis>,
+    /// The rules from which `next_start` follows, unless the schedule is in UTC.
+    pub zone_rules: Option<Arc<ZoneRules>>,
     pub progress: Progress,
 }
 
@@ -198,8 +218,11 @@ impl Job {
             expired: None,
             runs: Vec::new(),
             history: BTreeMap::new(),
+            timeline: Timeline::default(),
+            deployments: Deployments::default(),
             blockers: BTreeMap::new(),
             next_start: None,
+            zone_rules: None,
             progress: Progress::default(),
             spec,
         }
@@ -377,9 +400,8 @@ pub struct Run {
     pub outcome: Option<Outcome>,
     /// Whether a user has cancelled this run by itself.
     pub is_cancelled: bool,
-    pub last: Option<Ended>,
-    /// A few attempts before `last`, oldest first.
-    pub earlier: Vec<Ended>,
+    pub cancelled_by: Option<String>,
+    pub attempts: Attempts,
     /// Agents on which recent attempts failed, oldest first.
     pub failed_on: Vec<String>,
     /// The latest decision to take a task away from this run.
@@ -442,7 +464,7 @@ impl Run {
     /// Limits the remaining backoff to its full length, because the clock of the previous leader
     /// may have been ahead by any amount.
     pub fn limit_backoff(&mut self, now: Millis) {
-        if let (Some(at), Some(last)) = (self.not_before, &self.last) {
+        if let (Some(at), Some(last)) = (self.not_before, self.attempts.last()) {
             self.not_before = Some(at.min(now + (at - last.ended_at)));
         }
     }
@@ -478,18 +500,4 @@ pub struct Eviction {
     pub for_role: Option<String>,
     /// Whether the agent evicted the task to reclaim revocable resources.
     pub by_agent: bool,
-}
-
-/// A terminal task, kept so that users can find its output.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Ended {
-    pub task: String,
-    pub agent: Agent,
-    pub started_at: Option<Millis>,
-    pub ended_at: Millis,
-    /// For example `TASK_FAILED`.
-    pub state: String,
-    pub message: String,
-    pub exit: ExitReport,
-    pub has_sidecars: bool,
 }

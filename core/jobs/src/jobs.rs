@@ -22,6 +22,7 @@
 pub mod access;
 mod accounting;
 mod actions;
+mod after;
 mod agenda;
 mod agents;
 mod arrays;
@@ -58,6 +59,7 @@ mod roles;
 mod room;
 mod round;
 mod schedules;
+mod secrets;
 mod services;
 mod sizes;
 mod spread;
@@ -65,6 +67,7 @@ mod status;
 mod submit;
 mod table;
 mod time_limits;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -80,11 +83,13 @@ use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Phase};
 use crate::queue::Rules;
 use crate::record::{Key, Stored};
+use crate::timeline::{self, EndReason};
 use crate::usage::Ledger;
+use crate::zones::ZoneRules;
 
 pub use actions::Action;
 pub use agenda::Booking;
-pub use drain_plan::{Displaced, Fate};
+pub use drain_plan::{Availability, Displaced, Fate};
 pub(crate) use estimates::Learnt;
 pub(crate) use explain::Explainer;
 pub(crate) use fairness::Average;
@@ -93,7 +98,7 @@ pub use outlook::{Obstacle, Outlook};
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
 pub use room::QueueLimits;
-pub(crate) use services::{Claim, FAILURES_MAX, FormerVolumes};
+pub(crate) use services::{Claim, FormerVolumes};
 pub use sizes::split_write;
 pub use submit::{Refusal, Submission};
 pub(crate) use table::JobTable;
@@ -153,6 +158,7 @@ pub struct Jobs {
     pub(crate) sizes: sizes::Sizes,
     limits: QueueLimits,
     pub(crate) teams: Arc<Teams>,
+    pub(crate) secrets: secrets::SecretVersions,
 
     // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
     // it touches.
@@ -217,6 +223,10 @@ impl Jobs {
     pub fn framework_removed(&mut self, now: Millis) {
         self.common.removed_frameworks += 1;
         self.changed.insert(Key::Common);
+        let runs = self.jobs.values_mut().flat_map(|job| &mut job.runs);
+        for task in runs.flat_map(|run| run.tasks_mut()) {
+            task.stop.get_or_insert(Box::new(EndReason::Kill.into()));
+        }
         self.reconcile(now, Vec::new());
     }
 
@@ -287,11 +297,15 @@ impl Jobs {
     }
 
     fn record(&self, key: &Key) -> Record {
+        let has_timeline = self.mode.supports(timeline::REVISION);
         let value = match key {
             Key::Common => Some(self.common.encode()),
             Key::Job(_) | Key::Run(..) | Key::Version(..) if faults::is(Fault::ForgetJobs) => None,
-            Key::Job(id) => self.jobs.get(id).map(Stored::encode),
-            Key::Run(id, index) => self.jobs.run(*id, *index).map(Stored::encode),
+            Key::Job(id) => self.jobs.get(id).map(|it| it.encode_for(has_timeline)),
+            Key::Run(id, index) => {
+                let run = self.jobs.run(*id, *index);
+                run.map(|it| it.encode_for(has_timeline))
+            }
             Key::Version(id, number) => {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));
                 version.map(Stored::encode)
@@ -307,6 +321,7 @@ impl Jobs {
             Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
             Key::Claim(name, index) => self.services.volumes.get(name, *index).map(Stored::encode),
             Key::Held(subject, id) => self.hold.records.get(&(*subject, *id)).map(Stored::encode),
+            Key::Zone(name) => self.schedules.zones.get(name).map(ZoneRules::encode),
             Key::ClaimedVolumes => Some(self.hold.claimed_volumes.to_string().into_bytes()),
         };
         Record {

@@ -18,7 +18,8 @@
 //!
 //! Reading order: [`spec`] and `check` (what users submit), [`job`] (its state), `record` (the
 //! stored format), `jobs` (the state machine), `jobs/round` (placement and eviction), [`session`]
-//! (its steps in a leader), [`view`] (API responses), [`access`] (who may see and change a job).
+//! (its steps in a leader), [`timeline`] (how attempts ended),
+//! [`view`] (API responses), [`access`] (who may see and change a job).
 
 pub mod api;
 pub mod bare;
@@ -29,8 +30,11 @@ mod constraint;
 mod contact;
 mod cron;
 mod default_name;
+pub mod deployment;
+pub mod drains;
 mod faults;
 mod fields;
+mod file;
 pub mod hold;
 pub mod identity;
 mod ids;
@@ -52,19 +56,22 @@ pub mod slurm;
 pub mod spec;
 mod synonyms;
 mod task;
+pub mod timeline;
 pub mod usage;
 pub mod view;
+pub mod zones;
 
-pub use check::{Problem, check};
+pub use caprock_template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
+pub use check::{Problem, check, warnings};
 pub use cron::schedule_warning;
 pub use fields::Either;
 pub use job::{Index, JobId, Phase};
 pub use jobs::{
     Action, Effects, Jobs, KnownTask, QueueLimits, Record, Refusal, RestoreError, Submission,
 };
-pub use jobs::{Booking, Displaced, Fate, Obstacle, Outlook};
+pub use jobs::{Availability, Booking, Displaced, Fate, Obstacle, Outlook};
 pub use jobs::{access, split_write};
 pub use queue::{Order, Rules};
 pub use schema::json_schema;
 pub use spec::{Spec, read};
-pub use task::job_of_task;
+pub use task::{is_instance, job_of_task};

@@ -9,34 +9,41 @@
 //! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
 //! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
 //! | 2, log revision 7 | Adds optional fields, `silent/AGENT` and `totals/DAY/TEAM/USER` |
-//! | 2, log revision 8 | Adds optional fields, `held/SUBJECT/ID` and `claimed-volumes` |
+//! | 2, log revision 8 | Adds optional fields, `held/SUBJECT/ID`, `claimed-volumes`, `zone/NAME` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
 //! default. Jobs that need a new field are rejected until all masters are upgraded.
 
+mod deployments;
 pub(crate) mod held;
 mod routes;
 mod slurm;
 mod spec;
+mod timeline;
 mod totals;
+mod zone;
 
 use std::sync::Arc;
 
-use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
 
+use crate::deployment::Deployments;
 use crate::job::{
-    Agent, Counted, Dependency, Ended, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Run,
+    Counted, Dependency, Eviction, Fallback, Index, Job, JobId, Outcome, Phase, Readiness, Run,
     ScheduleLog, Totals, Version,
 };
 use crate::jobs::{Average, Claim, Common, FormerVolumes, Learnt};
 use crate::queue::{Order, Rules};
+use crate::timeline::{Ended, Timeline};
 use crate::usage::{Payer, Slot};
+use deployments::DeploymentRecord;
 use held::{HELD_PREFIX, Subject};
 use spec::SpecRecord;
+pub(crate) use timeline::CauseRecord;
+use timeline::{EndedRecord, TimelineRecord};
 
 const SCHEMA: u32 = 2;
 pub(crate) const ROUTES_PREFIX: &str = "routes/";
@@ -56,6 +63,7 @@ pub(crate) enum Key {
     Totals(Slot),
     Held(Subject, JobId),
     ClaimedVolumes,
+    Zone(String),
 }
 
 impl Key {
@@ -72,6 +80,7 @@ impl Key {
             Self::Totals((day, Payer { team, user })) => format!("totals/{day}/{team}/{user}"),
             Self::Claim(name, index) => format!("claim/{name}/{index}"),
             Self::Held(subject, id) => format!("{HELD_PREFIX}{}/{id}", subject.name()),
+            Self::Zone(name) => format!("zone/{name}"),
             Self::ClaimedVolumes => "claimed-volumes".to_owned(),
         }
     }
@@ -94,6 +103,7 @@ impl Key {
             }
             ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
             ["held", subject, id] => Self::Held(Subject::parse(subject)?, id.parse().ok()?),
+            ["zone", _, ..] => Self::Zone(text.split_once('/')?.1.to_owned()),
             ["claimed-volumes"] => Self::ClaimedVolumes,
             _ => return None,
         })
@@ -109,7 +119,19 @@ pub(crate) trait Stored: Sized {
     fn from_record(record: Self::Record) -> Self;
 
     fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.to_record()).expect("records are plain data with string keys")
+        self.encode_for(true)
+    }
+
+    /// Removes what leaders before [`crate::timeline::REVISION`] do not know.
+    fn withhold_timeline(_: &mut Self::Record) {}
+
+    /// Encodes the value with its timeline, or as an older leader would.
+    fn encode_for(&self, has_timeline: bool) -> Vec<u8> {
+        let mut record = self.to_record();
+        if !has_timeline {
+            Self::withhold_timeline(&mut record);
+        }
+        serde_json::to_vec(&record).expect("records are plain data with string keys")
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
@@ -137,6 +159,10 @@ pub(crate) struct CommonRecord {
 struct RulesRecord {
     order: OrderRecord,
     backfill: bool,
+    /// Whether an operator has chosen FCFS without backfill, which leaders before log revision 8
+    /// store as their default.
+    #[serde(skip_serializing_if = "is_default")]
+    strict: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -160,7 +186,11 @@ impl Stored for Common {
         };
         let backfill = self.rules.backfill;
         CommonRecord {
-            rules: RulesRecord { order, backfill },
+            rules: RulesRecord {
+                order,
+                backfill,
+                strict: self.rules.is_strict(),
+            },
             last_id: self.last_id,
             removed_frameworks: self.removed_frameworks,
             led_at: self.led_at.map(|at| at.0),
@@ -173,7 +203,7 @@ impl Stored for Common {
             OrderRecord::Sjf => Order::Sjf,
             OrderRecord::Fair => Order::Fair,
         };
-        let backfill = record.rules.backfill;
+        let backfill = record.rules.backfill || (order == Order::Fcfs && !record.rules.strict);
         Self {
             rules: Rules { order, backfill },
             last_id: record.last_id,
@@ -329,6 +359,12 @@ pub(crate) struct JobRecord {
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "is_default")]
     on_hold: bool,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    timeline: TimelineRecord,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    deployments: Vec<DeploymentRecord>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -357,6 +393,17 @@ struct DependencyRecord {
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "is_default")]
     unless_succeeded: bool,
+    /// Added in log revision 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    readiness: Option<ReadinessRecord>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ReadinessRecord {
+    Deployment(u32),
+    Instances,
+    Reached,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -383,6 +430,11 @@ impl Stored for Job {
             job: dependency.job,
             any: dependency.any,
             unless_succeeded: dependency.unless_succeeded,
+            readiness: dependency.readiness.map(|readiness| match readiness {
+                Readiness::Deployment(number) => ReadinessRecord::Deployment(number),
+                Readiness::Instances => ReadinessRecord::Instances,
+                Readiness::Reached => ReadinessRecord::Reached,
+            }),
         };
         JobRecord {
             schema: SCHEMA,
@@ -424,6 +476,8 @@ impl Stored for Job {
             pins: self.pins.clone(),
             unpromoted: self.unpromoted,
             on_hold: self.is_on_hold,
+            timeline: self.timeline.to_record(),
+            deployments: self.deployments.0.iter().map(Stored::to_record).collect(),
             before_routes: self.before_routes.as_ref().map(Stored::to_record),
             expired: self.expired.map(|totals| ExpiredRecord {
                 succeeded: totals.succeeded,
@@ -433,11 +487,20 @@ impl Stored for Job {
         }
     }
 
+    fn withhold_timeline(record: &mut JobRecord) {
+        record.timeline = TimelineRecord::default();
+    }
+
     fn from_record(record: JobRecord) -> Self {
         let dependency = |record: DependencyRecord| Dependency {
             job: record.job,
             any: record.any,
             unless_succeeded: record.unless_succeeded,
+            readiness: record.readiness.map(|readiness| match readiness {
+                ReadinessRecord::Deployment(number) => Readiness::Deployment(number),
+                ReadinessRecord::Instances => Readiness::Instances,
+                ReadinessRecord::Reached => Readiness::Reached,
+            }),
         };
         let spec = Arc::from_record(record.spec);
         let mut job = Self {
@@ -477,6 +540,10 @@ impl Stored for Job {
             pins: record.pins,
             unpromoted: record.unpromoted,
             is_on_hold: record.on_hold,
+            timeline: Timeline::from_record(record.timeline),
+            deployments: Deployments(Vec::from_iter(
+                record.deployments.into_iter().map(Stored::from_record),
+            )),
             before_routes: record.before_routes.map(Arc::from_record),
             expired: record.expired.map(|record| Totals {
                 succeeded: record.succeeded,
@@ -571,6 +638,9 @@ pub(crate) struct RunRecord {
     /// Added in log revision 8.
     #[serde(skip_serializing_if = "is_default")]
     cancelled: bool,
+    /// Added in log revision 8.
+    #[serde(skip_serializing_if = "is_default")]
+    cancelled_by: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -598,6 +668,7 @@ impl Stored for Run {
     type Record = RunRecord;
 
     fn to_record(&self) -> RunRecord {
+        let mut attempts = self.attempts.iter().map(Ended::to_record);
         RunRecord {
             ended: self.ended,
             failures: self.failures,
@@ -607,11 +678,12 @@ impl Stored for Run {
                 Outcome::Failed => OutcomeRecord::Failed,
                 Outcome::Cancelled => OutcomeRecord::Cancelled,
             }),
-            last: self.last.as_ref().map(Ended::to_record),
-            earlier: self.earlier.iter().map(Ended::to_record).collect(),
+            last: attempts.next_back(),
+            earlier: attempts.collect(),
             failed_on: self.failed_on.clone(),
             joined: self.joined,
             cancelled: self.is_cancelled,
+            cancelled_by: self.cancelled_by.clone(),
             counted: self.counted.as_ref().map(|it| it.up_to),
             uncounted: self.counted.clone().unwrap_or_default().except,
             eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
@@ -624,7 +696,13 @@ impl Stored for Run {
         }
     }
 
+    fn withhold_timeline(record: &mut RunRecord) {
+        let attempts = record.earlier.iter_mut().chain(&mut record.last);
+        attempts.for_each(Ended::withhold_timeline);
+    }
+
     fn from_record(record: RunRecord) -> Self {
+        let attempts = record.earlier.into_iter().chain(record.last);
         Self {
             ended: record.ended,
             failures: record.failures,
@@ -634,8 +712,8 @@ impl Stored for Run {
                 OutcomeRecord::Failed => Outcome::Failed,
                 OutcomeRecord::Cancelled => Outcome::Cancelled,
             }),
-            last: record.last.map(Ended::from_record),
-            earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
+            attempts: attempts.map(Ended::from_record).collect(),
+            cancelled_by: record.cancelled_by,
             failed_on: record.failed_on,
             joined: record.joined,
             is_cancelled: record.cancelled,
@@ -651,82 +729,6 @@ impl Stored for Run {
                 by_agent: eviction.by_agent,
             }),
             ..Self::default()
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct EndedRecord {
-    task: String,
-    agent: AgentRecord,
-    #[serde(default, skip_serializing_if = "is_default")]
-    started_at: Option<i64>,
-    ended_at: i64,
-    state: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    message: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    has_sidecars: bool,
-    // The following fields were added in log revision 7.
-    #[serde(default, skip_serializing_if = "is_default")]
-    exit_code: Option<u8>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    signal: Option<u8>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    cpu_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    peak_mem_bytes: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    mem_mb_ms: Option<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct AgentRecord {
-    id: String,
-    address: String,
-}
-
-impl Stored for Ended {
-    type Record = EndedRecord;
-
-    fn to_record(&self) -> EndedRecord {
-        let Agent { id, address } = self.agent.clone();
-        EndedRecord {
-            task: self.task.clone(),
-            agent: AgentRecord { id, address },
-            started_at: self.started_at.map(|at| at.0),
-            ended_at: self.ended_at.0,
-            state: self.state.clone(),
-            message: self.message.clone(),
-            has_sidecars: self.has_sidecars,
-            exit_code: self.exit.code,
-            signal: self.exit.signal,
-            cpu_ms: self.exit.used.cpu_ms,
-            peak_mem_bytes: self.exit.used.peak_mem_bytes,
-            mem_mb_ms: self.exit.used.mem_mb_ms,
-        }
-    }
-
-    fn from_record(record: EndedRecord) -> Self {
-        let AgentRecord { id, address } = record.agent;
-        Self {
-            task: record.task,
-            agent: Agent { id, address },
-            started_at: record.started_at.map(Millis),
-            ended_at: Millis(record.ended_at),
-            state: record.state,
-            message: record.message,
-            exit: ExitReport {
-                code: record.exit_code,
-                signal: record.signal,
-                used: Consumption {
-                    cpu_ms: record.cpu_ms,
-                    peak_mem_bytes: record.peak_mem_bytes,
-                    mem_mb_ms: record.mem_mb_ms,
-                    ran_ms: None,
-                },
-            },
-            has_sidecars: record.has_sidecars,
         }
     }
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use caprock_leader::LeaderView;
 use caprock_model::exit::ExitReport;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, Millis};
+use caprock_model::{AgentId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
-use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
-use caprock_registry::{Agent, Map, PackedStatus, Registry, Task};
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
+use caprock_registry::{Agent, Framework, Map, PackedStatus, Registry, Task};
 
 use crate::cluster::Silence;
+use crate::timeline::{self, Cause, EndReason};
 use crate::{Jobs, KnownTask};
 
 /// The runner's failover timeout. A new leader subscribes immediately, so it expires only if the
@@ -57,6 +58,11 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
         let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
         let last = task.statuses.last();
         let terminal = last.filter(|last| is_terminal(last.state()));
+        let terminal = terminal.map(PackedStatus::whole);
+        let terminal = terminal.as_ref();
+        let cause = |status| {
+            operator_kill(framework, task, status).unwrap_or_else(|| Cause::reported(status))
+        };
         KnownTask {
             info: Arc::new(task.info.whole()),
             agent: crate::job::Agent {
@@ -64,10 +70,12 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
             },
             state,
-            message: last.map(PackedStatus::message).unwrap_or_default(),
-            exit: terminal
-                .map(|it| ExitReport::read(&it.whole()))
-                .unwrap_or_default(),
+            message: match terminal {
+                Some(status) => timeline::describe(status),
+                None => last.map(PackedStatus::message).unwrap_or_default(),
+            },
+            exit: terminal.map(ExitReport::read).unwrap_or_default(),
+            cause: terminal.map(cause).unwrap_or_default(),
             launched_at: task.launched_at,
             ended_at: terminal
                 .and_then(|it| it.timestamp)
@@ -89,6 +97,21 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
     let completed = completed.filter(|task| is_terminal(task.state));
     let completed = completed.map(|task| known(task, task.state));
     live.chain(unreachable).chain(completed).collect()
+}
+
+/// Returns the cause of a task's end, if an operator has killed it or one of its sidecars.
+pub(crate) fn operator_kill(framework: &Framework, task: &Task, end: &TaskStatus) -> Option<Cause> {
+    if end.state() != TaskState::TaskKilled {
+        return None;
+    }
+    let of_sidecar = || {
+        let prefix = format!("{}.", task.id);
+        let later = framework.tasks.range(TaskId::from(prefix.as_str())..);
+        let mut sidecars = later.take_while(|(id, _)| id.as_str().starts_with(&prefix));
+        sidecars.find_map(|(_, sidecar)| sidecar.killer())
+    };
+    let principal = task.killer().or_else(of_sidecar)?;
+    Some(Cause::requested(EndReason::Kill, Some(principal)))
 }
 
 /// Tracks since when the leader has had no contact with each agent.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use caprock_leader::{JobCall, LeaderView, Reply};
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
-use caprock_proto::mesos::v1::TaskStatus;
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use caprock_registry::Registry;
 
 use crate::contact::Watch;
@@ -162,6 +162,7 @@ impl Session {
         events: impl IntoIterator<Item = Arc<Event>>,
     ) -> Vec<T> {
         self.jobs.set_teams(cluster.registry().teams());
+        (self.jobs.secrets).set(cluster.registry().secrets_by_name());
         self.adopt_after_restore(now, cluster);
         if now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy()) {
             self.refresh(now, cluster);
@@ -240,11 +241,26 @@ impl Session {
             _ if !self.is_subscribed => {}
             (event::Type::Update, Some(update)) => {
                 self.look_for_cause(now, cluster, &update.status);
+                self.look_for_killer(cluster, &update.status);
                 self.jobs.update(now, &update.status);
             }
             (event::Type::Error, _) => self.disconnected(),
             // Status updates cover the remaining events.
             _ => {}
+        }
+    }
+
+    /// Finds out whether an operator has killed a task, which its status does not say.
+    fn look_for_killer(&mut self, cluster: &impl Cluster, status: &TaskStatus) {
+        if status.state() != TaskState::TaskKilled {
+            return;
+        }
+        let (registry, id) = (cluster.registry(), TaskId::from(&status.task_id));
+        if let Some(framework) = registry.framework(&self.jobs.framework_id().into())
+            && let Some(task) = framework.tasks.get(&id)
+            && let Some(cause) = registry::operator_kill(framework, task, status)
+        {
+            self.jobs.jobs.note_killer(id.as_str(), cause);
         }
     }
 

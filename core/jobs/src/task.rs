@@ -9,6 +9,7 @@ mod resources;
 mod slurm;
 mod templates;
 pub(crate) mod volumes;
+mod warning;
 
 use caprock_leader::STOP_DELAY_LABEL;
 use caprock_model::task::{DRAIN_LAST_LABEL, PAYER_LABEL, PRIORITY_LABEL, WARNING_LABEL, label_of};
@@ -26,14 +27,18 @@ pub(crate) use container::signal_name;
 pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
 pub(crate) use slurm::node_name;
 pub(crate) use templates::placeholder_port;
+pub(crate) use warning::Warning;
 
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.
 pub(crate) const VERSION: &str = "caprock_job_version";
 /// The label of a task that an earlier release started in the run of another index.
 const INDEX: &str = "caprock_job_index";
+/// The label with the versions of the secrets that an instance has started with.
+pub(crate) const SECRETS: &str = "caprock_job_secrets";
 /// The labels that a job cannot set, because the runner relies on them.
-const RESERVED_LABELS: [&str; 7] = [
+const RESERVED_LABELS: [&str; 8] = [
+    SECRETS,
     VERSION,
     INDEX,
     group::RESOURCES,
@@ -75,6 +80,11 @@ pub(crate) fn parse_id(id: &str) -> Option<(JobId, u32, u32)> {
 pub fn job_of_task(id: &str) -> Option<(&str, JobId)> {
     let main = group::main_task(id).unwrap_or(id);
     Some((main.rsplitn(4, '.').last()?, parse_id(main)?.0))
+}
+
+/// Returns whether one of the runner's tasks is the main task of a service's instance.
+pub fn is_instance(info: &TaskInfo) -> bool {
+    label_of(info, VERSION).is_some()
 }
 
 fn number_in(info: &TaskInfo, label: &str) -> Option<u32> {
@@ -168,7 +178,9 @@ pub(crate) fn live(
         misplaced: false,
         index: number_in(info, INDEX).map_or(place.index, Index),
         killed: None,
+        stop: None,
         version: number_in(info, VERSION).unwrap_or(0),
+        secrets: label_of(info, SECRETS).map(Into::into),
         payer: label_of(info, PAYER_LABEL).map(Into::into),
         seen_whole: true,
     }
@@ -196,13 +208,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     if spec.every_agent {
         labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
     }
-    if let Some((limit, before)) = spec.time_limit.zip(spec.warn_before) {
-        // The team's maximum may have shortened the limit of a scheduled run.
-        let before = if before < limit {
-            before.0.0
-        } else {
-            limit.0.0 / 2
-        };
+    if let Some(before) = Warning::of(spec).map(|it| it.before.0) {
         labels.push(label((&WARNING_LABEL.to_owned(), &before.to_string())));
     }
     if spec.preemptible {

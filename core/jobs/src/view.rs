@@ -4,6 +4,7 @@ mod filter;
 mod log;
 mod obstacle;
 mod task;
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +13,23 @@ use caprock_registry::readiness;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
-use crate::jobs::{Explainer, FAILURES_MAX, Jobs, Refusal};
+use crate::deployment::Deployment;
+use crate::job::{Index, Job, JobId, Live, Outcome, Phase, Run, Version};
+use crate::jobs::{Explainer, Jobs, Refusal};
 use crate::queue::Rules;
 use crate::reason::{Reader, Reason};
 use crate::spec::Spec;
+pub use crate::timeline::EndReason;
 pub use filter::Filter;
 pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
 pub use obstacle::{Obstacle, ObstacleKind};
 pub use task::Task;
 use task::task;
+pub use timeline::{Attempt, Crashes, Ending};
 
 /// How many upcoming start times of a schedule are shown.
 const NEXT_STARTS: usize = 3;
+const SERVICE: &str = "service";
 const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
 
 /// The state of a job.
@@ -78,6 +83,9 @@ pub struct Summary {
     /// The number of a service's instances that run but fail a health check, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<usize>,
+    /// It is present while a service keeps failing, even if its instances run at the moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crashes: Option<Crashes>,
     /// Why it is waiting or has failed, or what else needs attention.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
@@ -102,6 +110,13 @@ pub struct Summary {
     pub started_by: Option<JobId>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+}
+
+impl Summary {
+    /// Returns whether the job is a service.
+    pub fn is_service(&self) -> bool {
+        self.kind == SERVICE
+    }
 }
 
 /// The number of tasks in each state.
@@ -139,11 +154,21 @@ pub struct Detail {
     pub details_expired: bool,
     pub spec: Spec,
     pub runs: Vec<Task>,
+    /// Up to 100 finished attempts of all runs, oldest first. If there are more, the successes and
+    /// then the oldest are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timeline: Vec<Attempt>,
+    /// The principal who has cancelled it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
     /// The recent versions of a service, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<VersionSummary>,
+    /// The results of the recent requests that have changed a service or a schedule, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<Deployment>,
     /// The state of this schedule, or of the schedule that started this job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
@@ -215,40 +240,15 @@ pub struct Schedule {
     pub id: JobId,
     pub paused: bool,
     pub next_starts: Vec<Millis>,
+    /// The IANA release whose rules give these times, such as `2026f`. It is absent for UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone_release: Option<String>,
     /// Total number of skipped runs.
     pub skipped: u64,
     /// Number of consecutive failed runs.
     pub failed: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-}
-
-/// A finished attempt of a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Attempt {
-    pub id: String,
-    pub agent: Agent,
-    pub ended_at: Millis,
-    /// For example `TASK_FAILED`.
-    pub state: String,
-    pub message: String,
-    /// The exit code of the command. It is absent if a signal terminated the command, or if the
-    /// command did not start or its agent was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exit_code: Option<u8>,
-    /// The number of the signal that terminated the command.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub signal: Option<u8>,
-    /// The CPU time that the attempt has used, with its sidecars. It is absent while the attempt
-    /// runs, and if it was not measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu_ms: Option<u64>,
-    /// The most memory that the attempt has used, without the file cache. It is absent like
-    /// `cpu_ms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peak_mem_bytes: Option<u64>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_sidecars: bool,
 }
 
 /// The queue as a whole.
@@ -305,8 +305,9 @@ impl Jobs {
         let id = self.find(text)?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
+        let explainer = Explainer::new(self).for_reader(reader);
         Ok(Detail {
-            summary: summary(job, &Explainer::new(self).for_reader(reader)),
+            summary: summary(job, &explainer),
             framework_id: self.framework_id(),
             after: job.after.iter().map(|dependency| dependency.job).collect(),
             expected_ms: self.queue.expected(job).filter(|_| !job.is_service()),
@@ -314,9 +315,12 @@ impl Jobs {
             revision: self.preconditions().revision(id),
             details_expired: job.expired.is_some(),
             spec: (*job.spec).clone(),
-            runs: tasks(job),
+            runs: tasks(job, &explainer),
+            timeline: timeline::timeline(job, &explainer),
+            cancelled_by: job.timeline.cancelled_by.clone(),
             rollout: job.is_service().then(|| rollout(job)),
             history: history(job),
+            deployments: job.deployments.iter().cloned().collect(),
             schedule: self
                 .jobs
                 .get(&job.started_by.unwrap_or(id))
@@ -325,7 +329,7 @@ impl Jobs {
             notes: match job.expired {
                 Some(_) => vec![EXPIRED.to_owned()],
                 None => {
-                    let notes = self.route_notes(&job.spec).into_iter();
+                    let notes = self.secrets.notes(job, &self.clock).into_iter();
                     notes.chain(job.note_on_earlier_limits()).collect()
                 }
             },
@@ -381,10 +385,11 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
     let tasks = counts(job);
     let state = state(job, &tasks);
     let kind = match (job.is_service(), job.is_scheduled()) {
-        (true, _) => "service",
+        (true, _) => SERVICE,
         (_, true) => "scheduled",
         _ => "batch",
     };
+    let (reason, crashes) = (reason(job, explainer), Crashes::of(job, explainer.now()));
     Summary {
         id: job.id,
         name: job.spec.name.clone(),
@@ -396,7 +401,11 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         priority: job.spec.priority,
         submitted_at: job.submitted_at,
         ended_at: job.ended_at,
-        reason: reason(job, explainer),
+        reason: match &crashes {
+            Some(crashes) => crashes.describe(&reason),
+            None => reason,
+        },
+        crashes,
         tasks,
         unhealthy: unhealthy(job),
         on_hold: job.is_on_hold,
@@ -420,12 +429,15 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
         return format!("on hold until 'caprock job release {}'", job.id);
     }
     let blockers = || {
-        let ids: Vec<String> = job.blockers.keys().map(JobId::to_string).collect();
+        let describe = |id: &JobId| match job.awaited_readiness(*id) {
+            Some(_) => format!("{id} to be ready"),
+            None => id.to_string(),
+        };
+        let ids: Vec<String> = job.blockers.keys().map(describe).collect();
         format!("waiting for job {}", ids.join(", "))
     };
     match job.phase {
         Phase::Blocked => return blockers(),
-        Phase::Active if job.is_scheduled() => return schedule_reason(job),
         Phase::Active => {}
         _ => return String::new(),
     }
@@ -435,6 +447,10 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     }
     if !job.update_failed.is_empty() {
         parts.push(job.update_failed.clone());
+    }
+    if job.is_scheduled() {
+        parts.extend(Some(schedule_reason(job)).filter(|it| !it.is_empty()));
+        return parts.join("; ");
     }
     let (ready, canaries) = (job.ready_canaries(), job.canaries());
     if job.awaits_promotion() {
@@ -460,6 +476,8 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     }
     if job.is_service() && job.live().any(|live| live.draining && !live.has_volumes) {
         parts.push("moving instances off a draining agent".to_owned());
+    } else if job.is_service() && job.live().any(|it| it.draining && it.killed.is_none()) {
+        parts.push("an instance on a draining agent runs until the others are ready".to_owned());
     }
     if let surplus @ 1.. = kept_surplus(job).count() {
         parts.push(format!(
@@ -502,9 +520,9 @@ fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
 
 fn retry_reason(job: &Job) -> Option<String> {
     let is_delayed = |run: &&Run| run.not_before.is_some() && run.live.is_none();
-    let last = job.runs.iter().rfind(is_delayed)?.last.as_ref()?;
+    let last = job.runs.iter().rfind(is_delayed)?.attempts.last()?;
     Some(match last.message.is_empty() {
-        true => format!("retrying after {}", last.state),
+        true => format!("retrying after {}", last.text()),
         false => format!("retrying after: {}", last.message),
     })
 }
@@ -531,6 +549,7 @@ fn schedule(job: &Job) -> Option<Schedule> {
         id: job.id,
         paused: job.schedule.paused,
         next_starts: job.next_starts(NEXT_STARTS),
+        time_zone_release: (job.zone_rules.as_ref()).map(|it| it.release.as_str().to_owned()),
         skipped: job.schedule.skipped,
         failed: job.schedule.failed,
         reason: schedule_reason(job),
@@ -541,26 +560,12 @@ fn rollout(job: &Job) -> Rollout {
     let runs = || job.used_runs().map(|(_, run)| run);
     let ready = runs().filter(|run| run.is_ready(job.version)).count();
     let desired = runs().count();
-    let keeps_failing = |run: &Run| {
-        run.failures >= FAILURES_MAX && !run.live.as_ref().is_some_and(Live::is_healthy)
-    };
-    let is_replacing = (job.fallback.is_some() && !job.is_suspended_update())
-        || runs().any(|run| run.tasks().count() > 1)
-        || kept_surplus(job).next().is_some();
-    // A service with `every_agent` has no runs until it is evaluated for the first time.
-    let is_evaluated = job.progress.wake_at.is_none();
     let state = if job.phase == Phase::Blocked || job.pending.is_some() {
         RolloutState::Blocked
     } else if job.phase != Phase::Active || !job.update_failed.is_empty() {
         RolloutState::Failed
-    } else if job.awaits_promotion() && job.ready_canaries() == job.canaries() {
-        RolloutState::Canary
-    } else if ready == desired && is_evaluated && !is_replacing {
-        RolloutState::Complete
-    } else if job.progress.stalled || runs().any(keeps_failing) {
-        RolloutState::Failed
     } else {
-        RolloutState::Progressing
+        job.progress_state()
     };
     let promoted = job.fallback.as_ref().filter(|_| job.awaits_promotion());
     Rollout {
@@ -646,11 +651,11 @@ fn kept_surplus(job: &Job) -> impl Iterator<Item = (Index, &Run)> {
         .filter(|(_, run)| run.kept().next().is_some())
 }
 
-fn tasks(job: &Job) -> Vec<Task> {
+fn tasks(job: &Job, explainer: &Explainer<'_>) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (index, run) in job.used_runs().chain(kept_surplus(job)) {
         let index = Index(job.spec.task_index(index));
-        tasks.push(task(index, run));
+        tasks.push(task(index, run, explainer));
         // The entry of a run has room for its live task and for one other.
         tasks.extend(run.previous.iter().skip(1).map(|other| {
             let live = Some(other.clone());
@@ -660,6 +665,7 @@ fn tasks(job: &Job) -> Vec<Task> {
                     live,
                     ..Run::default()
                 },
+                explainer,
             )
         }));
     }

@@ -1,4 +1,6 @@
-//! Events of the job runner: deployments, rollbacks and failed jobs.
+//! Events of the job runner: deployments, rollbacks, stopped tasks and failed jobs.
+
+use std::cell::LazyCell;
 
 use caprock_jobs::changes::{Change, Label, Write};
 use caprock_jobs::{JobId, Record};
@@ -19,8 +21,15 @@ pub(crate) fn annotate(registry: &Registry, records: &[Record], audit: &mut Vec<
             record.event = Some(notice.details());
         }
     }
+    let failures = LazyCell::new(|| write.failures());
     for (id, label, change) in write.changes() {
-        audit.push(about(id, &label, describe(id, &name_of(&label), &change)).record(None));
+        let mut notice = describe(id, &name_of(&label), &change);
+        if matches!(change, Change::Failed(_))
+            && let Some(reason) = (*failures).get(&id)
+        {
+            notice = notice.with("reason", &reason.name());
+        }
+        audit.push(about(id, &label, notice).record(None));
     }
 }
 
@@ -91,6 +100,16 @@ fn describe(id: JobId, name: &str, change: &Change) -> Notice {
             let message = format!("job {id} ({name}): {reason}");
             let notice = Notice::new("job", "gang_stopped", message).with("cause", reason);
             notice.with("tasks", tasks).severity(Severity::Warning)
+        }
+        Change::Stopped { tasks, cause } => {
+            let noun = if *tasks == 1 { "task" } else { "tasks" };
+            let words = cause.describe_stop().unwrap_or_default();
+            let message = format!("{tasks} {noun} of job {id} ({name}) {words}");
+            let notice = Notice::new("job", "stopped", message).with("tasks", tasks);
+            let notice = notice.with("reason", &cause.reason.name());
+            let by = cause.by.as_deref().unwrap_or_default();
+            // Stops have their own history, so that a large update does not evict other events.
+            notice.with("requested_by", by).stored_as("stop")
         }
         Change::Failed(cause) => {
             let message = format!("job {id} ({name}) failed: {cause}");

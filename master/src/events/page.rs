@@ -50,7 +50,8 @@ pub struct Event {
     pub action: String,
     pub severity: Severity,
     pub message: String,
-    /// The principal and its address; empty unless the caller may read the audit trail.
+    /// The principal and its address; empty unless the caller may read the audit trail. The
+    /// principal who killed a task is shown to every caller who sees the event.
     pub who: String,
     pub from: String,
     pub attributes: BTreeMap<String, String>,
@@ -144,7 +145,9 @@ impl<'a> Stored<'a> {
     pub fn show(self, with_requester: bool) -> Event {
         let (record, event) = (self.0, self.0.event.as_ref());
         let origin = record.origin.as_ref().filter(|_| with_requester);
-        let who = Some(&record.principal).filter(|_| with_requester);
+        // The owner of a task may learn who has killed it.
+        let is_kill = record.kind.strip_prefix(KIND_PREFIX) == Some("kill");
+        let who = Some(&record.principal).filter(|_| with_requester || is_kill);
         Event {
             index: record.index,
             time_ms: record.time_ms,

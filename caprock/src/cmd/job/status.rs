@@ -6,7 +6,7 @@ use caprock_jobs::view::{Detail, Summary, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
-use super::{Client, list, name_of};
+use super::{Client, list, name_of, timeline};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
@@ -108,6 +108,7 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         output::write_out(b"\n")?;
         output::print(Format::Table, &rows, "tasks")?;
     }
+    timeline::print(&detail)?;
     let volumes: Vec<VolumeRow> = detail.volumes.into_iter().map(VolumeRow).collect();
     if !volumes.is_empty() {
         output::write_out(b"\n")?;
@@ -184,6 +185,9 @@ fn schedule_facts(detail: &Detail) -> Vec<Fact> {
             let reason = first_paragraph(&schedule.reason);
             facts.push(Fact::new("schedule status", reason));
         }
+    }
+    if let Some(release) = &schedule.time_zone_release {
+        facts.push(Fact::new("time zone data", release));
     }
     if schedule.skipped > 0 {
         facts.push(Fact::new("skipped runs", &schedule.skipped));
@@ -265,6 +269,11 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     facts.extend(schedule_facts(detail));
     facts.extend(progress_facts(detail));
     let (cpus, mem) = (output::number(spec.cpus), output::number(spec.mem.0));
+    let gpus = match spec.gpus {
+        0 => String::new(),
+        1 => ", 1 GPU".to_owned(),
+        count => format!(", {count} GPUs"),
+    };
     facts.extend(spec.image.as_ref().map(|image| Fact::new("image", image)));
     facts.extend(spec.role.as_ref().map(|role| Fact::new("role", role)));
     let routes = spec.routes().iter();
@@ -279,10 +288,12 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     }
     facts.extend([
         Fact::new("user", &job.user),
-        Fact::new("each task", &format!("{cpus} CPUs, {mem} MB")),
+        Fact::new("each task", &format!("{cpus} CPUs, {mem} MB{gpus}")),
         Fact::new("submitted", &output::utc(job.submitted_at.0)),
     ]);
     facts.extend(job.principal.iter().map(|it| Fact::new("submitted by", it)));
+    let canceller = detail.cancelled_by.iter();
+    facts.extend(canceller.map(|it| Fact::new("cancelled by", it)));
     if let Some(ended) = job.ended_at {
         facts.push(Fact::new("ended", &output::utc(ended.0)));
     }

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Index;
+use crate::timeline::Cause;
 
 /// The agent of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -73,10 +74,14 @@ pub struct Live {
     /// Its `$CAPROCK_JOB_INDEX`. Only a task of an earlier release may have that of another run.
     pub index: Index,
     pub killed: Option<Killed>,
+    /// Why it is being stopped, if this leader knows that before the task is terminal.
+    pub stop: Option<Box<Cause>>,
     /// The version of the service that it runs.
     pub version: u32,
     /// The user that it is charged to, if it is a service's instance.
     pub payer: Option<Box<str>>,
+    /// The versions of the secrets that it has started with, if it is a service's instance.
+    pub secrets: Option<Box<str>>,
     /// Whether this leader launched the task, in which case its whole duration was measured with
     /// one clock.
     pub seen_whole: bool,

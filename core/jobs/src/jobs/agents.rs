@@ -143,6 +143,7 @@ impl Jobs {
             self.changed.insert(Key::Run(id, index));
             let until = self.downtime.held_until(now, &task, None);
             self.count_attempt(until, (id, index), &task, Consumption::default());
+            self.jobs[&id].note_lost_kill(now, index, &task);
         }
     }
 

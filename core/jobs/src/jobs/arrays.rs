@@ -3,7 +3,7 @@
 use caprock_model::Millis;
 
 use super::{Changed, JobTable, Jobs, Refusal};
-use crate::job::{Index, Job, JobId, Killed, Outcome, Phase, Run};
+use crate::job::{Index, Job, JobId, Killed, Outcome, Phase, Readiness, Run};
 use crate::record::Key;
 use crate::spec::IndexSet;
 
@@ -128,6 +128,7 @@ impl Jobs {
             let may_have_task = run.outcome == Some(Outcome::Cancelled);
             run.ended = run.ended.saturating_add(may_have_task.into());
             (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
+            run.cancelled_by = None;
             self.changed.insert(Key::Run(id, index));
         }
         self.enqueue(id);
@@ -144,13 +145,15 @@ impl Jobs {
         self.check_limits(&job.owner(), 1, job.runs.len())?;
         job.spec.check_team_maximum(&self.teams)?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
-        let exclusive = schedule.filter(|it| !it.spec.overlap);
+        let exclusive = schedule.filter(|it| it.spec.overlap != Some(true));
         if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
             return Err(job.conflict(&format!(
                 "must not overlap with job {other} of the same schedule: wait for that job"
             )));
         }
-        if let Some(other) = self.namesakes(&job.spec, std::iter::empty()).first() {
+        let principal = job.principal.as_deref();
+        let namesakes = (self.jobs).namesakes(&job.spec, principal, std::iter::empty());
+        if let Some(other) = namesakes.first() {
             let text = format!(
                 "is a singleton: wait for job {} of the same name",
                 other.job
@@ -158,9 +161,12 @@ impl Jobs {
             return Err(job.conflict(&text));
         }
         // The dependencies of a job that has had a task were satisfied.
-        let has_started = job.runs.iter().any(|run| run.last.is_some());
+        let has_started = job.runs.iter().any(|run| !run.attempts.is_empty());
         let mut phase = Phase::Active;
         for dependency in job.after.iter().filter(|_| !has_started) {
+            if dependency.readiness == Some(Readiness::Reached) {
+                continue;
+            }
             let other = dependency.job;
             let obstacle = match self.jobs.get(&other).map(|it| it.phase) {
                 Some(it) if !it.is_finished() => {
@@ -187,6 +193,15 @@ impl Jobs {
         self.history.remove(&job);
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();
+        job.timeline.cancelled_by = None;
+        // The deployment that it has waited for may have failed, and been corrected since.
+        for dependency in &mut job.after {
+            let service = self.jobs.get(&dependency.job);
+            let unmet = (dependency.readiness.as_mut()).filter(|it| **it != Readiness::Reached);
+            if let Some((readiness, service)) = unmet.zip(service) {
+                *readiness = service.readiness_to_await();
+            }
+        }
         self.insert(job);
         // Jobs that still wait for others wait for this one again, as they would after a failover.
         let names_it = |job: &&Job| job.id == id || job.after.iter().any(|it| it.job == id);
@@ -194,6 +209,7 @@ impl Jobs {
         for id in waiting.collect::<Vec<_>>() {
             self.dependents.link(&mut self.jobs, id);
         }
+        self.services.wake_awaited(&mut self.jobs, id);
     }
 }
 

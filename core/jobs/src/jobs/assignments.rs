@@ -1,6 +1,6 @@
 //! Keeps jobs from the host names and ports that belong to other teams.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_model::Ranges;
@@ -28,15 +28,15 @@ impl Spec {
 
 impl Services {
     /// Returns the agents on which an earlier service of another team keeps one of the job's fixed
-    /// ports. A service that runs on every agent needs its port again after each restart.
+    /// ports, each with that service. If it runs on every agent, it needs its port after a restart.
     pub fn agents_with_kept_ports<'a>(
         &'a self,
         jobs: &'a JobTable,
         job: &Job,
         ports: &Ranges,
-    ) -> BTreeSet<&'a str> {
+    ) -> BTreeMap<&'a str, JobId> {
         if ports.is_empty() {
-            return BTreeSet::new();
+            return BTreeMap::new();
         }
         let keeps = |other: &&Job| {
             other.id < job.id
@@ -44,10 +44,14 @@ impl Services {
                 && task::fixed_ports(&other.spec).overlaps(ports)
         };
         let keepers = self.all(jobs).filter(keeps);
-        let instances = keepers.flat_map(|other| other.pins.iter().zip(&other.runs));
+        let instances = keepers.flat_map(|other| {
+            let runs = other.pins.iter().zip(&other.runs);
+            runs.map(|(agent, run)| (agent.as_str(), run, other.id))
+        });
         // An instance that has never started may be unable to use its agent.
-        let started = instances.filter(|(_, run)| run.last.is_some() || run.live.is_some());
-        started.map(|(agent, _)| agent.as_str()).collect()
+        let started =
+            instances.filter(|(_, run, _)| !run.attempts.is_empty() || run.live.is_some());
+        started.map(|(agent, _, id)| (agent, id)).collect()
     }
 }
 

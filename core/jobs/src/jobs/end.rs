@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use caprock_model::exit::ExitReport;
 use caprock_model::{DurationMs, Millis};
-use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::{Jobs, gangs};
 use crate::faults::{self, Fault};
-use crate::job::{Ended, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
+use crate::job::{Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::queue::Order;
 use crate::record::Key;
 use crate::spec::Spec;
 use crate::task::{Place, prologue};
+use crate::timeline::{self, Cause, EndReason, Ended};
 
 /// The default and the maximum delay before a batch task is retried.
 const BACKOFF: DurationMs = DurationMs::from_secs(10);
@@ -24,14 +25,16 @@ const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
 const PAUSE: DurationMs = DurationMs::from_secs(1);
 /// The failure count of an instance is reset after it has run this long.
 pub(super) const STEADY: DurationMs = DurationMs::from_secs(60);
-/// The number of earlier attempts that a run remembers, and also the number of agents on which its
-/// attempts failed.
-const ATTEMPTS_KEPT: usize = 5;
+/// The number of agents on which a run remembers failures.
+const FAILED_ON_MAX: usize = 5;
+/// How the end of an instance is described that was replaced because contact with it was lost.
+const LOST: &str = "replaced because its agent was unreachable";
 
 /// How a task terminated.
 #[derive(Clone, Debug)]
 pub(super) struct End {
     pub state: TaskState,
+    pub cause: Cause,
     pub message: String,
     pub exit: ExitReport,
     /// The time of the exit on the agent's clock, and how long the process ran.
@@ -39,9 +42,17 @@ pub(super) struct End {
 }
 
 impl End {
-    /// Creates the end of a task from its terminal status, which has the time `at`.
+    /// Creates the end of a task from its terminal status.
+    pub fn of_status(status: &TaskStatus) -> Self {
+        let (cause, message) = (Cause::reported(status), timeline::describe(status));
+        let at = status.timestamp.map(Millis::from_seconds_f64);
+        Self::reported(status.state(), cause, message, ExitReport::read(status), at)
+    }
+
+    /// Creates the end of a task from the parts of its terminal status, which has the time `at`.
     pub fn reported(
         state: TaskState,
+        cause: Cause,
         message: String,
         mut exit: ExitReport,
         at: Option<Millis>,
@@ -51,7 +62,8 @@ impl End {
         exit.used.ran_ms = None;
         Self {
             state,
-            message,
+            message: cause.describe_stop().unwrap_or(message),
+            cause,
             exit,
             times,
         }
@@ -66,7 +78,9 @@ impl End {
 
     /// Creates the end of a task whose agent has not reported how it exited.
     pub fn unreported(state: TaskState, message: String) -> Self {
-        Self::reported(state, message, ExitReport::default(), None)
+        let exit = ExitReport::default();
+        let cause = EndReason::implied(state, &exit).into();
+        Self::reported(state, cause, message, exit, None)
     }
 
     /// Describes the end as the reason for which a gang is stopped.
@@ -76,36 +90,85 @@ impl End {
             false => format!("task {index}: {}", self.message),
         }
     }
+
+    /// Returns the entry of a task for the timeline.
+    fn attempt(&self, now: Millis, task: &Live) -> Ended {
+        let ended_at = self.exited_at(now, task).unwrap_or(now);
+        // The report of the start may have been delayed as well.
+        let latest_start = self.times.map(|(_, ran_for)| ended_at - ran_for);
+        let started_at = task.running_since;
+        Ended {
+            task: task.task.clone(),
+            agent: task.agent.clone(),
+            version: task.version,
+            started_at: started_at.map(|at| at.min(latest_start.unwrap_or(at))),
+            ended_at,
+            state: self.state,
+            cause: self.cause.clone(),
+            message: self.message.clone(),
+            exit: self.exit,
+            has_sidecars: task.has_sidecars,
+        }
+    }
+}
+
+impl Job {
+    /// Adds what the runner knows to the end of a task. A task that has exited or failed by itself
+    /// keeps that reason, even if it was about to be stopped.
+    fn explain_end(&self, index: Index, task: &Live, end: &End) -> Option<End> {
+        let known = task.stop.as_deref().cloned();
+        let cause = match end.cause.reason {
+            EndReason::Exit => return self.explain_exit(index, end),
+            EndReason::Unknown if end.state == TaskState::TaskKilled => {
+                known.or_else(|| self.why_stopped(index, task))
+            }
+            EndReason::Drain => known,
+            // The tasks of a framework that is torn down vanish without a status.
+            EndReason::LostAgent => known.filter(|it| it.reason == EndReason::Kill),
+            _ => None,
+        }?;
+        Some(End {
+            message: cause.describe_stop().unwrap_or_else(|| LOST.to_owned()),
+            cause,
+            ..*end
+        })
+    }
+
+    /// Explains the exit of a task that could not use its `work_dir` or its `output`.
+    fn explain_exit(&self, index: Index, end: &End) -> Option<End> {
+        let meaning = prologue::explain_exit(self.target(index).0, end.exit.code?)?;
+        Some(End {
+            cause: EndReason::LaunchFailure.into(),
+            message: format!("{}, {meaning}", end.message),
+            ..*end
+        })
+    }
+
+    /// Enters a task into the timeline whose end has no consequences for its run.
+    pub(super) fn note_other_end(&mut self, now: Millis, index: Index, task: &Live, end: &End) {
+        let explained = self.explain_end(index, task, end);
+        let attempt = explained.as_ref().unwrap_or(end).attempt(now, task);
+        self.record_other_attempt(index, attempt);
+    }
+
+    /// Does the same for a killed task whose agent will not report its end.
+    pub(super) fn note_lost_kill(&mut self, now: Millis, index: Index, task: &Live) {
+        let cause = task.stop.as_deref().cloned();
+        let cause = cause.unwrap_or_else(|| EndReason::LostAgent.into());
+        let (state, exit) = (TaskState::TaskUnreachable, ExitReport::default());
+        let end = End::reported(state, cause, LOST.to_owned(), exit, None);
+        self.record_other_attempt(index, end.attempt(now, task));
+    }
 }
 
 impl Run {
-    /// Makes a terminal task the last attempt.
-    fn record_end(&mut self, now: Millis, task: &Live, end: &End) {
-        self.ended = self.ended.max(task.number);
-        let ended_at = end.exited_at(now, task).unwrap_or(now);
-        // The report of the start may have been delayed as well.
-        let latest_start = end.times.map(|(_, ran_for)| ended_at - ran_for);
-        let started_at = task.running_since;
-        let started_at = started_at.map(|at| at.min(latest_start.unwrap_or(at)));
-        let before = self.last.replace(Ended {
-            task: task.task.clone(),
-            agent: task.agent.clone(),
-            started_at,
-            ended_at,
-            state: end.state.as_str_name().to_owned(),
-            message: end.message.clone(),
-            exit: end.exit,
-            has_sidecars: task.has_sidecars,
-        });
-        if let Some(before) = before {
-            push_bounded(&mut self.earlier, before);
-        }
-    }
-
     pub(super) fn count_failure(&mut self, agent: &str) {
         self.failures = self.failures.saturating_add(1);
         self.failed_on.retain(|other| other != agent);
-        push_bounded(&mut self.failed_on, agent.to_owned());
+        if self.failed_on.len() >= FAILED_ON_MAX {
+            self.failed_on.remove(0);
+        }
+        self.failed_on.push(agent.to_owned());
     }
 }
 
@@ -136,7 +199,7 @@ impl Jobs {
                 .charge(now, &self.jobs[&id], task, until, &mut self.changed);
         }
         self.count_attempt(until, (id, index), task, end.exit.used);
-        let explained = self.end_by_prologue(id, index, end);
+        let explained = self.jobs[&id].explain_end(index, task, end);
         let end = explained.as_ref().unwrap_or(end);
         let excused = self.jobs.end_by_eviction(id, index, task, end);
         let excused = excused.or_else(|| self.jobs[&id].end_by_time_limit(now, task, end));
@@ -155,16 +218,6 @@ impl Jobs {
         }
     }
 
-    /// Explains the exit of a task that could not use its `work_dir` or its `output`.
-    fn end_by_prologue(&self, id: JobId, index: Index, end: &End) -> Option<End> {
-        let spec = self.jobs[&id].target(index).0;
-        let meaning = prologue::explain_exit(spec, end.exit.code?)?;
-        Some(End {
-            message: format!("{}, {meaning}", end.message),
-            ..end.clone()
-        })
-    }
-
     /// Gives an outcome to a run that has no task.
     pub(super) fn close_run(&mut self, id: JobId, index: Index, outcome: Outcome) {
         self.dequeue(id, index);
@@ -181,8 +234,9 @@ impl Jobs {
         let spec = Arc::clone(&job.spec);
         let awaits_rank_0 = job.deciding_task().is_some();
         let of_peers = failures_of_peers(job, index);
+        self.jobs[&id].record_attempt(index, end.attempt(now, task));
         let run = &mut self.jobs[(id, index)];
-        run.record_end(now, task, end);
+        run.ended = run.ended.max(task.number);
         self.changed.insert(Key::Run(id, index));
         // A task that was lost, or killed by a drain, has not failed.
         let failed = match end.state {
@@ -242,7 +296,7 @@ impl Jobs {
         let (id, index) = (place.job, place.index);
         let job = self.jobs.get(&id);
         let is_batch = job.is_some_and(|job| !job.is_service() && !job.spec.gang);
-        let is_waiting = self.run(id, index).is_some_and(|run| {
+        let is_waiting = self.jobs.run(id, index).is_some_and(|run| {
             run.ended == place.number && run.live.is_none() && run.outcome.is_none()
         });
         if !(is_batch && is_waiting && end.state == TaskState::TaskFinished) {
@@ -251,8 +305,8 @@ impl Jobs {
         self.dequeue(id, index);
         let run = &mut self.jobs[(id, index)];
         (run.outcome, run.not_before) = (Some(Outcome::Succeeded), None);
-        if let Some(last) = &mut run.last {
-            last.state = end.state.as_str_name().to_owned();
+        if let Some(last) = run.attempts.last_mut() {
+            (last.state, last.cause) = (end.state, end.cause.clone());
             (last.message, last.ended_at) = (end.message.clone(), now);
             last.exit = end.exit;
         }
@@ -276,13 +330,6 @@ impl Jobs {
             self.make_ready(id, index);
         }
     }
-}
-
-fn push_bounded<T>(list: &mut Vec<T>, item: T) {
-    if list.len() >= ATTEMPTS_KEPT {
-        list.remove(0);
-    }
-    list.push(item);
 }
 
 /// Returns how long a batch task waits after this many failures.

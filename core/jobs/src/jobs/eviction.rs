@@ -129,6 +129,7 @@ impl JobTable {
         let state = TaskState::TaskKilled;
         Some(End {
             state,
+            cause: eviction.into(),
             message,
             ..*end
         })

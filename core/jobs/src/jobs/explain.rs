@@ -1,7 +1,7 @@
 //! Explains why a queued run does not start.
 
 use std::borrow::Cow;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::{Accounts, Holder};
@@ -73,6 +73,11 @@ impl<'a> Explainer<'a> {
         self.reader.sees_role(self.jobs, role)
     }
 
+    /// Returns the time of the runner's last tick.
+    pub fn now(&self) -> caprock_model::Millis {
+        self.jobs.clock.now()
+    }
+
     /// Returns the reason why the runner cannot launch any task.
     pub fn trouble(&self) -> Option<String> {
         Some(self.jobs.mode.trouble.clone()).filter(|trouble| !trouble.is_empty())
@@ -129,7 +134,8 @@ impl<'a> Explainer<'a> {
         if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
             return Some(reason);
         }
-        if spec.gang || spec.one_per_agent || spec.every_agent || spec.resource_pool.is_some() {
+        let is_special = spec.gang || spec.one_per_agent || spec.every_agent;
+        if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));
         }
         let shape = (
@@ -305,12 +311,28 @@ impl<'a> Explainer<'a> {
             return Err("every suitable agent already runs one task (one_per_agent)".to_owned());
         }
         let ports = &need.fixed_ports;
-        if !ports.is_empty()
-            && leaves_none(&|host| host.unused().regular(role).ports().contains(ports))
-        {
+        if ports.is_empty() {
+            return Ok(hosts);
+        }
+        if leaves_none(&|host| host.empty().regular(role).ports().contains(ports)) {
             return Err(format!(
                 "no agent has the ports {ports} free; they must be within an agent's 'ports' \
                  resource"
+            ));
+        }
+        let keeper = Cell::new(None);
+        let is_open = |host: Host<'_>| {
+            let found = need.without_its_ports.get(host.id.as_str());
+            found.inspect(|id| keeper.set(Some(**id))).is_none()
+        };
+        if leaves_none(&is_open)
+            && let Some(id) = keeper.get()
+        {
+            return Err(self.say(Reason::PortsKeptFor(ports, id)));
+        }
+        if leaves_none(&|host| host.unused().regular(role).ports().contains(ports)) {
+            return Err(format!(
+                "no agent has the ports {ports} free; other tasks use them"
             ));
         }
         Ok(hosts)

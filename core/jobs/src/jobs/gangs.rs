@@ -14,6 +14,7 @@ use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Index, Job, JobId, Killed, Live, Outcome, Phase, Run};
 use crate::record::Key;
+use crate::timeline::EndReason;
 
 /// The latest attempt of a gang, as the records of its runs describe it.
 #[derive(Debug)]
@@ -61,6 +62,7 @@ impl Job {
         };
         Some(End {
             state: TaskState::TaskLost,
+            cause: EndReason::Gang.into(),
             message: format!("{cause} ({})", end.message),
             ..*end
         })

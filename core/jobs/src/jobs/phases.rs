@@ -1,11 +1,13 @@
 //! Phase transitions of jobs: dependencies and completion.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_model::Millis;
 
 use super::{JobTable, Jobs, linked};
-use crate::job::{Index, JobId, Outcome, Phase, Run};
+use crate::deployment::{DeploymentRequest, DeploymentState};
+use crate::job::{Index, Job, JobId, Outcome, Phase, Readiness, Run};
 use crate::record::Key;
 
 /// Pairs of an unfinished job and a job that waits for it.
@@ -28,7 +30,8 @@ impl Dependents {
         for dependency in &job.after {
             let other = jobs.get(&dependency.job);
             // A finished dependency was evaluated when it finished, or at submission.
-            if other.is_some_and(|other| !other.phase.is_finished()) {
+            let is_open = other.is_some_and(|other| !other.phase.is_finished());
+            if is_open && dependency.readiness != Some(Readiness::Reached) {
                 *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
                 self.0.insert((dependency.job, id));
             }
@@ -40,6 +43,15 @@ impl Dependents {
         for blocker in std::mem::take(&mut jobs[&id].blockers).into_keys() {
             self.0.remove(&(blocker, id));
         }
+    }
+}
+
+impl Job {
+    /// Returns how a service has to be ready, if this job still waits for that.
+    pub(crate) fn awaited_readiness(&self, service: JobId) -> Option<Readiness> {
+        let named = self.after.iter().filter(|it| it.job == service);
+        let mut all = named.filter_map(|it| it.readiness);
+        all.find(|it| *it != Readiness::Reached)
     }
 }
 
@@ -76,10 +88,15 @@ impl Jobs {
         self.finish(now, id, phase);
     }
 
-    /// Finishes a job and every job that fails as a result. It uses a work list instead of
-    /// recursion, because a chain of dependencies can be as long as the queue.
+    /// Finishes a job and every job that fails as a result.
     fn finish(&mut self, now: Millis, id: JobId, phase: Phase) {
         self.mark_finished(now, id, phase);
+        self.report_end(now, id);
+    }
+
+    /// Tells the jobs that wait for a finished job. It uses a work list instead of recursion,
+    /// because a chain of dependencies can be as long as the queue.
+    fn report_end(&mut self, now: Millis, id: JobId) {
         let mut finished = vec![id];
         while let Some(done) = finished.pop() {
             let dependents: Vec<JobId> = linked(&self.dependents.0, done).collect();
@@ -98,6 +115,11 @@ impl Jobs {
         let job = &mut self.jobs[&id];
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
         job.is_on_hold = false;
+        let result = match phase {
+            Phase::Cancelled => DeploymentState::Cancelled,
+            _ => DeploymentState::Failed,
+        };
+        job.deployments.mark(|_| true, result, &job.reason);
         self.changed.insert(Key::Job(id));
         self.services.note(job);
         self.evictions.forget(job);
@@ -117,14 +139,53 @@ impl Jobs {
             Phase::Cancelled => Some("was cancelled"),
             _ => None,
         };
-        let name = &other.spec.name;
-        let failure = how.map(|how| format!("its dependency, job {done} ({name}), {how}"));
-        let job = &mut self.jobs[&id];
-        let Some(any) = job.blockers.remove(&done) else {
+        let Some(any) = self.jobs[&id].blockers.remove(&done) else {
             return false;
         };
-        match (failure.filter(|_| !any || is_needless), job.phase) {
-            (Some(reason), Phase::Blocked) => {
+        match how.filter(|_| !any || is_needless) {
+            Some(how) => self.give_up_waiting(now, id, done, how),
+            None => {
+                self.start_if_unblocked(now, id);
+                false
+            }
+        }
+    }
+
+    /// Starts or fails the jobs whose wait for an unfinished service has ended.
+    pub(super) fn report_readiness(&mut self, now: Millis, service: JobId) {
+        for id in Vec::from_iter(linked(&self.dependents.0, service)) {
+            // The failure of an earlier one may have ended this wait too.
+            let waits = self.dependents.0.contains(&(service, id));
+            let readiness = self.jobs[&id].awaited_readiness(service).filter(|_| waits);
+            match readiness.and_then(|it| self.jobs[&service].ends_wait(it)) {
+                None => {}
+                Some(Ok(())) => {
+                    let job = &mut self.jobs[&id];
+                    let named = job.after.iter_mut().filter(|it| it.job == service);
+                    for readiness in named.filter_map(|it| it.readiness.as_mut()) {
+                        *readiness = Readiness::Reached;
+                    }
+                    self.changed.insert(Key::Job(id));
+                    self.dependents.unlink(&mut self.jobs, id);
+                    self.dependents.link(&mut self.jobs, id);
+                    self.start_if_unblocked(now, id);
+                }
+                Some(Err(how)) => {
+                    if self.give_up_waiting(now, id, service, how) {
+                        self.report_end(now, id);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Fails a blocked job, or drops a pending update. Returns whether the job has finished.
+    fn give_up_waiting(&mut self, now: Millis, id: JobId, other: JobId, how: &str) -> bool {
+        let name = &self.jobs[&other].spec.name;
+        let reason = format!("its dependency, job {other} ({name}), {how}");
+        let job = &mut self.jobs[&id];
+        match job.phase {
+            Phase::Blocked => {
                 job.reason = reason;
                 for (index, run) in Index::all().zip(&mut job.runs) {
                     run.outcome = Some(Outcome::Cancelled);
@@ -133,37 +194,48 @@ impl Jobs {
                 self.mark_finished(now, id, Phase::Failed);
                 return true;
             }
-            (Some(reason), Phase::Active) => {
+            Phase::Active => {
                 job.pending = None;
                 job.update_failed = format!("the update did not start: {reason}");
+                let waits = |state| state == DeploymentState::Waiting;
+                (job.deployments).mark(waits, DeploymentState::Failed, &job.update_failed);
                 self.changed.insert(Key::Job(id));
                 self.dependents.unlink(&mut self.jobs, id);
-            }
-            (None, Phase::Blocked) if job.blockers.is_empty() => {
-                job.phase = Phase::Active;
-                self.changed.insert(Key::Job(id));
-                self.enqueue(id);
                 self.wake_service(id);
             }
-            (None, Phase::Active) if job.blockers.is_empty() => {
-                if let Some(spec) = job.pending.take() {
-                    self.update_service(now, id, spec);
-                }
-            }
-            _ => {}
+            Phase::Cancelling | Phase::Succeeded | Phase::Failed | Phase::Cancelled => {}
         }
         false
+    }
+
+    /// Starts a blocked job or a pending update that has no dependency left to wait for.
+    pub(super) fn start_if_unblocked(&mut self, now: Millis, id: JobId) {
+        let job = &mut self.jobs[&id];
+        let has_update = job.phase == Phase::Active && job.pending.is_some();
+        if !job.blockers.is_empty() || !(job.phase == Phase::Blocked || has_update) {
+            return;
+        }
+        let before = job.goals();
+        job.phase = Phase::Active;
+        self.changed.insert(Key::Job(id));
+        let pending = job.pending.take();
+        if job.is_scheduled() {
+            job.spec = pending.unwrap_or_else(|| Arc::clone(&job.spec));
+            job.scheduled_to = Some(self.clock.wall_time(now));
+            self.schedules.plan(job);
+            self.replace_waiting_runs(now, id);
+        } else if let Some(spec) = pending {
+            self.apply_submission(now, id, spec);
+        } else {
+            self.enqueue(id);
+            self.wake_service(id);
+        }
+        self.jobs[&id].follow_goals(&before, DeploymentRequest::Submit);
     }
 }
 
 fn failure_reason(width: usize, index: u32, run: &Run) -> String {
-    let last = run.last.as_ref();
-    let state = last.map_or("", |last| last.state.as_str());
-    let message = last.map_or("", |last| last.message.as_str());
-    let what = match message.is_empty() {
-        true => state,
-        false => message,
-    };
+    let what = run.attempts.last().map_or("", |last| last.text());
     match width {
         1 => what.to_owned(),
         _ => format!("task {index}: {what}"),

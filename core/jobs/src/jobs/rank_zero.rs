@@ -9,8 +9,9 @@ use caprock_proto::mesos::v1::TaskState;
 
 use super::end::{End, batch_backoff};
 use super::{Jobs, gangs};
-use crate::job::{Ended, Index, Job, JobId, Live, Outcome};
+use crate::job::{Index, Job, JobId, Live, Outcome};
 use crate::record::Key;
+use crate::timeline::Ended;
 
 /// How long task 0 may take to exit after another task has failed.
 const GRACE: DurationMs = DurationMs::from_secs(10);
@@ -35,7 +36,7 @@ impl Job {
         let ended = Index::all()
             .zip(&self.runs)
             .filter(|(_, run)| run.live.is_none() && run.outcome.is_none() && run.ended == number);
-        let ended = ended.filter_map(|(index, run)| Some((index, run.last.as_ref()?)));
+        let ended = ended.filter_map(|(index, run)| Some((index, run.attempts.last()?)));
         ended.min_by_key(|(_, last)| last.ended_at)
     }
 }

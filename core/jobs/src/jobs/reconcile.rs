@@ -15,6 +15,7 @@ use super::{Changed, JobTable, Jobs};
 use crate::faults::{self, Fault};
 use crate::job::{Agent, Index, JobId, Killed, Live, Phase};
 use crate::task::{self, Place};
+use crate::timeline::Cause;
 
 /// A task of this framework, as the registry has it.
 #[derive(Clone, Debug)]
@@ -26,6 +27,8 @@ pub struct KnownTask {
     /// The message of the latest status.
     pub message: String,
     pub exit: ExitReport,
+    /// Why it is terminal, as far as its status and the registry say.
+    pub cause: Cause,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,
     /// The time of its terminal status.
@@ -54,7 +57,8 @@ impl KnownTask {
     }
 
     fn end(&self) -> End {
-        End::reported(self.state, self.message.clone(), self.exit, self.ended_at)
+        let (cause, message) = (self.cause.clone(), self.message.clone());
+        End::reported(self.state, cause, message, self.exit, self.ended_at)
     }
 }
 
@@ -192,6 +196,7 @@ impl Jobs {
             let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
             let ended_at = self.downtime.held_until(now, &live, ended_at).min(now);
             self.count_attempt(ended_at, run, &live, task.exit.used);
+            self.jobs[&run.0].note_other_end(ended_at, run.1, &live, &task.end());
         }
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);

@@ -218,7 +218,7 @@ impl Lack {
     pub fn of_run(&self, job: &Job, index: Index) -> Option<&StateFull> {
         let first_task = self.first_task.as_ref()?;
         let run = job.runs.get(index.0 as usize);
-        match run.is_some_and(|run| run.last.is_some() || run.tasks().next().is_some()) {
+        match run.is_some_and(|run| !run.attempts.is_empty() || run.tasks().next().is_some()) {
             true => self.replacement.as_ref(),
             false => Some(first_task),
         }

@@ -1,17 +1,38 @@
 //! Status updates from the master, and killing tasks.
 
 use caprock_model::Millis;
-use caprock_model::exit::ExitReport;
-use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
-use super::Jobs;
 use super::end::End;
-use super::time_limits::EXCEEDED;
-use crate::job::{Index, JobId, Killed, Live, Run};
+use super::{JobTable, Jobs};
+use crate::job::{Index, Job, JobId, Killed, Live, Run};
 use crate::task;
+use crate::timeline::{self, Cause, EndReason};
+
+impl Job {
+    /// Returns why the runner is about to kill an instance. The service may have changed again by
+    /// the time the instance exits. A batch job cannot, and is explained then.
+    fn cause_of_kill(&self, index: Index, task: &Live) -> Option<Box<Cause>> {
+        let decide = || {
+            // An earlier leader may have had a reason that this one does not see yet.
+            let own = task.killed.is_none().then(|| EndReason::Replacement.into());
+            self.why_stopped(index, task).or(own).map(Box::new)
+        };
+        (task.stop.clone()).or_else(|| self.is_service().then(decide)?)
+    }
+}
+
+impl JobTable {
+    /// Records that an operator was the first to kill a task.
+    pub(crate) fn note_killer(&mut self, id: &str, cause: Cause) {
+        let run = self.place(id).and_then(|it| self.run_mut(it.job, it.index));
+        if let Some(task) = run.and_then(|run| run.tasks_mut().find(|it| it.task == id)) {
+            task.stop = Some(Box::new(cause));
+        }
+    }
+}
 
 impl Jobs {
     /// Handles a status update. It is acknowledged after its consequences are written.
@@ -41,7 +62,7 @@ impl Jobs {
                     .hold
                     .stray_ended((job, id), &self.jobs, &mut self.changed);
                 self.queue.wake_if(was_stray);
-                self.accept_late_success(now, &place, &end(status));
+                self.accept_late_success(now, &place, &End::of_status(status));
             } else if state != TaskState::TaskUnreachable && !self.hold.is_stray(job, id) {
                 let agent = status.agent_id.as_ref();
                 self.outbox
@@ -64,10 +85,10 @@ impl Jobs {
         self.hosts.have_changed |= state == TaskState::TaskUnreachable;
         self.wake_service(job);
         if status.reason == Some(Reason::ContainerPreempted as i32) {
-            self.evicted_by_agent(now, &place, &message(status));
+            self.evicted_by_agent(now, &place, &timeline::describe(status));
         }
         if has_ended {
-            self.record_end(now, job, index, id, &end(status));
+            self.record_end(now, job, index, id, &End::of_status(status));
         }
     }
 
@@ -116,18 +137,18 @@ impl Jobs {
                 .downtime
                 .held_until(now, &replaced, end.exited_at(now, &replaced));
             self.count_attempt(until, (job, index), &replaced, end.exit.used);
+            self.jobs[&job].note_other_end(now, index, &replaced, end);
             self.other_task_ended(now, (job, index), &replaced, end);
         }
     }
 
     /// Kills the live task of a run. The run continues only when that task is terminal.
     pub(super) fn kill_live(&mut self, id: JobId, index: Index, why: Killed) {
-        if let Some(live) = self
-            .jobs
-            .run_mut(id, index)
-            .and_then(|run| run.live.as_mut())
-        {
-            (live.killed, live.stable) = (Some(why), false);
+        let live = self.jobs.run(id, index).and_then(|run| run.live.as_ref());
+        let stop = live.and_then(|live| self.jobs[&id].cause_of_kill(index, live));
+        let run = self.jobs.run_mut(id, index);
+        if let Some(live) = run.and_then(|run| run.live.as_mut()) {
+            (live.killed, live.stop, live.stable) = (Some(why), stop, false);
             let (task, agent) = (live.task.clone(), live.agent.id.clone());
             self.outbox.kill(&task, &agent);
         }
@@ -151,25 +172,8 @@ impl Jobs {
     pub(super) fn stop(&mut self, id: JobId, index: Index, mut task: Live) {
         self.outbox.kill(&task.task, &task.agent.id);
         self.hosts.have_changed |= task.lost_since().is_some();
+        task.stop = self.jobs[&id].cause_of_kill(index, &task);
         (task.killed, task.stable) = (Some(Killed::Replaced), false);
         self.jobs[(id, index)].stopping.push(task);
-    }
-}
-
-fn end(status: &TaskStatus) -> End {
-    let (exit, at) = (ExitReport::read(status), status.timestamp);
-    let at = at.map(Millis::from_seconds_f64);
-    End::reported(status.state(), message(status), exit, at)
-}
-
-/// Describes a terminal status. Agents report how a command exited, but not always why.
-fn message(status: &TaskStatus) -> String {
-    let text = truncated(status.message(), SHORT_TEXT_BYTES).into_owned();
-    let reason = status.reason.map(|_| status.reason());
-    match reason {
-        Some(Reason::MaxCompletionTimeReached) => EXCEEDED.to_owned(),
-        _ if status.healthy == Some(false) => format!("it was unhealthy: {text}"),
-        Some(reason) if text.is_empty() => reason.as_str_name().to_owned(),
-        _ => text,
     }
 }

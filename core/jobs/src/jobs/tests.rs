@@ -7,11 +7,14 @@ mod bookings;
 mod canaries;
 mod contacts;
 mod containers;
+mod deployments;
 mod drain_plans;
+mod drain_waits;
 mod fairness;
 mod fields;
 mod files;
 mod gangs;
+mod kinds;
 mod lifecycle;
 mod limits;
 mod long_queues;
@@ -30,9 +33,13 @@ mod rollouts;
 mod routes;
 mod rules;
 mod scripts;
+mod secrets;
 mod sequences;
 mod sizes;
+mod stacks;
 mod teams;
+mod time_zones;
+mod timeline;
 mod volumes;
 mod world;
 
@@ -184,7 +191,7 @@ fn scheduled_runs_overlap_only_if_allowed() {
     world.submit("slow", "ok 150", every_minute);
     world.submit("pile", "ok 150", |spec| {
         every_minute(spec);
-        spec.overlap = true;
+        spec.overlap = Some(true);
     });
     world.run(200);
     assert_eq!((world.starts("slow"), world.starts("pile")), (1, 3));

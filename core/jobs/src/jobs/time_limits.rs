@@ -13,9 +13,8 @@ use super::submit::invalid;
 use super::{Jobs, Refusal, runs_of};
 use crate::job::{Index, Job, JobId, Killed, Live};
 use crate::spec::{Span, Spec};
+use crate::timeline::{EXCEEDED, EndReason};
 
-/// How the end of a task at its time limit is described.
-pub(super) const EXCEEDED: &str = "it exceeded its time limit";
 /// In a team with a maximum, a longer grace period would be a way around it.
 const GRACE_MAX: Span = Span::secs(10 * 60);
 
@@ -32,9 +31,14 @@ impl Job {
         is_shorter.then_some(limit)
     }
 
-    /// Says how many running tasks end before the job's limit, because they were launched earlier.
+    /// Says how a changed limit applies to the tasks that were launched before the change.
     pub(crate) fn note_on_earlier_limits(&self) -> Option<String> {
         let limit = self.spec.time_limit?.0;
+        let is_shortened = |task| self.shortened_limit(task).is_some();
+        if self.live().any(is_shortened) && crate::task::Warning::of(&self.spec).is_some() {
+            let text = "running tasks are stopped at the shorter limit without a warning signal";
+            return Some(text.to_owned());
+        }
         let own = self.live().filter_map(|task| task.time_limit);
         let shorter: Vec<DurationMs> = own.filter(|own| *own < limit).collect();
         let earlier = shorter.iter().min()?;
@@ -52,6 +56,7 @@ impl Job {
         let limit = self.shortened_limit(task)?;
         (end.state == TaskState::TaskKilled && task.ran_for(now) >= limit).then(|| End {
             state: TaskState::TaskFailed,
+            cause: EndReason::TimeLimit.into(),
             message: EXCEEDED.to_owned(),
             ..*end
         })

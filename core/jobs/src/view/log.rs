@@ -128,7 +128,7 @@ impl Jobs {
                 false,
             )
         });
-        let ended = run.last.iter().chain(&run.earlier);
+        let ended = run.attempts.iter().rev();
         let ended = ended.map(|it| (&it.task, &it.agent, it.has_sidecars, it.started_at, true));
         let is_named = |task: &String| name.task.as_ref().is_none_or(|it| it == task);
         let found = live.chain(ended).find(|attempt| is_named(attempt.0));

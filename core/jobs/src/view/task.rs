@@ -7,8 +7,10 @@ use caprock_proto::mesos::v1::TaskState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Attempt;
-use crate::job::{Agent, Ended, Index, Live, Outcome, Run};
+use super::timeline::{Attempt, visible};
+use crate::job::{Agent, Index, JobId, Live, Outcome, Run};
+use crate::jobs::Explainer;
+use crate::timeline::{EndReason, Ended};
 
 /// A run, shown as its live task or else its last one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -45,6 +47,18 @@ pub struct Task {
     pub next_try: Option<Millis>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// Why the last attempt has ended. It is absent while the run has a task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<EndReason>,
+    /// The principal who asked for the stop. It is absent without authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
+    /// The job for which it was evicted, if the caller may see that job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted_for_job: Option<JobId>,
+    /// The role for whose guarantee it was evicted, if the caller may see that role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted_for_role: Option<String>,
     /// The exit code of the command. It is absent if a signal terminated the command, or if the
     /// command did not start or its agent was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,14 +90,15 @@ pub struct Task {
     pub attempts: Vec<Attempt>,
 }
 
-pub(super) fn task(index: Index, run: &Run) -> Task {
+pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
     let empty = waiting(index, run);
+    let attempts = |all: &[Ended]| all.iter().map(|it| Attempt::of(it, explainer)).collect();
     if let Some(live) = run.tasks().next() {
         let replaced = run.previous.first().filter(|_| run.live.is_some());
         return Task {
             message: last_message(run, live),
             replaces: replaced.map(|previous| Box::new(live_task(previous, &empty))),
-            attempts: run.earlier.iter().chain(&run.last).map(attempt).collect(),
+            attempts: attempts(&run.attempts),
             ..live_task(live, &empty)
         };
     }
@@ -93,23 +108,34 @@ pub(super) fn task(index: Index, run: &Run) -> Task {
         Outcome::Cancelled => "cancelled",
     });
     let state = outcome.unwrap_or("waiting").to_owned();
-    match &run.last {
-        None => Task { state, ..empty },
-        Some(last) => Task {
+    let Some((last, earlier)) = run.attempts.split_last() else {
+        // A run that is cancelled in the queue has no attempt that says by whom.
+        let requested_by = run.cancelled_by.clone();
+        return Task {
             state,
-            id: Some(last.task.clone()),
-            agent: Some(last.agent.clone()),
-            started_at: last.started_at,
-            ended_at: Some(last.ended_at),
-            message: last.message.clone(),
-            exit_code: last.exit.code,
-            signal: last.exit.signal,
-            cpu_ms: last.exit.used.cpu_ms,
-            peak_mem_bytes: last.exit.used.peak_mem_bytes,
-            has_sidecars: Some(last.has_sidecars),
-            attempts: run.earlier.iter().map(attempt).collect(),
+            requested_by,
             ..empty
-        },
+        };
+    };
+    let cause = visible(&last.cause, explainer);
+    Task {
+        state,
+        id: Some(last.task.clone()),
+        agent: Some(last.agent.clone()),
+        started_at: last.started_at,
+        ended_at: Some(last.ended_at),
+        message: last.message.clone(),
+        reason: Some(cause.reason),
+        requested_by: cause.by,
+        evicted_for_job: cause.for_job,
+        evicted_for_role: cause.for_role,
+        exit_code: last.exit.code,
+        signal: last.exit.signal,
+        cpu_ms: last.exit.used.cpu_ms,
+        peak_mem_bytes: last.exit.used.peak_mem_bytes,
+        has_sidecars: Some(last.has_sidecars),
+        attempts: attempts(earlier),
+        ..empty
     }
 }
 
@@ -130,6 +156,10 @@ fn waiting(index: Index, run: &Run) -> Task {
         failures: run.failures,
         next_try: run.not_before.filter(|_| run.live.is_none()),
         message: String::new(),
+        reason: None,
+        requested_by: None,
+        evicted_for_job: None,
+        evicted_for_role: None,
         exit_code: None,
         signal: None,
         cpu_ms: None,
@@ -163,21 +193,6 @@ fn live_task(live: &Live, empty: &Task) -> Task {
     }
 }
 
-fn attempt(ended: &Ended) -> Attempt {
-    Attempt {
-        id: ended.task.clone(),
-        agent: ended.agent.clone(),
-        ended_at: ended.ended_at,
-        state: ended.state.clone(),
-        message: ended.message.clone(),
-        exit_code: ended.exit.code,
-        signal: ended.exit.signal,
-        cpu_ms: ended.exit.used.cpu_ms,
-        peak_mem_bytes: ended.exit.used.peak_mem_bytes,
-        has_sidecars: ended.has_sidecars,
-    }
-}
-
 /// Returns why the live task is evicted, why the attempt before it did not succeed, or that it
 /// borrows.
 fn last_message(run: &Run, live: &Live) -> String {
@@ -185,8 +200,8 @@ fn last_message(run: &Run, live: &Live) -> String {
         return eviction.reason.clone();
     }
     let before = run
-        .last
-        .as_ref()
+        .attempts
+        .last()
         .filter(|_| run.failures > 0 || run.eviction.is_some());
     let before = before.filter(|_| live.number > 1);
     let before = before.map(|last| format!("previous attempt: {}", last.message));

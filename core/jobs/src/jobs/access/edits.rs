@@ -8,10 +8,12 @@ use super::change::Request;
 use super::{Guarded, Rejection};
 use crate::api::{Affected, Cancelled, Precondition, Submitted};
 use crate::hold::Item;
-use crate::job::JobId;
+use crate::job::{Job, JobId, Phase};
 use crate::jobs::{Action, Submission};
+use crate::plan::CountChange;
 use crate::queue::Rules;
 use crate::spec::{IndexSet, Spec};
+use crate::timeline::{Cause, EndReason};
 
 /// What all edits have in common.
 #[derive(Clone, Debug, Default)]
@@ -33,16 +35,18 @@ impl Guarded<'_> {
         let principal = self.judge().rights.principal().map(str::to_owned);
         let mut jobs = self.permit(Request::Submit(&specs))?;
         // The receipt of a late retry has expired. Others may have changed its jobs since.
-        let is_retry = jobs.preconditions().has_submitted(&edit.key);
+        let is_retry = jobs.preconditions().has_submitted(&edit.key)
+            || jobs.jobs.repeated(&specs, &edit.key).is_some();
         if !is_retry {
             jobs.preconditions()
                 .check_submission(&specs, &edit.precondition)?;
         }
-        let count_changes = specs
+        let count_changes: Vec<CountChange> = specs
             .iter()
             .filter_map(|it| jobs.count_change(it))
             .collect();
-        let key = edit.key.clone();
+        let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs));
+        let submitter = principal.clone();
         let ids = jobs.submit(
             now,
             Submission {
@@ -51,6 +55,14 @@ impl Guarded<'_> {
                 key,
             },
         )?;
+        for change in count_changes.iter().filter(|_| !is_retry) {
+            (jobs.jobs[&change.id].timeline.scaled_by).clone_from(&submitter);
+        }
+        let outdated = ids
+            .iter()
+            .flat_map(|id| jobs.secrets.notes(&jobs.jobs[id], &jobs.clock));
+        let warnings = Vec::from_iter(warning.into_iter().chain(outdated));
+        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         let is_lasting = |spec: &Spec| spec.service.is_some() || spec.schedule.is_some();
         let lasting = ids
             .iter()
@@ -58,11 +70,15 @@ impl Guarded<'_> {
         let revisions = lasting
             .filter_map(|id| jobs.preconditions().revision(*id))
             .collect();
+        let deployments = ids
+            .iter()
+            .filter_map(|id| jobs.jobs[id].deployment_of(&edit.key));
         Ok(Submitted {
+            deployments: deployments.collect(),
             ids,
             count_changes,
             revisions,
-            warning: None,
+            warning,
         })
     }
 
@@ -74,9 +90,17 @@ impl Guarded<'_> {
         with_runs: bool,
         precondition: &Precondition,
     ) -> Result<Cancelled, Rejection> {
+        let principal = self.judge().rights.principal();
         let mut jobs = self.permit(Request::Cancel(id))?;
         jobs.preconditions().check_change(id, precondition, "")?;
         let already_finished = jobs.state(id).filter(|state| state.is_finished());
+        let runs = jobs.schedules.runs_of(id).filter(|_| with_runs);
+        for id in runs.chain([id]).collect::<Vec<_>>() {
+            let job = jobs.jobs.get_mut(&id);
+            if let Some(job) = job.filter(|it| matches!(it.phase, Phase::Blocked | Phase::Active)) {
+                job.timeline.cancelled_by = principal.map(str::to_owned);
+            }
+        }
         jobs.cancel_id(now, id, with_runs);
         let kept_volumes = jobs.volumes_of_service(id).len();
         Ok(Cancelled {
@@ -94,7 +118,9 @@ impl Guarded<'_> {
         action: Action,
         edit: &Edit,
     ) -> Result<Affected, Rejection> {
+        let principal = self.judge().rights.principal();
         let mut jobs = self.permit(Request::Act(id, action))?;
+        let versions = jobs.jobs.get(&id).map(Job::version_numbers);
         jobs.preconditions()
             .check_change(id, &edit.precondition, &edit.key)?;
         let is_retry = jobs.preconditions().has_acted(&edit.key);
@@ -103,8 +129,21 @@ impl Guarded<'_> {
             version: None,
             restores: None,
             revision: jobs.preconditions().revision(id).filter(|_| !is_retry),
+            deployment: None,
             warning: None,
         };
+        if action.deployment().is_some() {
+            answer.deployment = jobs.jobs[&id].deployment_of(&edit.key).map(|it| it.number);
+        }
+        if let Some((job, before)) = jobs.jobs.get_mut(&id).zip(versions).filter(|_| !is_retry) {
+            let cause = |reason| Cause::requested(reason, principal);
+            match action {
+                Action::Scale(_) => job.timeline.scaled_by = principal.map(str::to_owned),
+                Action::Restart => job.note_redeployment(before, cause(EndReason::Restart)),
+                Action::Rollback(_) => job.note_redeployment(before, cause(EndReason::Rollback)),
+                _ => {}
+            }
+        }
         if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
             answer.warning = jobs.jobs[&id].note_on_earlier_limits();
         }
@@ -125,10 +164,17 @@ impl Guarded<'_> {
         indexes: &IndexSet,
         edit: &Edit,
     ) -> Result<Option<IndexSet>, Rejection> {
+        let principal = self.judge().rights.principal();
         let mut jobs = self.permit(Request::Cancel(id))?;
         jobs.preconditions()
             .check_change(id, &edit.precondition, &edit.key)?;
-        Ok(jobs.cancel_tasks(now, id, indexes, &edit.key)?)
+        let cancelled = jobs.cancel_tasks(now, id, indexes, &edit.key)?;
+        for index in cancelled.iter().flat_map(IndexSet::iter) {
+            if let Some(index) = jobs.jobs[&id].spec.run_of(index) {
+                jobs.jobs[(id, index)].cancelled_by = principal.map(str::to_owned);
+            }
+        }
+        Ok(cancelled)
     }
 
     /// Runs tasks of a batch job again, and returns them.
@@ -153,16 +199,21 @@ impl Guarded<'_> {
         precondition: &Precondition,
         renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Result<Affected, Rejection> {
+        let cause = Cause::requested(EndReason::Update, self.judge().rights.principal());
         let jobs = self.permit(Request::Administer(AclAction::ManageTeams))?;
         let moved = jobs.moved_spec(id, team)?;
         let mut jobs = self.permit(Request::Move(id, &moved))?;
         jobs.preconditions().check_change(id, precondition, "")?;
+        let next = jobs.jobs.next_deployment(id);
+        let versions = jobs.jobs[&id].version_numbers();
         jobs.move_job(now, id, moved, renames_volumes)?;
+        jobs.jobs[&id].note_redeployment(versions, cause);
         Ok(Affected {
             id,
             version: None,
             restores: None,
             revision: jobs.preconditions().revision(id),
+            deployment: jobs.jobs[&id].deployments.get(next).map(|it| it.number),
             warning: None,
         })
     }

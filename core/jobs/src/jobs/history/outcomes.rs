@@ -109,6 +109,7 @@ impl Job {
             }),
             ..Self::new(Arc::new(outline(&self.spec)), self.submitted_at)
         };
+        (job.timeline.cancelled_by).clone_from(&self.timeline.cancelled_by);
         job.runs = Vec::from_iter(self.runs.iter().take(job.width()).map(last_attempt));
         job
     }
@@ -138,7 +139,7 @@ fn outline(spec: &Spec) -> Spec {
 }
 
 fn last_attempt(run: &Run) -> Run {
-    let mut last = run.last.clone();
+    let mut last = run.attempts.last().cloned();
     if let Some(last) = &mut last {
         last.message = shortened(&last.message);
     }
@@ -147,7 +148,7 @@ fn last_attempt(run: &Run) -> Run {
         failures: run.failures,
         outcome: run.outcome,
         counted: run.counted.clone(),
-        last,
+        attempts: last.into_iter().collect(),
         ..Run::default()
     }
 }

@@ -8,39 +8,86 @@
 //! An update is rolled back if its instances keep failing or if it misses its `progress_deadline`.
 //! Every decision follows from the sets and the current tasks, so a new leader simply continues.
 
+mod drains;
 mod lineup;
 mod overlap;
 mod replace;
 mod sets;
 
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 
+use crate::cluster::Hosts;
+use crate::constraint::Constraints;
+use crate::deployment::DeploymentState;
 use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId, Live, Phase, Run};
 use crate::jobs::end::{End, STEADY, service_backoff};
 use crate::jobs::{Explainer, Jobs};
 use crate::reason::Reader;
 use crate::record::Key;
-use crate::spec::Service;
+use crate::spec::{Service, Spec};
 
 /// The number of consecutive failures of one instance after which an update is rolled back.
-pub(crate) const FAILURES_MAX: u32 = 3;
+pub(super) const FAILURES_MAX: u32 = 3;
+
+impl Run {
+    /// Returns how long an instance of a new version has to be healthy. If the previous one failed
+    /// after the minimum, this one has to outlive it, as far as the progress deadline allows.
+    fn probation(&self, minimum: DurationMs, deadline: DurationMs) -> DurationMs {
+        let failed = self.attempts.last_failure().filter(|_| self.failures > 0);
+        let lifetime = failed.and_then(|it| Some(it.ended_at.since(it.started_at?)));
+        match lifetime.filter(|it| (minimum..STEADY).contains(it)) {
+            Some(lifetime) => (minimum + lifetime)
+                .min(DurationMs(deadline.0 / 2))
+                .max(minimum),
+            None => minimum,
+        }
+    }
+}
+
+impl Spec {
+    pub(in crate::jobs) fn lack_of_agents(&self) -> String {
+        match self.constraints.is_empty() {
+            true => "there is no active agent".to_owned(),
+            false => format!("no agent matches '{}'", self.constraints.join("' and '")),
+        }
+    }
+}
 
 impl Job {
+    /// Returns whether a service with `every_agent` has agents, and new constraints match none.
+    pub(in crate::jobs) fn would_lose_all_agents(&self, new: &Spec, hosts: &Hosts) -> bool {
+        let has_agents = self.spec.every_agent && self.used_runs().next().is_some();
+        has_agents && hosts.are_known && new.constraints != self.proven().0.constraints && {
+            let constraints = Constraints::of(&new.constraints);
+            !hosts.iter().any(|it| constraints.matches(&it.stock.info))
+        }
+    }
+
     /// Marks the instances that have been healthy for long enough. Returns when the next one will.
     fn update_stability(&mut self, now: Millis, service: &Service) -> Option<Millis> {
         let minimum = service.min_healthy_time;
         let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
+        let deadline = service.progress_deadline;
+        let deadline = deadline.unwrap_or(Service::PROGRESS_DEADLINE).0;
+        let new_version = (!self.is_deployed()).then_some(self.version);
         let mut next = None;
-        for task in self.runs.iter_mut().flat_map(Run::tasks_mut) {
+        let tasks = self.runs.iter_mut().flat_map(|run| {
+            let probation = run.probation(minimum, deadline);
+            run.tasks_mut().map(move |task| (task, probation))
+        });
+        for (task, probation) in tasks {
             if !task.is_healthy() {
                 (task.healthy_since, task.stable) = (None, false);
                 continue;
             }
-            // The registry does not record when a health check first passed.
-            let started = task.running_since.filter(|_| !task.checked);
+            // The registry does not record when a health check first passed. And the report that a
+            // new version has crashed may still be on its way to a new leader.
+            let is_new = Some(task.version) == new_version;
+            let started = task.running_since.filter(|_| !task.checked && !is_new);
             let started = started.map_or(now, |started| started.min(now));
-            let stable_at = *task.healthy_since.get_or_insert(started) + minimum;
+            let needed = if is_new { probation } else { minimum };
+            let stable_at = *task.healthy_since.get_or_insert(started) + needed;
             task.stable |= stable_at <= now;
             if !task.stable {
                 next = Some(next.map_or(stable_at, |next: Millis| next.min(stable_at)));
@@ -59,6 +106,12 @@ impl Jobs {
                 continue;
             };
             job.progress.wake_at = None;
+            // The submission could not check this if the update has waited, or no agent was known.
+            if job.phase == Phase::Active && job.would_lose_all_agents(&job.spec, &self.hosts) {
+                let cause = job.spec.lack_of_agents();
+                self.change_service(id, |versions| versions.fail(&cause));
+            }
+            let job = &self.jobs[&id];
             if let Some(service) = job.spec.service.clone()
                 && job.phase == Phase::Active
             {
@@ -82,7 +135,11 @@ impl Jobs {
                 if !was_settled && self.jobs[&id].may_respread() {
                     self.wake_service(id);
                 }
+                if self.hosts.are_known && self.jobs[&id].judge_deployments() {
+                    self.changed.insert(Key::Job(id));
+                }
             }
+            self.report_readiness(now, id);
         }
     }
 
@@ -105,7 +162,11 @@ impl Jobs {
             (job.progress.since, job.progress.stalled) = (None, false);
             return;
         }
-        if ready == job.used_runs().count() {
+        // The agents that join later get the new version, as after scaling from zero.
+        if job.lacks_agents() && job.fallback.take().is_some() {
+            self.changed.insert(Key::Job(id));
+        }
+        if ready == job.used_runs().count() && !job.lacks_agents() {
             (job.progress.since, job.progress.stalled) = (None, false);
             let has_completed = job.fallback.take().is_some();
             let version = job.history.get_mut(&job.version);
@@ -131,18 +192,24 @@ impl Jobs {
         progress.stalled = deadline <= now;
         if !progress.stalled && !faults::is(Fault::RollBackEarly) {
             self.services.wake_at(job, deadline);
-        } else if job.fallback.is_some() {
+        } else if job.fallback.is_some() || (progress.stalled && job.deployments.is_rolling_out()) {
             let job = &self.jobs[&id];
             let waiting = Explainer::new(self)
                 .for_reader(Reader::Team(job.spec.team()))
                 .why_waiting(job);
+            let waiting = waiting.or_else(|| job.lacks_agents().then(|| job.spec.lack_of_agents()));
             let is_new = |it: &&Live| it.version == job.version;
             let unready = job.live().filter(is_new).find_map(Live::unready);
             let detail = unready.map(|it| format!(" ({it})")).unwrap_or_default();
             let cause =
                 waiting.unwrap_or_else(|| format!("no new instance became healthy{detail}"));
             let cause = format!("no progress for {limit}: {cause}");
-            self.change_service(id, |versions| versions.fail(&cause));
+            if job.fallback.is_some() {
+                return self.change_service(id, |versions| versions.fail(&cause));
+            }
+            let (applies, failed) = (DeploymentState::is_rolling_out, DeploymentState::Failed);
+            self.jobs[&id].deployments.mark(applies, failed, &cause);
+            self.changed.insert(Key::Job(id));
         }
     }
 
@@ -175,6 +242,13 @@ impl Jobs {
         task: &Live,
     ) {
         self.wake_service(id);
+        let job = self.jobs.get(&id).filter(|job| job.version == task.version);
+        if job.is_some_and(|job| self.services.has_starting_peer(&self.jobs, job))
+            && let Some(run) = self.jobs.run_mut(id, index)
+        {
+            // It is retried without delay once the other service is ready.
+            run.failures = run.failures.min(1);
+        }
         let job = self.jobs.get_mut(&id);
         let Some(job) = job.filter(|job| job.phase == Phase::Active && job.has_joined(index))
         else {
@@ -194,7 +268,7 @@ impl Jobs {
             run.cover.not_before = (earlier > 0).then(|| now + service_backoff(&job.spec, earlier));
         } else if task.version == job.version
             && run.failures >= FAILURES_MAX
-            && let Some(last) = &run.last
+            && let Some(last) = run.attempts.last_failure()
         {
             let cause = format!("new instances keep failing: {}", last.message);
             self.change_service(id, |versions| versions.fail(&cause));

@@ -53,8 +53,12 @@ impl Jobs {
             self.changed.insert(Key::Job(id));
         }
         for index in Index::first(job.runs.len()).rev() {
-            if !job.is_surplus(index) || job.runs.pop_if(|it| it.tasks().count() == 0).is_none() {
+            let is_surplus = job.is_surplus(index);
+            let Some(run) = job.runs.pop_if(|it| is_surplus && it.tasks().count() == 0) else {
                 break;
+            };
+            if job.timeline.keep(run.attempts) {
+                self.changed.insert(Key::Job(id));
             }
             self.changed.insert(Key::Run(id, index));
         }

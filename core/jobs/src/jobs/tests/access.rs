@@ -33,7 +33,7 @@ fn teams() -> Arc<Teams> {
 }
 
 /// Sends a request as a principal. `ops` is the administrator.
-fn by<T>(
+pub(super) fn by<T>(
     world: &mut World,
     principal: &str,
     request: impl FnOnce(&mut Guarded<'_>, Millis) -> T,
@@ -51,7 +51,7 @@ fn by<T>(
     answer
 }
 
-fn in_team(team: &str, spec: Spec) -> Spec {
+pub(super) fn in_team(team: &str, spec: Spec) -> Spec {
     Spec {
         team: Some(team.to_owned()),
         role: Some(team.to_owned()),
@@ -66,21 +66,26 @@ fn urgent(spec: Spec) -> Spec {
     }
 }
 
-fn submit(world: &mut World, principal: &str, spec: Spec) -> Result<JobId, Rejection> {
+pub(super) fn submit(world: &mut World, principal: &str, spec: Spec) -> Result<JobId, Rejection> {
     let submitted = by(world, principal, |jobs, now| {
         jobs.submit(now, vec![spec], &Edit::default())
     });
     Ok(submitted?.ids[0])
 }
 
-fn act(world: &mut World, principal: &str, id: JobId, action: Action) -> Result<(), Rejection> {
+pub(super) fn act(
+    world: &mut World,
+    principal: &str,
+    id: JobId,
+    action: Action,
+) -> Result<(), Rejection> {
     by(world, principal, |jobs, now| {
         jobs.act(now, id, action, &Edit::default())
     })
     .map(drop)
 }
 
-fn detail(world: &mut World, principal: &str, id: JobId) -> Detail {
+pub(super) fn detail(world: &mut World, principal: &str, id: JobId) -> Detail {
     by(world, principal, |jobs, _| {
         jobs.find(&id.to_string()).unwrap().detail().unwrap()
     })
@@ -92,6 +97,68 @@ fn forbidden<T: std::fmt::Debug>(result: Result<T, Rejection>) -> Forbidden {
         Err(Rejection::Forbidden(forbidden)) => forbidden,
         other => panic!("the request was not forbidden: {other:?}"),
     }
+}
+
+#[test]
+fn repeated_move_says_that_the_job_has_moved() {
+    let mut world = World::new(&[8]);
+    let id = submit(&mut world, "ops", in_team("blog", web("ok 9000", 1))).unwrap();
+    by(&mut world, "ops", |jobs, now| {
+        assert_eq!(jobs.find_to_move("web@blog", "shop").ok(), Some(id));
+        let moved = jobs.move_to(now, (id, "shop"), &Precondition::None, &|_| true);
+        assert_eq!(moved.unwrap().deployment, Some(2));
+    });
+    for (principal, expected) in [
+        ("ops", "'web' is already in the team 'shop'"),
+        ("ben", "there is no job"),
+    ] {
+        let found = by(&mut world, principal, |jobs, _| {
+            jobs.find_to_move("web@blog", "shop")
+        });
+        let text = found.unwrap_err().to_string();
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn only_those_who_may_change_a_service_inherit_its_user() {
+    let mut world = World::new(&[8]);
+    submit(&mut world, "ann", in_team("shop", web("ok 9000", 1))).unwrap();
+    for (principal, expected) in [("ann", Some("me")), ("ben", None)] {
+        let user = by(&mut world, principal, |jobs, _| {
+            jobs.user_to_keep("web@shop")
+        });
+        assert_eq!(user.as_deref(), expected);
+    }
+}
+
+/// A client finds its own deployment even if the receipt of its request has expired.
+#[test]
+fn late_retry_gets_its_first_deployment_and_undoes_nothing() {
+    let mut world = World::new(&[8]);
+    let mut send = |command: &str, key: &str| {
+        let edit = Edit {
+            key: key.to_owned(),
+            ..Edit::default()
+        };
+        let specs = vec![in_team("shop", web(command, 1))];
+        let submitted = by(&mut world, "ann", |jobs, now| {
+            jobs.submit(now, specs, &edit)
+        });
+        world.elect();
+        submitted.unwrap().deployments[0].number
+    };
+    let numbers = [
+        ("ok 9001", "a"),
+        ("ok 9001", "a"),
+        ("ok 9002", "b"),
+        ("ok 9001", "a"),
+    ];
+    assert_eq!(
+        numbers.map(|(command, key)| send(command, key)),
+        [1, 1, 2, 1]
+    );
+    assert_eq!(world.detail(JobId(1)).spec.command, "ok 9002");
 }
 
 /// Scaling skipped the checks of a registration (hashicorp/nomad#9758).
@@ -159,6 +226,13 @@ fn job_of_another_team_is_neither_listed_nor_found_nor_changed() {
         for name in [&id.to_string(), "web@shop", "other@shop"] {
             forbidden(jobs.find(name).map(drop));
             forbidden(jobs.find_to_change(name));
+        }
+        let by_id = id.to_string();
+        for refusal in [
+            forbidden(jobs.find(&by_id)),
+            forbidden(jobs.find_to_change(&by_id)),
+        ] {
+            assert!(!refusal.to_string().contains("shop"), "{refusal}");
         }
         forbidden(jobs.cancel(now, id, false, &Precondition::None));
         forbidden(jobs.act(now, id, Action::Scale(0), &Edit::default()));

@@ -146,7 +146,7 @@ fn late_exit(agent_clock: DurationMs) -> (i64, i64) {
     exit.write(&mut status);
     world.run_without_leader(3600);
     world.jobs.update(world.now, &status);
-    let last = world.jobs.jobs[&id].runs[0].last.as_ref().unwrap();
+    let last = world.jobs.jobs[&id].runs[0].attempts.last().unwrap();
     let recorded = last.ended_at - last.started_at.unwrap();
     (totals(&world).1, recorded.0 / 1000)
 }

@@ -14,6 +14,7 @@ use caprock_proto::mesos::v1::{AgentInfo, TaskInfo, TaskState, TaskStatus};
 
 use crate::job::Agent;
 use crate::jobs::{Action, Effects, Jobs, KnownTask, Refusal, Submission};
+use crate::timeline::Cause;
 use crate::view::{Detail, State};
 use crate::{JobId, Spec};
 
@@ -54,6 +55,8 @@ pub struct World {
     pub records: BTreeMap<String, Vec<u8>>,
     /// What the event timeline would show.
     pub changes: Vec<crate::changes::Change>,
+    /// The events about tasks that were stopped on purpose, which are not among `changes`.
+    pub stops: Vec<(usize, Cause)>,
     pub agents: BTreeMap<String, Host>,
     /// The limits of the role `jobs`.
     pub limits: BTreeMap<Name, Scalar>,
@@ -102,6 +105,7 @@ impl World {
             jobs: Jobs::default(),
             records: BTreeMap::new(),
             changes: Vec::new(),
+            stops: Vec::new(),
             agents: agents.collect(),
             limits: BTreeMap::new(),
             lost: BTreeSet::new(),
@@ -349,6 +353,7 @@ impl World {
             },
             message: task.message.clone(),
             exit: exit_of(task.state),
+            cause: Cause::reported(&status("", "", task.state, None, "")),
             ended_at: self.ended.get(&task.info.task_id.value).map(|it| it.0),
             launched_at: task.launched_at,
             running_since: task.running_since,
@@ -508,7 +513,12 @@ impl World {
             stored,
         }
         .changes();
-        self.changes.extend(changes.into_iter().map(|it| it.2));
+        for (_, _, change) in changes {
+            match change {
+                crate::changes::Change::Stopped { tasks, cause } => self.stops.push((tasks, cause)),
+                other => self.changes.push(other),
+            }
+        }
         for record in records {
             match record.value.is_empty() {
                 true => self.records.remove(&record.key),
