@@ -66,11 +66,21 @@ impl Backups {
     pub(crate) fn gauges(&self, flags: &BackupFlags, values: &mut Values) {
         let last_success = self.last_success_secs.load(Ordering::Relaxed);
         values.set("caprock/snapshots/last_success_secs", last_success as f64);
-        let interval_ms = match flags.snapshot_dir {
-            Some(_) => flags.snapshot_interval_ms,
-            None => 0,
-        };
-        values.set("caprock/snapshots/interval_secs", interval_ms as f64 / 1e3);
+        let interval_secs = flags.interval_ms() as f64 / 1e3;
+        values.set("caprock/snapshots/interval_secs", interval_secs);
+    }
+
+    /// Returns the time of the last scheduled snapshot, or 0.
+    pub(crate) fn last_success_ms(&self) -> i64 {
+        self.last_success_secs.load(Ordering::Relaxed) * 1000
+    }
+}
+
+impl BackupFlags {
+    /// Returns the interval of scheduled snapshots, or 0 if there are none.
+    pub(crate) fn interval_ms(&self) -> i64 {
+        let interval = i64::try_from(self.snapshot_interval_ms).unwrap_or(i64::MAX);
+        self.snapshot_dir.as_ref().map_or(0, |_| interval)
     }
 }
 

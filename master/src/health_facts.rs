@@ -12,7 +12,6 @@ use caprock_health::{
 use caprock_jobs::view::Summary;
 use caprock_model::{Confinement, Millis, team};
 use caprock_process::clock;
-use caprock_process::metrics::Values;
 use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::{Finding, NotReady};
 
@@ -66,10 +65,6 @@ impl HealthSources {
         let (config, own) = (&self.config, self.admin.status());
         let member = own.member.as_ref().map_or(0, |it| it.member_id);
         let (leads, term) = (own.serving, own.term);
-        let mut values = Values::default();
-        self.jobs.gauges(&mut values);
-        self.backups.gauges(&config.backups, &mut values);
-        let value = |name: &str| values.named.get(name).copied().unwrap_or_default();
         let damage = self.store.snapshot_damage();
         let damage = damage.filter(|(found, _)| found.elapsed() < DAMAGE_REPORTED);
         let mut facts = Facts {
@@ -87,8 +82,8 @@ impl HealthSources {
             },
             backup: Some(Backup {
                 member,
-                interval_ms: (value("caprock/snapshots/interval_secs") * 1e3) as i64,
-                last_ms: (value("caprock/snapshots/last_success_secs") * 1e3) as i64,
+                interval_ms: config.backups.interval_ms(),
+                last_ms: self.backups.last_success_ms(),
                 uptime_ms: clock::now().since(self.started_at).0,
             }),
             ..Facts::default()
@@ -100,7 +95,7 @@ impl HealthSources {
             self.sample.load(),
             takeover::rivals(&self.takeover, &self.published),
         );
-        let is_runner_down = config.job_runner && value("caprock/jobs/runner_disabled") > 0.0;
+        let is_runner_down = config.job_runner && self.jobs.is_disabled();
         facts.followers = Vec::clone(&self.followers.load());
         facts.quorum.differing = self.differing_members(term);
         facts.work = Some(Work {
@@ -220,7 +215,7 @@ pub(crate) fn agents(
             let gap = || (agent.info.hostname.clone(), missing);
             facts.unconfined.extend((!missing.is_none()).then(gap));
         }
-        *facts.states.entry(snapshot.agent_state(agent)).or_default() += 1;
+        *facts.states.entry(snapshot.state_of(agent)).or_default() += 1;
         let Some(health) = snapshot.view.agent_health.get(&agent.id) else {
             continue;
         };

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use caprock_client::Operator;
+use caprock_health::AgentState;
 use caprock_master::agent_problems::{AgentProblems, Condition, UnusableVolume};
+use caprock_model::attribute;
 use caprock_proto::mesos::v1::master::response;
 use caprock_proto::mesos::v1::{DrainState, Resource, value};
 use serde::{Deserialize, Serialize};
@@ -31,6 +33,25 @@ struct AgentRow {
     total: String,
     allocated: String,
     registered_ns: Option<i64>,
+    attributes: Attributes,
+}
+
+/// The attributes of an agent. Of several with one name, constraints use the first.
+#[derive(Debug, Serialize)]
+pub struct Attributes(BTreeMap<String, String>);
+
+impl Attributes {
+    pub fn of(agent: &response::get_agents::Agent) -> Self {
+        let all = agent.agent_info.attributes.iter().rev();
+        let pairs = all.map(|it| (it.name.clone(), attribute::format_value(it)));
+        Self(pairs.collect())
+    }
+
+    /// Formats them like `rack:r1, zone:a`.
+    pub fn text(&self) -> String {
+        let pairs = self.0.iter().map(|(name, value)| format!("{name}:{value}"));
+        Vec::from_iter(pairs).join(", ")
+    }
 }
 
 impl Row for AgentRow {
@@ -44,7 +65,9 @@ impl Row for AgentRow {
         "ALLOCATED",
         "TOTAL",
         "AGE",
+        "ATTRIBUTES",
     ];
+    const OPTIONAL_COLUMNS: usize = 1;
 
     fn cells(&self) -> Vec<String> {
         let age = self
@@ -65,6 +88,7 @@ impl Row for AgentRow {
             self.allocated.clone(),
             self.total.clone(),
             age,
+            self.attributes.text(),
         ]
     }
 }
@@ -161,18 +185,27 @@ fn row(
         total: summary(&agent.total_resources),
         allocated: summary(&agent.allocated_resources),
         registered_ns: agent.registered_time.as_ref().map(|t| t.nanoseconds),
+        attributes: Attributes::of(agent),
     }
 }
 
 /// Returns the state of an agent in one word.
 pub fn state(agent: &response::get_agents::Agent, problems: &Problems) -> &'static str {
+    match state_of(agent, problems) {
+        AgentState::Disconnected => "inactive",
+        other => other.name(),
+    }
+}
+
+/// Returns the state behind that word.
+pub fn state_of(agent: &response::get_agents::Agent, problems: &Problems) -> AgentState {
     match &agent.drain_info {
-        Some(drain) if drain.state() == DrainState::Drained => "drained",
-        Some(_) => "draining",
-        None if agent.deactivated() => "deactivated",
-        None if !problems.conditions(agent.id()).is_empty() => "unhealthy",
-        None if agent.active => "active",
-        None => "inactive",
+        Some(drain) if drain.state() == DrainState::Drained => AgentState::Drained,
+        Some(_) => AgentState::Draining,
+        None if agent.deactivated() => AgentState::Deactivated,
+        None if !problems.conditions(agent.id()).is_empty() => AgentState::Unhealthy,
+        None if agent.active => AgentState::Active,
+        None => AgentState::Disconnected,
     }
 }
 

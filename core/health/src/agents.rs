@@ -8,12 +8,39 @@ use crate::Status::{Critical, Ok, Unknown, Warning};
 use crate::verdict::counted;
 use crate::{Check, Problem};
 
+/// The one word that describes an agent. They are counted in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AgentState {
+    Active,
+    Deactivated,
+    Disconnected,
+    Drained,
+    Draining,
+    /// It reports a condition.
+    Unhealthy,
+    Unreachable,
+}
+
+impl AgentState {
+    /// Returns the word for users.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Deactivated => "deactivated",
+            Self::Disconnected => "disconnected",
+            Self::Drained => "drained",
+            Self::Draining => "draining",
+            Self::Unhealthy => "unhealthy",
+            Self::Unreachable => "unreachable",
+        }
+    }
+}
+
 /// What the leader knows about the agents.
 #[derive(Clone, Debug, Default)]
 pub struct Agents {
-    /// The number of agents in each state: `active`, `unhealthy`, `deactivated`, `draining`,
-    /// `drained`, `disconnected` or `unreachable`.
-    pub states: BTreeMap<&'static str, usize>,
+    /// The number of agents in each state.
+    pub states: BTreeMap<AgentState, usize>,
     /// The number of missing agents, while it is too large to mark any of them unreachable.
     pub mass_loss: Option<usize>,
     /// The hostname and the first condition of each agent that has one.
@@ -34,31 +61,29 @@ impl Agents {
     }
 
     pub(crate) fn check(&self) -> Check {
-        let count = |state| self.states.get(state).copied().unwrap_or(0);
-        let mut parts = vec![format!("{} active", count("active"))];
-        for (state, count) in self
-            .states
-            .iter()
-            .filter(|it| *it.0 != "active" && *it.1 > 0)
-        {
-            // `caprock agent list` uses Mesos' word.
-            parts.push(format!(
-                "{count} {}",
-                state.replace("disconnected", "inactive")
-            ));
+        let count = |state| self.states.get(&state).copied().unwrap_or(0);
+        let mut parts = vec![format!("{} active", count(AgentState::Active))];
+        for (state, count) in self.states.iter().filter(|it| *it.1 > 0) {
+            match state {
+                AgentState::Active => {}
+                // `caprock agent list` uses Mesos' word.
+                AgentState::Disconnected => parts.push(format!("{count} inactive")),
+                other => parts.push(format!("{count} {}", other.name())),
+            }
         }
         let mut check = Check::new("agents", Ok, parts.join(", "));
         for (kind, state, status) in [
-            ("agents_unreachable", "unreachable", Warning),
-            ("agents_disconnected", "disconnected", Warning),
-            ("agents_draining", "draining", Ok),
+            ("agents_unreachable", AgentState::Unreachable, Warning),
+            ("agents_disconnected", AgentState::Disconnected, Warning),
+            ("agents_draining", AgentState::Draining, Ok),
         ] {
             if let count @ 1.. = count(state) {
-                let message = format!("{} {state}", counted(count, "agent is", "agents are"));
+                let agents = counted(count, "agent is", "agents are");
+                let message = format!("{agents} {}", state.name());
                 check.add(Problem::new(kind, status, message).times(count));
             }
         }
-        if count("active") == 0 {
+        if count(AgentState::Active) == 0 {
             let message = "no agent is active, so no task can start";
             check.add(Problem::new("no_active_agent", Warning, message));
         }
@@ -116,17 +141,17 @@ pub struct Amount {
     pub borrowed: f64,
 }
 
-/// The amounts of CPUs, memory and disk space.
+/// The amounts of CPUs, memory, disk space and GPUs.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Capacity(pub [Amount; 3]);
+pub struct Capacity(pub [Amount; 4]);
 
 impl Capacity {
     /// The names of the resources.
-    pub const NAMES: [&'static str; 3] = ["cpus", "mem", "disk"];
+    pub const NAMES: [&'static str; 4] = ["cpus", "mem", "disk", "gpus"];
 
     /// Adds the resources of an agent.
     pub fn add(&mut self, total: &Resources, used: &Resources) {
-        let amounts = |of: &Resources| [of.cpus(), of.mem(), of.disk()].map(|it| it.to_f64());
+        let amounts = |of: &Resources| Self::NAMES.map(|name| of.scalar(name).to_f64());
         let (total, all) = (amounts(total), amounts(used));
         let allocated = amounts(&used.non_revocable());
         for (at, sum) in self.0.iter_mut().enumerate() {
@@ -138,7 +163,9 @@ impl Capacity {
 
     pub(crate) fn check(&self) -> Check {
         let round = |value: f64| (value * 1000.0).round() / 1000.0;
-        let parts = Self::NAMES.iter().zip(self.0).map(|(name, it)| {
+        let all = Self::NAMES.into_iter().zip(self.0);
+        let shown = all.filter(|(name, it)| *name != "gpus" || it.total > 0.0);
+        let parts = shown.map(|(name, it)| {
             let text = format!("{name} {} of {}", round(it.allocated), round(it.total));
             match round(it.borrowed) {
                 borrowed if borrowed > 0.0 => format!("{text} (and {borrowed} revocable)"),

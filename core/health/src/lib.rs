@@ -15,12 +15,12 @@ mod work;
 
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 
-pub use agents::{Agents, Amount, Capacity};
+pub use agents::{AgentState, Agents, Amount, Capacity};
 pub use held::Held;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use upkeep::{Backup, Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
-pub use work::{RECENT_MS, Work, is_troubled, lacks_instances};
+pub use work::{RECENT_MS, Work, is_degraded, is_troubled};
 
 /// What is known about a cluster at one time. A check whose facts are absent is left out.
 #[derive(Clone, Debug, Default)]

@@ -35,7 +35,7 @@ fn healthy() -> Facts {
             ..Quorum::default()
         },
         agents: Some(Agents {
-            states: [("active", 2)].into(),
+            states: [(AgentState::Active, 2)].into(),
             ..Agents::default()
         }),
         backup: Some(Backup::default()),
@@ -94,6 +94,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
             ..Counts::default()
         },
         unhealthy: None,
+        crashes: None,
         reason: String::new(),
         on_hold: false,
         position: None,
@@ -181,10 +182,10 @@ fn agent_that_cannot_confine_a_team_is_a_warning() {
 #[test]
 fn missing_agents_are_a_warning_and_a_mass_loss_is_critical() {
     for (state, mass_loss, status, kinds) in [
-        ("draining", None, Ok, "agents_draining"),
-        ("unreachable", None, Warning, "agents_unreachable"),
+        (AgentState::Draining, None, Ok, "agents_draining"),
+        (AgentState::Unreachable, None, Warning, "agents_unreachable"),
         (
-            "disconnected",
+            AgentState::Disconnected,
             Some(6),
             Critical,
             "agents_disconnected agents_missing",
@@ -226,6 +227,17 @@ fn service_whose_instances_run_but_fail_their_check_is_degraded() {
     let mut web = job("service", State::Running, 0, 0);
     expect(Ok, "", with_jobs(vec![web.clone()], false));
     web.unhealthy = Some(1);
+    expect(Warning, "service_degraded", with_jobs(vec![web], false));
+}
+
+#[test]
+fn service_that_keeps_crashing_is_degraded_between_its_crashes() {
+    let mut web = job("service", State::Running, 0, 0);
+    web.crashes = Some(caprock_jobs::view::Crashes {
+        count: 3,
+        reason: caprock_jobs::view::EndReason::Exit,
+        message: String::new(),
+    });
     expect(Warning, "service_degraded", with_jobs(vec![web], false));
 }
 

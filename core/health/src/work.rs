@@ -26,10 +26,14 @@ pub struct Work {
     pub disconnected_frameworks: usize,
 }
 
-/// Returns whether a job is a service of which some instances are waiting or unhealthy.
-pub fn lacks_instances(job: &Summary) -> bool {
+/// Returns whether a job is a service whose instances are waiting, unhealthy or keep crashing.
+pub fn is_degraded(job: &Summary) -> bool {
+    lacks_instances(job) || job.crashes.is_some()
+}
+
+fn lacks_instances(job: &Summary) -> bool {
     let is_active = matches!(job.state, State::Running | State::Queued);
-    is_active && job.kind == "service" && (job.tasks.waiting > 0 || job.unhealthy.is_some())
+    is_active && job.is_service() && (job.tasks.waiting > 0 || job.unhealthy.is_some())
 }
 
 fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
@@ -38,7 +42,7 @@ fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
 
 /// Returns whether a job makes the verdict a warning.
 pub fn is_troubled(job: &Summary, now_ms: i64) -> bool {
-    lacks_instances(job) || has_just_failed(job, now_ms)
+    is_degraded(job) || has_just_failed(job, now_ms)
 }
 
 fn name_of(job: &Summary) -> String {
@@ -73,7 +77,7 @@ impl Work {
         let count = |state| jobs.iter().filter(|job| job.state == state).count();
         let newest = || jobs.iter().rev();
         let failed = Vec::from_iter(newest().filter(|job| has_just_failed(job, now_ms)));
-        let degraded = Vec::from_iter(newest().filter(|job| lacks_instances(job)));
+        let degraded = Vec::from_iter(newest().filter(|job| is_degraded(job)));
         let (status, scope) = match self.is_filtered {
             true => (Unknown, "only the jobs that you may see: "),
             false => (Ok, ""),
@@ -86,21 +90,33 @@ impl Work {
         );
         let mut check = Check::new("jobs", status, detail);
         check.is_partial = self.is_filtered;
-        if !degraded.is_empty() {
-            let names = Vec::from_iter(degraded.iter().rev().map(|job| name_of(job))).join(", ");
-            check.mention(&format!("services with missing instances: {names}"));
+        for (is_lacking, title) in [
+            (true, "services with missing instances"),
+            (false, "services that keep crashing"),
+        ] {
+            let jobs = degraded.iter().rev();
+            let jobs = jobs.filter(|job| lacks_instances(job) == is_lacking);
+            let names = Vec::from_iter(jobs.map(|job| name_of(job))).join(", ");
+            if !names.is_empty() {
+                check.mention(&format!("{title}: {names}"));
+            }
         }
         for (kind, jobs, noun, [one, several]) in [
             (
                 "service_degraded",
                 degraded,
                 "service",
-                ["is missing instances", "are missing instances"],
+                ["is degraded", "are degraded"],
             ),
             ("job_failed", failed, "job", ["has failed", "have failed"]),
         ] {
             for job in jobs.iter().take(NAMED_MAX) {
-                let mut message = format!("{noun} {} {one}", name_of(job));
+                let what = match () {
+                    () if lacks_instances(job) => "is missing instances",
+                    () if job.crashes.is_some() => "keeps crashing",
+                    () => one,
+                };
+                let mut message = format!("{noun} {} {what}", name_of(job));
                 if let Some(count) = job.unhealthy {
                     message += &format!(" ({count} unhealthy)");
                 }

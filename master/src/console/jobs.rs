@@ -4,8 +4,9 @@
 //! own, and `?schedule` lists only the runs of that schedule.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use caprock_health::{is_troubled, lacks_instances};
+use caprock_health::{is_degraded, is_troubled};
 use caprock_http::{Reply, reply};
 use caprock_jobs::access::Guarded;
 use caprock_jobs::view::{State, Summary, Task};
@@ -23,6 +24,8 @@ use crate::access::owners;
 
 /// The overview names this many jobs that need attention, and counts the rest.
 const TROUBLED_SHOWN: usize = 5;
+/// A job runner that hangs must not delay the other parts of a response for longer than this.
+const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A page of jobs, or of the tasks of one job.
 #[derive(Serialize)]
@@ -78,6 +81,11 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         )?;
         let mut others = json!(detail);
         others["state"] = state(&detail.summary).into();
+        let hostnames = detail.timeline.iter().filter_map(|attempt| {
+            let agent = registry.agent(&AgentId::from(attempt.agent.id.as_str()))?;
+            Some((agent.id.as_str(), &agent.info.hostname))
+        });
+        others["hostnames"] = json!(hostnames.collect::<BTreeMap<_, _>>());
         let owner = owners::of_job(&detail.summary);
         others["may_change"] = reader.may.change_job(owner).into();
         if let Some(fields) = others.as_object_mut() {
@@ -131,6 +139,12 @@ pub(super) async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> 
     .await
 }
 
+/// Lists the jobs, unless the job runner does not respond.
+pub(super) async fn listed_in_time(reader: &Reader) -> Option<Vec<Summary>> {
+    let jobs = tokio::time::timeout(JOBS_TIMEOUT, listed(reader)).await;
+    jobs.ok().and_then(Result::ok)
+}
+
 /// Reads what the caller may see of the jobs, with the runner's time.
 pub(super) async fn ask<T: Send + 'static>(
     reader: &Reader,
@@ -144,10 +158,10 @@ pub(super) async fn ask<T: Send + 'static>(
     })
 }
 
-/// Returns the job's state as in the API, except that a service with missing instances is degraded.
+/// Returns the job's state as in the API, except that a service in trouble is degraded.
 fn state(job: &Summary) -> &'static str {
     match job.state {
-        _ if lacks_instances(job) => "degraded",
+        _ if is_degraded(job) => "degraded",
         State::Blocked => "blocked",
         State::Queued => "queued",
         State::Running => "running",

@@ -54,10 +54,15 @@ impl JobsHandle {
         )
     }
 
+    /// Returns whether this leader only lists and cancels jobs.
+    pub fn is_disabled(&self) -> bool {
+        self.load.disabled.load(Ordering::Relaxed)
+    }
+
     /// Adds the runner's gauges.
     pub fn gauges(&self, values: &mut Values) {
         let (waiting, running) = (&self.load.waiting, &self.load.running);
-        let disabled = self.load.disabled.load(Ordering::Relaxed);
+        let disabled = self.is_disabled();
         values.set(
             "caprock/jobs/runner_disabled",
             f64::from(u8::from(disabled)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_health::AgentState;
 use caprock_leader::{LeaderView, OfferView};
 use caprock_model::{AgentId, FrameworkId, Millis, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource};
@@ -64,14 +65,19 @@ impl Snapshot {
 
     /// Returns a one-word summary of an agent's state.
     pub fn agent_state(&self, agent: &Agent) -> &'static str {
+        self.state_of(agent).name()
+    }
+
+    /// Returns the state behind that word.
+    pub fn state_of(&self, agent: &Agent) -> AgentState {
         match agent.drain {
-            _ if !agent.is_reachable() => "unreachable",
-            Some(drain) if drain.finished => "drained",
-            _ if !self.is_attached(agent) => "disconnected",
-            Some(_) => "draining",
-            None if agent.deactivated => "deactivated",
-            None if !self.view.conditions(&agent.id).is_empty() => "unhealthy",
-            None => "active",
+            _ if !agent.is_reachable() => AgentState::Unreachable,
+            Some(drain) if drain.finished => AgentState::Drained,
+            _ if !self.is_attached(agent) => AgentState::Disconnected,
+            Some(_) => AgentState::Draining,
+            None if agent.deactivated => AgentState::Deactivated,
+            None if !self.view.conditions(&agent.id).is_empty() => AgentState::Unhealthy,
+            None => AgentState::Active,
         }
     }
 

@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::master::{Call, call};
 
 use super::{unknown, without_answer};
 use crate::cli::Target;
-use crate::cmd::agents::{Problems, state};
+use crate::cmd::agents::{Problems, state_of};
 use crate::cmd::lookup::{self, AgentState};
 use crate::cmd::retry::with_retries;
 use crate::teams::Listing;
@@ -83,10 +83,7 @@ async fn agents(operator: &Operator, facts: &mut Facts) -> anyhow::Result<()> {
     let agents = facts.agents.get_or_insert_default();
     agents.hides_volumes = listing.is_some_and(|it| !it.sees_all_roles);
     for agent in &all {
-        let state = match state(agent, &problems) {
-            "inactive" => "disconnected",
-            other => other,
-        };
+        let state = state_of(agent, &problems);
         *agents.states.entry(state).or_default() += 1;
     }
     for agent in problems.0.values() {
@@ -138,7 +135,10 @@ async fn from_metrics(operator: &Operator, facts: &mut Facts) -> anyhow::Result<
         metric.map_or(0, |metric| metric.value() as usize)
     };
     if let Some(agents) = &mut facts.agents {
-        (agents.states).insert("unreachable", metric("master/slaves_unreachable"));
+        (agents.states).insert(
+            caprock_health::AgentState::Unreachable,
+            metric("master/slaves_unreachable"),
+        );
         agents.mass_loss = Some(metric("caprock/alarm_agents_missing")).filter(|it| *it > 0);
     }
     let leader = facts.quorum.own.member.as_ref();

@@ -198,7 +198,8 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "service_degraded",
-        "Some instances of a service are waiting or unhealthy.",
+        "Some instances of a service are waiting or unhealthy, or \
+         [keep crashing](jobs-api.md#the-timeline).",
         "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
     ),
     kind(
@@ -227,7 +228,7 @@ pub const REMARKS: &[Kind] = &[
     kind(
         "agents_draining",
         "Some agents are being drained.",
-        "Wait, or see what still runs with `caprock agent status AGENT`.",
+        "Wait, or see what the drain is waiting for with `caprock agent status AGENT`.",
     ),
     kind(
         "volumes_unclaimed",
