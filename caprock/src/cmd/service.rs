@@ -94,7 +94,9 @@ fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T>
 struct ServiceRow(Summary);
 
 impl Row for ServiceRow {
-    const TITLES: &'static [&'static str] = &["NAME", "FRAMEWORK", "HEALTHY", "DNS NAME"];
+    const TITLES: &'static [&'static str] =
+        &["NAME", "FRAMEWORK", "HEALTHY", "DNS NAME", "LAST FAILURE"];
+    const OPTIONAL_COLUMNS: usize = 1;
 
     fn team(&self) -> Option<&str> {
         self.0.team.as_deref()
@@ -102,11 +104,13 @@ impl Row for ServiceRow {
 
     fn cells(&self) -> Vec<String> {
         let Self(service) = self;
+        let total = service.total.max(service.desired.unwrap_or_default());
         vec![
             service.name.clone(),
             service.framework.clone(),
-            format!("{}/{}", service.healthy, service.total),
+            format!("{}/{total}", service.healthy),
             service.dns_name.clone(),
+            service.last_failure.clone().unwrap_or_default(),
         ]
     }
 }

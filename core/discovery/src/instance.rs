@@ -14,7 +14,7 @@ use crate::view::{Instance, Port, State};
 /// The job runner sets this label on the instances of services.
 const SERVICE_LABEL: &str = "caprock_job_version";
 /// A task opts out of discovery by setting this label to `false`.
-const DISCOVERY_LABEL: &str = "caprock_discovery";
+pub(crate) const DISCOVERY_LABEL: &str = "caprock_discovery";
 /// Networks whose addresses are only valid on their agent.
 const LOCAL_NETWORKS: [&str; 4] = ["bridge", "default", "host", "mesos-bridge"];
 /// Limits the ports listed per task, because a task can hold all the ports of its agent.
@@ -38,6 +38,8 @@ pub struct Entry {
     pub(crate) job: Option<u64>,
     /// `instance.address`, followed by the other addresses of its container.
     pub(crate) addresses: Vec<String>,
+    /// Whether its container will get an address of its own, which is not known yet.
+    pub(crate) awaits_address: bool,
     pub(crate) agent_address: String,
     pub(crate) agent_ports: Vec<u16>,
     /// Whether it was ready when its agent stopped answering, and so may still be serving.
@@ -82,6 +84,8 @@ impl Entry {
             true => container_addresses(&networks),
             false => Vec::new(),
         };
+        let awaits_address =
+            addresses.is_empty() && mappings.is_empty() && joins_routed_network(&info);
         if addresses.is_empty() {
             addresses.push(agent_address.clone());
         }
@@ -106,6 +110,7 @@ impl Entry {
                 agent_id: agent.id.to_string(),
                 hostname: agent.info.hostname.clone(),
                 address: addresses[0].clone(),
+                dns_name: name::instance_name(&task.id, team).filter(|_| is_job),
                 ports: ports(&info, &agent_ports, &mappings),
                 state: State::of(unready),
                 unready_reason: unready.map(|it| it.as_str().to_owned()),
@@ -116,6 +121,7 @@ impl Entry {
             key,
             job: is_job.then(|| job_id(&task.id)),
             addresses,
+            awaits_address,
             agent_address,
             agent_ports,
             is_last_resort: !has_contact && facts.unready().is_none(),
@@ -230,10 +236,21 @@ fn networks(task: &Task) -> Vec<NetworkInfo> {
     networks.find(|all| !all.is_empty()).unwrap_or_default()
 }
 
+/// Returns whether other hosts can reach the addresses of a network.
+fn is_routed(network: &NetworkInfo) -> bool {
+    network.name.is_some() && !LOCAL_NETWORKS.contains(&network.name())
+}
+
+/// A task with sidecars has the networks of its executor.
+fn joins_routed_network(info: &TaskInfo) -> bool {
+    let of_executor = info.executor.iter().flat_map(|it| &it.container);
+    let containers = info.container.iter().chain(of_executor);
+    containers.flat_map(|it| &it.network_infos).any(is_routed)
+}
+
 /// Returns the task's addresses on networks that other hosts can reach.
 fn container_addresses(networks: &[NetworkInfo]) -> Vec<String> {
-    let is_routed = |it: &&NetworkInfo| it.name.is_some() && !LOCAL_NETWORKS.contains(&it.name());
-    let networks = networks.iter().filter(is_routed);
+    let networks = networks.iter().filter(|it| is_routed(it));
     let addresses = networks.flat_map(|network| &network.ip_addresses);
     addresses.filter_map(|it| it.ip_address.clone()).collect()
 }

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Entry;
+use crate::instance::DISCOVERY_LABEL;
 
 /// Whether clients should use an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -53,6 +54,9 @@ pub struct Instance {
     pub hostname: String,
     /// The IP address or host name to connect to.
     pub address: String,
+    /// The name in DNS of a job's instance, without the domain. Its successors have the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_name: Option<String>,
     pub ports: Vec<Port>,
     pub state: State,
     /// Why the instance is not ready.
@@ -102,7 +106,35 @@ pub struct Summary {
     /// The name in DNS, without the domain.
     pub dns_name: String,
     pub healthy: usize,
+    /// The number of its tasks.
     pub total: usize,
+    /// The number of instances that a job should have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub desired: Option<usize>,
+    /// How an instance of a job has last failed, while too few of them are healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<String>,
+}
+
+impl Summary {
+    /// Describes the service of a job as if it had no tasks, unless it opts out of discovery.
+    pub fn of_job(
+        name: &str,
+        team: Option<&str>,
+        labels: &BTreeMap<String, String>,
+    ) -> Option<Self> {
+        let opts_out = labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false");
+        (!opts_out).then(|| Self {
+            name: name.to_owned(),
+            team: team.map(str::to_owned),
+            framework: crate::name::JOBS.to_owned(),
+            dns_name: crate::name::text_of(&crate::name::job_key(name, team)),
+            healthy: 0,
+            total: 0,
+            desired: None,
+            last_failure: None,
+        })
+    }
 }
 
 /// The response of `GET /services`.
@@ -124,12 +156,25 @@ impl Services {
                 dns_name: crate::name::text_of(&entry.key),
                 healthy: 0,
                 total: 0,
+                desired: None,
+                last_failure: None,
             });
             summary.healthy += usize::from(entry.is_healthy());
             summary.total += 1;
         }
         let services = services.into_values().collect();
         Self { services }
+    }
+
+    /// Returns the entry with the name of this one, which is added if there is none.
+    pub fn entry(&mut self, new: Summary) -> &mut Summary {
+        let key = (&new.team, &new.name);
+        let found = (self.services).binary_search_by(|it| (&it.team, &it.name).cmp(&key));
+        let position = found.unwrap_or_else(|position| {
+            self.services.insert(position, new);
+            position
+        });
+        &mut self.services[position]
     }
 }
 

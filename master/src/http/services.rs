@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use caprock_auth::acl::{Action, Owner};
-use caprock_discovery::view::{Service, Services, TargetGroup};
+use caprock_discovery::view::{Service, Services, Summary, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
 use caprock_http::{Reply, reply};
 use caprock_jobs::Either;
+use caprock_jobs::timeline;
 use caprock_model::team;
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
@@ -230,7 +231,7 @@ impl Request {
                 let groups = selected.filter_map(|entry| TargetGroup::of(entry, port));
                 self.json(&groups.collect::<Vec<_>>())
             }
-            (None | Some("json"), "") => self.json(&Services::of(entries.iter().copied())),
+            (None | Some("json"), "") => self.json(&self.list(catalog, &entries)),
             (Some("text"), "") => {
                 reply::bad_request("format=text needs a service, as in /services/web\n")
             }
@@ -255,6 +256,26 @@ impl Request {
                 "Unknown format '{other}': use json, text or prometheus, or traefik for routes\n"
             )),
         }
+    }
+
+    /// Counts the instances of each service, also of a job that has none at the moment.
+    fn list(&self, catalog: &Catalog, entries: &[&Entry]) -> Services {
+        let (mut services, registry) = (Services::of(entries.iter().copied()), catalog.registry());
+        for job in timeline::services::unfinished(registry) {
+            let spec = &job.spec;
+            if self.target.includes(spec.team())
+                && self.sees_tasks(spec.owner())
+                && let Some(empty) = Summary::of_job(&spec.name, spec.team(), &spec.labels)
+            {
+                let (service, desired) = (services.entry(empty), job.used_runs().count());
+                service.desired = Some(desired);
+                // A task may discover services whose jobs it may not read.
+                if service.healthy < desired && self.task.is_none() {
+                    service.last_failure = timeline::services::last_failure(registry, &job);
+                }
+            }
+        }
+        services
     }
 
     fn traefik(&self, catalog: &Catalog) -> Reply {
