@@ -2,8 +2,8 @@
 //! agent, so the exit status is always recorded. It also adopts the command's orphans, and kills
 //! them when the command exits, unless the agent has started a grace period.
 //!
-//! A launcher is synchronous. It has one thread until the command runs, because namespaces and
-//! credentials are per thread. Later threads copy output, watch for OOM kills and sample memory.
+//! A launcher is synchronous. It starts no lasting thread until the command runs, because it may
+//! have to fork. Later threads copy output, watch for OOM kills and sample memory.
 //!
 //! Reading order: `fork_server` creates the launchers, and `supervision` is what each one does. The
 //! other modes of `caprock launch` are the agent's helper processes.

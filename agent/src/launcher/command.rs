@@ -1,12 +1,13 @@
-//! Starts a plain command. If needed, a forked child enters the container's namespaces, sets the
-//! rlimits and drops privileges first. The launcher needs its privileges to write the status.
+//! Starts a plain command. The launcher needs its privileges to write the status, so a short-lived
+//! thread or a forked child enters the container's namespaces and becomes the task's user.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use caprock_model::Protection;
+use rustix::io::Errno;
 
 use super::children::wait_for;
 use super::error::Error;
@@ -18,32 +19,55 @@ use crate::mounts;
 
 /// Starts the command, in a process group of its own.
 pub(super) fn spawn(info: &LaunchInfo, holder: Option<&Holder>) -> Result<u32, Error> {
-    let account = info.account.as_ref();
-    let has_one_group = account.is_none_or(|account| account.groups == [account.gid]);
-    if !has_one_group || !info.rlimits.is_empty() || !info.confinement.is_none() {
-        return spawn_forked(info, holder);
+    let namespaces = holder.map(|it| Namespaces::of(&it.identity)).transpose()?;
+    let namespaces = namespaces.as_ref();
+    // All threads of a process share its rlimits.
+    if !info.rlimits.is_empty() {
+        return spawn_forked(info, namespaces);
     }
-    enter_sandbox(info)?;
-    let mut command = command_of(info);
-    if let Some(account) = account {
-        command.uid(account.uid).gid(account.gid);
+    let spawned = match info.account.is_none() && info.confinement.is_none() {
+        true => spawn_directly(info, namespaces),
+        false => in_thread(|| spawn_directly(info, namespaces)),
+    };
+    match spawned {
+        // Unlike posix_spawn, execvp passes a script without a `#!` line to the shell.
+        Err(Error::Execute { source, .. })
+            if Errno::from_io_error(&source) == Some(Errno::NOEXEC) =>
+        {
+            spawn_forked(info, namespaces)
+        }
+        spawned => spawned,
     }
-    command.stdin(Stdio::null()).process_group(0);
+}
+
+fn in_thread(run: impl FnOnce() -> Result<u32, Error> + Send) -> Result<u32, Error> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, run);
+        let thread = thread.map_err(|error| Error::io("start the command", error))?;
+        let outcome = thread.join();
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Gives this thread the task's namespaces and credentials, which the command inherits. This avoids
+/// a fork, whose copy of the launcher's page tables costs more than a short command.
+fn spawn_directly(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<u32, Error> {
+    namespaces.map_or(Ok(()), Namespaces::prepare_thread)?;
+    become_task(info, namespaces)?;
     // The launcher reaps the child together with its orphans.
-    match command.spawn() {
+    match command_of(info).process_group(0).spawn() {
         Ok(child) => Ok(child.id()),
         Err(error) => Err(cannot_execute(info, error)),
     }
 }
 
 /// Returns once the child has executed the command, which closes the pipe for its error.
-fn spawn_forked(info: &LaunchInfo, holder: Option<&Holder>) -> Result<u32, Error> {
+fn spawn_forked(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<u32, Error> {
     let failed = |error| Error::io("start the command", error);
-    let namespaces = holder.map(|it| Namespaces::of(&it.identity)).transpose()?;
     let (errors, mut reporter) = io::pipe().map_err(failed)?;
-    let Some(child) = fork_into(namespaces.as_ref())? else {
+    let Some(child) = fork_into(namespaces)? else {
         let error = match rustix::process::setpgid(None, None) {
-            Ok(()) => execute(info, namespaces.as_ref()),
+            Ok(()) => execute(info, namespaces),
             Err(error) => Error::io("create a process group", error),
         };
         // Without the message, the launcher still sees the exit status.
@@ -97,29 +121,28 @@ fn program_path(info: &LaunchInfo) -> PathBuf {
         .unwrap_or_else(|| program.to_path_buf())
 }
 
-/// Sets the rlimits, drops privileges and execs the command. Returns only on failure.
+/// Enters the namespaces and the sandbox, sets the rlimits, and drops privileges.
+fn become_task(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<(), Error> {
+    namespaces.map_or(Ok(()), Namespaces::enter)?;
+    if info.confinement.has(Protection::Privileges) {
+        let forbidden = rustix::thread::set_no_new_privs(true);
+        forbidden.map_err(|error| Error::io("forbid new privileges", error))?;
+    }
+    enter_sandbox(info)?;
+    info.rlimits.iter().try_for_each(|limit| limit.set())?;
+    let Some(account) = &info.account else {
+        return Ok(());
+    };
+    let failed = |error| Error::io(format!("switch to user {}", account.uid), error);
+    account.switch_to().map_err(failed)
+}
+
+/// Replaces this process with the command. Returns only on failure.
 fn execute(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Error {
-    if let Some(Err(error)) = namespaces.map(Namespaces::enter) {
-        return error;
+    match become_task(info, namespaces) {
+        Ok(()) => cannot_execute(info, command_of(info).exec()),
+        Err(error) => error,
     }
-    if info.confinement.has(Protection::Privileges)
-        && let Err(error) = rustix::thread::set_no_new_privs(true)
-    {
-        return Error::io("forbid new privileges", error);
-    }
-    if let Err(error) = enter_sandbox(info) {
-        return error;
-    }
-    if let Err(error) = info.rlimits.iter().try_for_each(|limit| limit.set()) {
-        return error.into();
-    }
-    if let Some(account) = &info.account
-        && let Err(error) = account.switch_to()
-    {
-        return Error::io(format!("switch to user {}", account.uid), error);
-    }
-    let error = command_of(info).exec();
-    cannot_execute(info, error)
 }
 
 /// Runs a session's command in a new session. Returns only on failure.

@@ -90,7 +90,16 @@ impl Namespaces {
         })
     }
 
-    /// Completes the move of a child of [`fork_into`].
+    /// Lets this thread [enter](Self::enter) the namespaces without the rest of its process, and
+    /// puts its future children into the PID namespace.
+    pub fn prepare_thread(&self) -> Result<(), Error> {
+        let separated = view::unshare(UnshareFlags::FS);
+        separated
+            .and_then(|()| join(&self.pid))
+            .map_err(cannot_enter)
+    }
+
+    /// Completes the move of such a thread, or of a child of [`fork_into`].
     pub fn enter(&self) -> Result<(), Error> {
         self.others.iter().try_for_each(join).map_err(cannot_enter)
     }

@@ -186,6 +186,27 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     until("its files are deleted", || !run.join("bundle").exists());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn script_without_an_interpreter_line_runs_confined_as_its_user() {
+    let Some((mut world, images)) = world().await else {
+        return;
+    };
+    let script = images.path().join("script");
+    fs::write(
+        &script,
+        "id -un; grep NoNewPrivs /proc/self/status",
+    )
+    .unwrap();
+    for path in [images.path(), &script] {
+        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    }
+    let mut task = task("script", None, &script.to_string_lossy());
+    task.command.as_mut().unwrap().shell = Some(false);
+    let confinement = Confinement::from_iter([Protection::Privileges, Protection::Processes]);
+    let said = output(&mut world, task, confinement).await;
+    assert_eq!(said, "daemon\nNoNewPrivs:\t1\n");
+}
+
 fn kill(id: &str) -> order::Order {
     let nanoseconds = 3_600_000_000_000;
     order::Order::Kill(Kill {
