@@ -4,6 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::deployment::DeploymentId;
 use crate::job::{Index, JobId};
 use crate::plan::CountChange;
 use crate::spec::{IndexSet, Span};
@@ -20,7 +21,12 @@ pub struct Submitted {
     /// The new revisions of the services and schedules, in the order of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<String>,
-    /// Why the environment of a script is not safe in this cluster.
+    /// Where the status of each service and schedule reports the result of this submission. It is
+    /// absent until all masters keep `deployments`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<DeploymentId>,
+    /// What may not work as the user expects, such as a field without effect, output in a private
+    /// `/tmp`, or a script's environment that is not safe in this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -51,6 +57,9 @@ pub struct Affected {
     /// The new revision of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// The number of the entry in the job's `deployments` that reports the result of this action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<u32>,
     /// Which running tasks a new time limit does not reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use caprock_registry::{
-    JOB_ROUTES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION, SLURM_REVISION, TEAMS_REVISION,
+    JOB_ROUTES_REVISION, JOB_VALUES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION,
+    SLURM_REVISION, TEAMS_REVISION,
 };
+use caprock_template::Part;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
 use serde_json::{Value, json};
 
 use crate::constraint::Constraint;
+use crate::deployment::DEPLOYMENTS_REVISION;
 use crate::spec::{Awaited, Spec};
 
 /// The keyword that holds the revision in the schema of a field.
@@ -55,8 +58,31 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
         .and_then(|service| service.health.as_ref());
     let checks_number = health.is_some_and(|it| spec.fixed_health_port(it).is_some());
     let mut constraints = spec.constraints.iter().flat_map(|it| Constraint::parse(it));
+    let templates = || spec.all_templates();
+    let mut parts = templates().flat_map(|it| caprock_template::parse(it.text).unwrap_or_default());
+    let zone = spec.time_zone.as_deref();
     // These values became valid later than their fields.
     let values = [
+        (
+            spec.uses_dns_names(),
+            caprock_registry::DNS_NAMES_REVISION,
+            "a DNS name in a template",
+        ),
+        (
+            parts.any(|it| matches!(it, Part::Encoded(..))),
+            JOB_VALUES_REVISION,
+            "a filter in a template",
+        ),
+        (
+            templates().any(|it| it.field == "args"),
+            JOB_VALUES_REVISION,
+            "a template in 'args'",
+        ),
+        (
+            zone.is_some_and(|it| crate::zones::built_in(it).is_none()),
+            JOB_VALUES_REVISION,
+            "a time zone that is newer than this release",
+        ),
         (
             constraints.any(|it| it.is_for_any_attribute()),
             SLURM_REVISION,
@@ -66,6 +92,11 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
             spec.awaited().any(|it| it.1 == Awaited::Failure),
             SLURM_REVISION,
             "waiting for a failure",
+        ),
+        (
+            spec.schedule.is_some() && !spec.after.is_empty(),
+            DEPLOYMENTS_REVISION,
+            "a schedule that waits for other jobs",
         ),
         (
             spec.command.is_empty(),

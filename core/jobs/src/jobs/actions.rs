@@ -8,11 +8,13 @@ use std::sync::Arc;
 use caprock_model::Millis;
 use caprock_registry::JOBS_SCHEMA_2_REVISION;
 
+use super::services::Origin;
 use super::sizes::Change;
 use super::submit::invalid;
 use super::{JobTable, Jobs, Refusal};
 use crate::api::Amendment;
 use crate::check::check_count;
+use crate::deployment::DeploymentRequest;
 use crate::job::{Index, JobId, Phase};
 use crate::record::Key;
 use crate::spec::Spec;
@@ -42,6 +44,25 @@ pub enum Action {
     Release,
     /// Gives a batch job another priority or time limit.
     Update(Amendment),
+}
+
+impl Action {
+    /// Returns the kind of deployment that the action begins, if it begins one.
+    pub(super) fn deployment(self) -> Option<DeploymentRequest> {
+        match self {
+            Self::Scale(_) => Some(DeploymentRequest::Scale),
+            Self::Restart => Some(DeploymentRequest::Restart),
+            Self::Rollback(_) => Some(DeploymentRequest::Rollback),
+            Self::Promote => Some(DeploymentRequest::Promote),
+            Self::Detach(_)
+            | Self::Run
+            | Self::Pause
+            | Self::Resume
+            | Self::Hold
+            | Self::Release
+            | Self::Update(_) => None,
+        }
+    }
 }
 
 impl JobTable {
@@ -89,7 +110,7 @@ impl Jobs {
         {
             return Ok(done.id);
         }
-        let spec = Arc::clone(&job.spec);
+        let (spec, before) = (Arc::clone(&job.spec), job.goals());
         let (mut affected, wall) = (id, self.clock.wall_time(now));
         match action {
             Action::Scale(count) => self.scale(now, id, &spec, count)?,
@@ -128,6 +149,9 @@ impl Jobs {
             Action::Hold => self.set_on_hold(id, true)?,
             Action::Release => self.set_on_hold(id, false)?,
             Action::Update(amendment) => self.amend(id, amendment)?,
+        }
+        if let Some(request) = action.deployment() {
+            self.begin_deployment(id, &before, Origin::new(request, key));
         }
         self.jobs[&affected].note_action(key, &mut self.changed);
         Ok(affected)

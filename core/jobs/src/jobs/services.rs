@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `versions`, `canaries` | changes of a definition, which touch nothing but its job |
 //! | `rollout`, `surplus` | starting and stopping instances until they match that definition |
+//! | `deployments` | the result of each request that has changed that definition |
 //! | `claims` | the agents that hold the instances' volumes |
+//! | `drains` | why instances are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
 
 mod canaries;
 mod claims;
+mod deployments;
+mod drains;
 mod moving;
 mod rollout;
 mod routing;
@@ -26,7 +30,7 @@ use crate::record::Key;
 use crate::routes::Published;
 
 pub(crate) use claims::{Claim, FormerVolumes};
-pub(crate) use rollout::FAILURES_MAX;
+pub(super) use deployments::{Goals, Origin};
 pub(super) use versions::Versions;
 
 /// A time earlier than any clock reading, so it is always due.
@@ -77,6 +81,16 @@ impl Services {
             }
             job.progress.wake_at = Some(at);
             self.wakeups.insert((at, job.id));
+        }
+    }
+
+    /// Has the services evaluated that a job waits for, because they may be ready already.
+    pub fn wake_awaited(&mut self, jobs: &mut JobTable, id: JobId) {
+        let job = &jobs[&id];
+        let blockers = job.blockers.keys().copied();
+        let awaited = blockers.filter(|other| job.awaited_readiness(*other).is_some());
+        for service in Vec::from_iter(awaited) {
+            self.wake(&mut jobs[&service]);
         }
     }
 

@@ -1,21 +1,23 @@
-//! Submission: validation, and the resolution of dependencies.
+//! Submission: validates jobs, and accepts all of them or none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::{Millis, team};
+use caprock_model::Millis;
 use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION};
 
-use super::services::Versions;
-use super::{Jobs, QueueLimits};
+use super::after::Siblings;
+use super::services::{Origin, Versions};
+use super::{JobTable, Jobs, QueueLimits};
 use crate::check::{Problem, check};
+use crate::deployment::{DEPLOYMENTS_REVISION, DeploymentId, DeploymentRequest, Membership};
 use crate::faults::{self, Fault};
-use crate::job::{Dependency, Job, JobId, Phase, Run};
+use crate::job::{Job, JobId, Phase, Run};
 use crate::plan::CountChange;
 use crate::queue::{Order, Rules};
 use crate::record::Key;
 use crate::revision;
-use crate::spec::{Awaited, Spec};
+use crate::spec::Spec;
 
 /// Jobs that are accepted or rejected together.
 #[derive(Clone, Debug, Default)]
@@ -67,7 +69,7 @@ impl Jobs {
     /// See [`Refusal`].
     pub fn submit(&mut self, now: Millis, submission: Submission) -> Result<Vec<JobId>, Refusal> {
         self.mode.require_enabled()?;
-        if let Some(ids) = self.repeated(&submission) {
+        if let Some(ids) = self.jobs.repeated(&submission.specs, &submission.key) {
             return Ok(ids);
         }
         let Submission {
@@ -75,7 +77,7 @@ impl Jobs {
             principal,
             key,
         } = submission;
-        let specs = specs.into_iter().map(|spec| self.as_update(spec));
+        let specs = specs.into_iter().map(|spec| self.jobs.as_update(spec));
         let mut specs: Vec<Spec> = specs.collect();
         for spec in &mut specs {
             spec.admit_time_limit(&self.teams)?;
@@ -86,20 +88,22 @@ impl Jobs {
         }
         let ids = self.assign_ids(&specs, &positions)?;
         self.roles.check(&self.jobs, &specs, principal.as_deref())?;
-        self.check_routes(&specs)?;
-        let dependencies = (0..specs.len()).map(|at| self.resolve(at, &specs, &ids, &positions));
-        let dependencies: Vec<Vec<Dependency>> = dependencies.collect::<Result<_, _>>()?;
-        if let Some(at) = find_cycle(&ids, &dependencies) {
-            let text = "the dependencies form a cycle, so it could never start; remove one of them";
-            return Err(invalid(&specs[at], "after", text.to_owned()));
-        }
+        self.services
+            .check_routes(&self.jobs, &self.teams, &specs)?;
+        self.schedules.check_zones(&specs)?;
+        let dependencies = self.jobs.dependencies(&Siblings {
+            specs: &specs,
+            ids: &ids,
+            positions: &positions,
+            principal: principal.as_deref(),
+        })?;
         let mut jobs = Vec::new();
         for ((spec, id), after) in specs.into_iter().zip(&ids).zip(dependencies) {
             jobs.push(Job {
                 id: *id,
                 principal: principal.clone(),
                 key: key.clone(),
-                phase: match after.iter().any(|one| !self.has_finished(one.job)) {
+                phase: match after.iter().any(|one| !self.jobs.has_finished(one.job)) {
                     true if faults::is(Fault::IgnoreDependencies) => Phase::Active,
                     true => Phase::Blocked,
                     false => Phase::Active,
@@ -111,69 +115,29 @@ impl Jobs {
         }
         self.check_admission(&jobs)?;
         self.sizes.take_space(&self.jobs, &self.live, &jobs)?;
-        for job in jobs {
-            match self.jobs.contains_key(&job.id) {
+        let first = self.jobs.first_of_several_services(&jobs);
+        for (position, job) in jobs.into_iter().enumerate() {
+            let (id, is_batch) = (job.id, job.spec.is_batch());
+            let before = self.jobs.get(&id).map(Job::goals);
+            match before.is_some() {
                 true => self.resubmit(now, job),
                 false => self.add(now, job),
+            }
+            if !is_batch {
+                let origin = Origin {
+                    membership: first.map(|first| Membership { first, position }),
+                    ..Origin::new(DeploymentRequest::Submit, &key)
+                };
+                self.begin_deployment(id, &before.unwrap_or_default(), origin);
             }
         }
         // A dependency may come later in the submission, so all jobs are added first.
         for id in &ids {
             self.dependents.link(&mut self.jobs, *id);
+            self.services.wake_awaited(&mut self.jobs, *id);
             self.replace_waiting_runs(now, *id);
         }
         Ok(ids)
-    }
-
-    /// Returns how submitting a specification would change the count of an existing service.
-    pub fn count_change(&self, spec: &Spec) -> Option<CountChange> {
-        let job = self.counted_service(spec).filter(|_| !keeps_count(spec))?;
-        (job.spec.count != spec.count).then(|| CountChange {
-            id: job.id,
-            name: spec.name.clone(),
-            previous_count: job.spec.count,
-            count: spec.count,
-        })
-    }
-
-    /// Completes a submitted specification with the count of its `array`, and with what an update
-    /// keeps: the count with `keep_count`, and the order of ports that an earlier release sorted.
-    pub(super) fn as_update(&self, mut spec: Spec) -> Spec {
-        if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
-            spec.count = indexes.count();
-        }
-        if let Some(job) = self.jobs.updatable_named(&spec.qualified_name()) {
-            spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
-        }
-        if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
-            spec.count = job.spec.count;
-        }
-        spec
-    }
-
-    /// Returns the service with a `count` that a specification updates.
-    fn counted_service(&self, spec: &Spec) -> Option<&Job> {
-        let job = self.jobs.updatable_named(&spec.qualified_name())?;
-        (job.is_service() && !job.spec.every_agent && !spec.every_agent).then_some(job)
-    }
-
-    /// Returns the IDs that an earlier attempt with the same idempotency key returned.
-    fn repeated(&self, submission: &Submission) -> Option<Vec<JobId>> {
-        if submission.key.is_empty() || faults::is(Fault::SubmitAgain) {
-            return None;
-        }
-        let mut known: BTreeMap<String, VecDeque<JobId>> = BTreeMap::new();
-        for job in self.jobs.with_key(&submission.key) {
-            known
-                .entry(job.spec.qualified_name())
-                .or_default()
-                .push_back(job.id);
-        }
-        let specs = submission.specs.iter();
-        let ids = specs.filter_map(|spec| known.get_mut(&spec.qualified_name())?.pop_front());
-        let mut ids: Vec<JobId> = ids.collect();
-        ids.extend(known.into_values().flatten());
-        (!ids.is_empty()).then_some(ids)
     }
 
     fn assign_ids(&self, specs: &[Spec], positions: &Positions) -> Result<Vec<JobId>, Refusal> {
@@ -195,7 +159,7 @@ impl Jobs {
                     spec.name
                 )));
             }
-            let id = self.updated_by(spec)?.unwrap_or(last_id.next());
+            let id = self.jobs.updated_by(spec)?.unwrap_or(last_id.next());
             last_id = last_id.max(id);
             ids.push(id);
         }
@@ -217,123 +181,26 @@ impl Jobs {
         users.map(String::as_str).collect()
     }
 
-    /// Returns the service or schedule that a specification updates.
-    fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
-        let Some(job) = self.jobs.updatable_named(&spec.qualified_name()) else {
-            return Ok(None);
-        };
-        let kind = match job.is_service() {
-            true if spec.service.is_none() => "a service",
-            true if job.spec.every_agent && !spec.every_agent => "a service with 'every_agent'",
-            true if !job.spec.every_agent && spec.every_agent => "a service with a 'count'",
-            false if spec.schedule.is_none() => "a scheduled job",
-            _ => return Ok(Some(job.id)),
-        };
-        Err(Refusal::Conflict(format!(
-            "the name '{}' belongs to {kind} (job {}): choose another name, or cancel that job",
-            spec.name, job.id
-        )))
-    }
-
-    /// Resolves the `after` field of one job. A name means the nearest earlier job of the same
-    /// submission, else the next one in it, else the newest job that already exists.
-    fn resolve(
-        &self,
-        at: usize,
-        specs: &[Spec],
-        ids: &[JobId],
-        positions: &Positions,
-    ) -> Result<Vec<Dependency>, Refusal> {
-        let spec = &specs[at];
-        let mut found = self.namesakes(spec, specs[..at].iter().zip(ids));
-        for (name, awaited) in spec.awaited() {
-            let any = awaited != Awaited::Success;
-            let unless_succeeded = awaited == Awaited::Failure;
-            let sibling = positions
-                .get(&team::resolve(name, spec.team()))
-                .and_then(|all| {
-                    let (earlier, later) = all.split_at(all.partition_point(|other| *other < at));
-                    let next = later.iter().find(|other| **other != at);
-                    earlier.last().or(next).copied()
-                });
-            let existing = self
-                .jobs
-                .find_awaited(spec, name)
-                .and_then(|id| self.jobs.get(&id));
-            let (job, other, phase) = match (sibling, existing) {
-                (Some(sibling), _) => (ids[sibling], &specs[sibling], Phase::Active),
-                (None, Some(job)) => (job.id, &*job.spec, job.phase),
-                (None, None) => {
-                    return Err(Refusal::UnknownAwaited {
-                        name: spec.name.clone(),
-                        awaited: name.to_owned(),
-                    });
-                }
-            };
-            let obstacle = match phase {
-                Phase::Succeeded if unless_succeeded => Some("has succeeded;"),
-                _ if any => None,
-                Phase::Failed => Some("has failed; submit it again, or"),
-                Phase::Cancelling | Phase::Cancelled => Some("was cancelled; submit it again, or"),
-                _ if other.service.is_some() => Some("is a service, which never succeeds;"),
-                _ if other.schedule.is_some() => Some("is a schedule, which never succeeds;"),
-                _ => None,
-            };
-            if let Some(obstacle) = obstacle {
-                let text = format!("job '{name}' {obstacle} remove it from 'after'");
-                return Err(invalid(spec, "after", text));
-            }
-            found.push(Dependency {
-                job,
-                any,
-                unless_succeeded,
-            });
-        }
-        Ok(found)
-    }
-
-    /// Returns the batch jobs that a singleton waits for, including the `earlier` ones of its
-    /// submission.
-    pub(super) fn namesakes<'a>(
-        &'a self,
-        spec: &Spec,
-        earlier: impl Iterator<Item = (&'a Spec, &'a JobId)>,
-    ) -> Vec<Dependency> {
-        if !spec.slurm.as_ref().is_some_and(|it| it.singleton) {
-            return Vec::new();
-        }
-        let jobs = self.jobs.named(&spec.qualified_name());
-        let open = jobs.filter(|job| !job.phase.is_finished());
-        let all = open.map(|job| (&*job.spec, &job.id)).chain(earlier);
-        let same = all.filter(|(other, _)| {
-            (other.slurm_name(), other.team()) == (spec.slurm_name(), spec.team())
-                && other.user == spec.user
-                && other.service.is_none()
-                && other.schedule.is_none()
-        });
-        let dependency = |(_, job): (&Spec, &JobId)| Dependency {
-            job: *job,
-            any: true,
-            unless_succeeded: false,
-        };
-        same.map(dependency).collect()
-    }
-
-    fn has_finished(&self, id: JobId) -> bool {
-        self.jobs
-            .get(&id)
-            .is_some_and(|job| job.phase.is_finished())
-    }
-
     fn check_admission(&self, jobs: &[Job]) -> Result<(), Refusal> {
         let (mut new_jobs, mut added, mut removed) = (0, 0, 0);
         for job in jobs {
             added += job.width();
+            if job.after.iter().any(|it| it.readiness.is_some()) {
+                (self.mode).require_revision(DEPLOYMENTS_REVISION, "waiting for a service")?;
+            }
             let Some(present) = self.jobs.get(&job.id) else {
                 new_jobs += 1;
                 continue;
             };
             removed += present.runs.len();
+            if present.would_lose_all_agents(&job.spec, &self.hosts) {
+                let text = format!(
+                    "{}, so the update would stop all instances: correct them, or cancel the \
+                     service to stop it",
+                    job.spec.lack_of_agents()
+                );
+                return Err(invalid(&job.spec, "constraints", text));
+            }
             if job.phase == Phase::Blocked && present.phase == Phase::Active {
                 self.mode.require_revision(
                     JOBS_SCHEMA_2_REVISION,
@@ -375,12 +242,106 @@ impl Jobs {
             self.mode
                 .require_revision(JOB_ROUTES_REVISION, "the fair policy")?;
         }
+        if rules.is_strict() {
+            // An older leader would store this choice like its default, which now means backfill.
+            self.mode
+                .require_revision(8, "a lasting choice of fcfs without backfill")?;
+        }
         if self.common.rules != rules {
             self.common.rules = rules;
             self.changed.insert(Key::Common);
             self.queue.wake();
         }
         Ok(())
+    }
+}
+
+impl JobTable {
+    /// Returns the IDs that an earlier attempt with the same idempotency key returned.
+    pub(super) fn repeated(&self, specs: &[Spec], key: &str) -> Option<Vec<JobId>> {
+        if key.is_empty() || faults::is(Fault::SubmitAgain) {
+            return None;
+        }
+        // A late retry must not undo the submissions that have followed its first attempt.
+        let lasting = specs.iter().filter(|spec| !spec.is_batch());
+        let updated = lasting.filter_map(|spec| self.updatable_named(&spec.qualified_name()));
+        let updated = updated.filter(|it| it.key != key && it.deployments.with_key(key).is_some());
+        let mut known: BTreeMap<String, VecDeque<JobId>> = BTreeMap::new();
+        for job in self.with_key(key).chain(updated) {
+            let ids = known.entry(job.spec.qualified_name()).or_default();
+            ids.push_back(job.id);
+        }
+        let specs = specs.iter();
+        let ids = specs.filter_map(|spec| known.get_mut(&spec.qualified_name())?.pop_front());
+        let mut ids: Vec<JobId> = ids.collect();
+        ids.extend(known.into_values().flatten());
+        (!ids.is_empty()).then_some(ids)
+    }
+
+    /// Returns the deployment that identifies a submission, if that has more than one service.
+    fn first_of_several_services(&self, jobs: &[Job]) -> Option<DeploymentId> {
+        let mut services = jobs.iter().filter(|job| job.is_service());
+        let (job, _) = (services.next()?.id, services.next()?);
+        let number = self.next_deployment(job);
+        Some(DeploymentId { job, number })
+    }
+
+    /// Returns how submitting a specification would change the count of an existing service.
+    pub fn count_change(&self, spec: &Spec) -> Option<CountChange> {
+        let job = self.counted_service(spec).filter(|_| !keeps_count(spec))?;
+        (job.spec.count != spec.count).then(|| CountChange {
+            id: job.id,
+            name: spec.name.clone(),
+            previous_count: job.spec.count,
+            count: spec.count,
+        })
+    }
+
+    /// Completes a submitted specification with the count of its `array`, and with what an update
+    /// keeps: the count with `keep_count`, and the order of ports that an earlier release sorted.
+    pub(super) fn as_update(&self, mut spec: Spec) -> Spec {
+        if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
+            spec.count = indexes.count();
+        }
+        if !spec.is_batch() {
+            // It is the default of a schedule, and must not replace the instances of a service.
+            spec.overlap.take_if(|overlap| !*overlap);
+        }
+        if let Some(job) = self.updatable_named(&spec.qualified_name()) {
+            spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
+        }
+        if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
+            spec.count = job.spec.count;
+        }
+        spec
+    }
+
+    /// Returns the service with a `count` that a specification updates.
+    fn counted_service(&self, spec: &Spec) -> Option<&Job> {
+        let job = self.updatable_named(&spec.qualified_name())?;
+        (job.is_service() && !job.spec.every_agent && !spec.every_agent).then_some(job)
+    }
+
+    /// Returns the service or schedule that a specification updates.
+    fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
+        let Some(job) = self.updatable_named(&spec.qualified_name()) else {
+            return Ok(None);
+        };
+        let kind = match job.is_service() {
+            true if spec.service.is_none() => "a service",
+            true if job.spec.every_agent && !spec.every_agent => "a service with 'every_agent'",
+            true if !job.spec.every_agent && spec.every_agent => "a service with a 'count'",
+            false if spec.schedule.is_none() => "a scheduled job",
+            _ => return Ok(Some(job.id)),
+        };
+        Err(Refusal::Conflict(format!(
+            "the name '{}' belongs to {kind} (job {}): choose another name, or cancel that job",
+            spec.name, job.id
+        )))
+    }
+
+    fn has_finished(&self, id: JobId) -> bool {
+        self.get(&id).is_some_and(|job| job.phase.is_finished())
     }
 }
 
@@ -393,37 +354,4 @@ pub(super) fn invalid(spec: &Spec, field: &'static str, text: String) -> Refusal
         name: spec.name.clone(),
         problem: Problem { field, text },
     }
-}
-
-/// Returns the position of a job on a dependency cycle. The search keeps its own stack, because a
-/// chain of dependencies can be as long as the queue.
-fn find_cycle(ids: &[JobId], dependencies: &[Vec<Dependency>]) -> Option<usize> {
-    #[derive(Clone, Copy, PartialEq)]
-    enum Mark {
-        New,
-        OnPath,
-        Done,
-    }
-    let positions: BTreeMap<JobId, usize> = ids.iter().copied().zip(0..).collect();
-    let mut marks = vec![Mark::New; ids.len()];
-    for start in 0..ids.len() {
-        if marks[start] != Mark::New {
-            continue;
-        }
-        let mut path = vec![(start, 0)];
-        while let Some((at, next)) = path.pop() {
-            let Some(dependency) = dependencies[at].get(next) else {
-                marks[at] = Mark::Done;
-                continue;
-            };
-            marks[at] = Mark::OnPath;
-            path.push((at, next + 1));
-            match positions.get(&dependency.job).map(|to| (*to, marks[*to])) {
-                Some((to, Mark::OnPath)) => return Some(to),
-                Some((to, Mark::New)) => path.push((to, 0)),
-                Some((_, Mark::Done)) | None => {}
-            }
-        }
-    }
-    None
 }

@@ -12,13 +12,142 @@ use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
 use caprock_registry::OWNERS_REVISION;
 
-use super::claims::{Claim, FormerVolumes};
+use super::Origin;
+use super::Services;
+use super::claims::{Claim, FormerVolumes, VolumeClaims};
+use crate::cluster::Hosts;
+use crate::deployment::DeploymentRequest;
 use crate::job::{Job, JobId, Phase};
+use crate::jobs::outbox::Outbox;
 use crate::jobs::sizes::Change;
-use crate::jobs::{Jobs, Refusal};
-use crate::record::Key;
+use crate::jobs::{Changed, JobTable, Jobs, Refusal};
 use crate::spec::Spec;
 use crate::task::volumes;
+
+impl Services {
+    fn obstacle_to_move(&self, jobs: &JobTable, job: &Job, spec: &Spec) -> Option<String> {
+        let (name, team) = (spec.qualified_name(), spec.team().unwrap_or(team::DEFAULT));
+        let is_updating = job.fallback.is_some()
+            || job.pending.is_some()
+            || job
+                .live()
+                .any(|task| job.is_service() && task.version != job.version);
+        if !job.is_updatable() {
+            Some("only an unfinished service or schedule can move; submit it in the team".into())
+        } else if job.phase != Phase::Active || is_updating {
+            Some("it is being deployed; wait for that, or roll it back".to_owned())
+        } else if jobs.updatable_named(&name).is_some() {
+            Some(format!(
+                "the team '{team}' has a job of this name; cancel that first"
+            ))
+        } else if job.is_service() && self.volumes.of(&name).next().is_some() {
+            Some(format!(
+                "the team '{team}' has volumes of this name; destroy them first"
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+impl VolumeClaims {
+    fn obstacle_of_volumes(
+        &self,
+        hosts: &Hosts,
+        job: &Job,
+        role: &str,
+        renames_volumes: &dyn Fn(&str) -> bool,
+    ) -> Option<String> {
+        let claims = self.of(&job.spec.qualified_name());
+        let mut claims = claims.filter(|_| job.is_service());
+        claims.find_map(|(key, claim)| {
+            let (index, agent) = (key.1, &claim.hostname);
+            let host = hosts.get(&claim.agent);
+            let is_ready = claim.created && claim.former.is_none();
+            let Some(host) = host.filter(|it| is_ready && it.accepts_tasks()) else {
+                return Some(format!(
+                    "the volumes of instance {index} are not available on {agent}; wait for that \
+                     agent, or detach the instance"
+                ));
+            };
+            if !renames_volumes(&host.stock.address) {
+                return Some(format!(
+                    "the agent {agent} runs a release that cannot move volumes; upgrade it first"
+                ));
+            }
+            let mut volumes = claim.volumes_on(host, key);
+            let is_fixed = volumes.any(|(id, it)| volumes::renamed(it, role, id).is_none());
+            is_fixed.then(|| {
+                format!(
+                    "the disk of instance {index} on {agent} is reserved for the role '{}' by the \
+                     agent's flags; give that role to the team with 'caprock team update --roles'",
+                    claim.role
+                )
+            })
+        })
+    }
+
+    /// Stores the claims of a service under its new name, each with where its volumes still are.
+    fn hand_over(&mut self, job: &Job, (spec, role): (&Spec, &str), changed: &mut Changed) {
+        let claims = self.of(&job.spec.qualified_name());
+        let claims = claims.filter(|_| job.is_service());
+        let claims: Vec<_> = claims.map(|(key, it)| (key.clone(), it.clone())).collect();
+        for ((name, index), claim) in claims {
+            let former = FormerVolumes {
+                name: name.clone(),
+                role: claim.role.clone(),
+            };
+            let moved = Claim {
+                role: role.to_owned(),
+                former: Some(former),
+                ..claim
+            };
+            self.set((name, index), None, changed);
+            self.set((spec.qualified_name(), index), Some(moved), changed);
+        }
+    }
+
+    /// Renames the volumes of moved services that no task uses, and ends the moves that are done.
+    /// Returns whether any is.
+    pub fn rename_moved(
+        &mut self,
+        hosts: &Hosts,
+        outbox: &mut Outbox,
+        changed: &mut Changed,
+    ) -> bool {
+        let mut done = Vec::new();
+        for (key, claim) in self.moving() {
+            let Some(host) = hosts.get(&claim.agent) else {
+                continue;
+            };
+            let mut left = claim.former_volumes_on(host, key.1).peekable();
+            if left.peek().is_none() {
+                let mut claim = claim.clone();
+                claim.former = None;
+                done.push((key.clone(), claim));
+                continue;
+            }
+            let used = host.stock.used_by_jobs.persistent_volumes();
+            let is_unused = |from: &Resource| {
+                (used.iter()).all(|it| it.persistence_id() != from.persistence_id())
+            };
+            for (volume, from) in left.filter(|it| host.stock.is_offerable && is_unused(it.1)) {
+                let id = volumes::id_prefix(&key.0, key.1) + volume;
+                let moved = volumes::renamed(from, &claim.role, &id).map(|to| VolumeMove {
+                    agent: host.id.clone(),
+                    from: from.clone(),
+                    to,
+                });
+                outbox.claims.extend(moved.map(JobCall::MoveVolume));
+            }
+        }
+        let is_any_done = !done.is_empty();
+        for (key, claim) in done {
+            self.set(key, Some(claim), changed);
+        }
+        is_any_done
+    }
+}
 
 impl Jobs {
     /// Returns the definition that a job would have in another team, with that team's first role.
@@ -68,8 +197,10 @@ impl Jobs {
         if job.spec.team() == spec.team() {
             return Ok(());
         }
-        let obstacle = self.obstacle_to_move(job, &spec);
-        let obstacle = obstacle.or_else(|| self.obstacle_of_volumes(job, &spec, renames_volumes));
+        let (volumes, role) = (&self.services.volumes, self.roles.role_of(&spec));
+        let obstacle = self.services.obstacle_to_move(&self.jobs, job, &spec);
+        let obstacle = obstacle
+            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role, renames_volumes));
         if let Some(obstacle) = obstacle {
             let text = format!("cannot move '{}': {obstacle}", spec.name);
             return Err(Refusal::Conflict(text));
@@ -79,12 +210,13 @@ impl Jobs {
             .check(&self.jobs, std::slice::from_ref(&spec), None)?;
         self.sizes
             .take_to_change(&self.jobs[&id], &self.live, &spec, Change::NewVersion)?;
-        self.hand_over_claims(id, &spec);
+        (self.services.volumes).hand_over(job, (&spec, role), &mut self.changed);
         self.hold.confirm_service(id, &mut self.changed);
         // The queue and the table find a job by its role and its name, which both change.
         for index in self.jobs.indexes(id) {
             self.dequeue(id, index);
         }
+        let before = self.jobs[&id].goals();
         match self.jobs[&id].is_service() {
             true => self.move_service(now, id, Arc::new(spec)),
             false => {
@@ -95,7 +227,7 @@ impl Jobs {
         }
         self.roles.note(&self.jobs[&id]);
         self.occupancy.note(&self.jobs[&id]);
-        self.changed.insert(Key::Job(id));
+        self.begin_deployment(id, &before, Origin::new(DeploymentRequest::Move, ""));
         Ok(())
     }
 
@@ -105,125 +237,5 @@ impl Jobs {
         (job.fallback, job.unpromoted) = (None, false);
         self.jobs.insert(job);
         self.restart_progress(id);
-    }
-
-    fn obstacle_to_move(&self, job: &Job, spec: &Spec) -> Option<String> {
-        let (name, team) = (spec.qualified_name(), spec.team().unwrap_or(team::DEFAULT));
-        let is_updating = job.fallback.is_some()
-            || job.pending.is_some()
-            || job
-                .live()
-                .any(|task| job.is_service() && task.version != job.version);
-        if !job.is_updatable() {
-            Some("only an unfinished service or schedule can move; submit it in the team".into())
-        } else if job.phase != Phase::Active || is_updating {
-            Some("it is being deployed; wait for that, or roll it back".to_owned())
-        } else if self.jobs.updatable_named(&name).is_some() {
-            Some(format!(
-                "the team '{team}' has a job of this name; cancel that first"
-            ))
-        } else if job.is_service() && self.services.volumes.of(&name).next().is_some() {
-            Some(format!(
-                "the team '{team}' has volumes of this name; destroy them first"
-            ))
-        } else {
-            None
-        }
-    }
-
-    fn obstacle_of_volumes(
-        &self,
-        job: &Job,
-        spec: &Spec,
-        renames_volumes: &dyn Fn(&str) -> bool,
-    ) -> Option<String> {
-        let claims = self.services.volumes.of(&job.spec.qualified_name());
-        let mut claims = claims.filter(|_| job.is_service());
-        claims.find_map(|(key, claim)| {
-            let (index, agent) = (key.1, &claim.hostname);
-            let host = self.hosts.get(&claim.agent);
-            let is_ready = claim.created && claim.former.is_none();
-            let Some(host) = host.filter(|it| is_ready && it.accepts_tasks()) else {
-                return Some(format!(
-                    "the volumes of instance {index} are not available on {agent}; wait for that \
-                     agent, or detach the instance"
-                ));
-            };
-            if !renames_volumes(&host.stock.address) {
-                return Some(format!(
-                    "the agent {agent} runs a release that cannot move volumes; upgrade it first"
-                ));
-            }
-            let role = self.roles.role_of(spec);
-            let mut volumes = claim.volumes_on(host, key);
-            let is_fixed = volumes.any(|(id, it)| volumes::renamed(it, role, id).is_none());
-            is_fixed.then(|| {
-                format!(
-                    "the disk of instance {index} on {agent} is reserved for the role '{}' by the \
-                     agent's flags; give that role to the team with 'caprock team update --roles'",
-                    claim.role
-                )
-            })
-        })
-    }
-
-    /// Stores the claims of a service under its new name, each with where its volumes still are.
-    fn hand_over_claims(&mut self, id: JobId, spec: &Spec) {
-        let (job, role) = (&self.jobs[&id], self.roles.role_of(spec));
-        let claims = self.services.volumes.of(&job.spec.qualified_name());
-        let claims = claims.filter(|_| job.is_service());
-        let claims: Vec<_> = claims.map(|(key, it)| (key.clone(), it.clone())).collect();
-        for ((name, index), claim) in claims {
-            let former = FormerVolumes {
-                name: name.clone(),
-                role: claim.role.clone(),
-            };
-            let moved = Claim {
-                role: role.to_owned(),
-                former: Some(former),
-                ..claim
-            };
-            let claims = &mut self.services.volumes;
-            claims.set((name, index), None, &mut self.changed);
-            claims.set(
-                (spec.qualified_name(), index),
-                Some(moved),
-                &mut self.changed,
-            );
-        }
-    }
-
-    /// Renames the volumes of moved services that no task uses, and ends the moves that are done.
-    pub(in crate::jobs) fn move_volumes(&mut self) {
-        let mut done = Vec::new();
-        for (key, claim) in self.services.volumes.moving() {
-            let Some(host) = self.hosts.get(&claim.agent) else {
-                continue;
-            };
-            let mut left = claim.former_volumes_on(host, key.1).peekable();
-            if left.peek().is_none() {
-                let mut claim = claim.clone();
-                claim.former = None;
-                done.push((key.clone(), claim));
-                continue;
-            }
-            let used = host.stock.used_by_jobs.persistent_volumes();
-            let is_unused = |from: &Resource| {
-                (used.iter()).all(|it| it.persistence_id() != from.persistence_id())
-            };
-            for (volume, from) in left.filter(|it| host.stock.is_offerable && is_unused(it.1)) {
-                let id = volumes::id_prefix(&key.0, key.1) + volume;
-                let moved = volumes::renamed(from, &claim.role, &id).map(|to| VolumeMove {
-                    agent: host.id.clone(),
-                    from: from.clone(),
-                    to,
-                });
-                self.outbox.claims.extend(moved.map(JobCall::MoveVolume));
-            }
-        }
-        for (key, claim) in done {
-            (self.services.volumes).set(key, Some(claim), &mut self.changed);
-            self.queue.wake();
-        }
     }
 }

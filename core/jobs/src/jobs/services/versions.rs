@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use caprock_model::Millis;
+use caprock_model::{Millis, team};
 
+use super::{Goals, Origin};
+use crate::deployment::{DEPLOYMENTS_REVISION, DeploymentState};
 use crate::faults::{self, Fault};
 use crate::job::{Cover, Fallback, Job, JobId, Phase, Version};
 use crate::jobs::sizes::Change;
@@ -11,6 +13,7 @@ use crate::jobs::{Changed, Jobs, Refusal};
 use crate::record::Key;
 use crate::routes::Route;
 use crate::spec::Spec;
+use crate::view::RolloutState;
 
 /// Maximum number of versions in the history of a service.
 const HISTORY_MAX: usize = 10;
@@ -116,6 +119,8 @@ impl<'a> Versions<'a> {
             self.changed.insert(Key::Version(job.id, job.version));
         }
         job.update_failed = format!("version {} was rolled back: {cause}", job.version);
+        let (applies, failed) = (DeploymentState::is_rolling_out, DeploymentState::Failed);
+        job.deployments.mark(applies, failed, &job.update_failed);
         (job.spec, job.version) = (fallback.spec, fallback.version);
         self.has_new_goal = true;
     }
@@ -133,20 +138,46 @@ impl Jobs {
         (job.principal, job.after) = (new.principal, new.after);
         (job.pending, job.update_failed) = (None, String::new());
         self.changed.insert(Key::Job(id));
-        if job.is_scheduled() {
-            (job.spec, job.scheduled_to) = (new.spec, new.scheduled_to);
+        if job.phase == Phase::Active && new.phase == Phase::Blocked {
+            job.pending = Some(new.spec);
+        } else if job.is_scheduled() {
+            (job.spec, job.phase, job.scheduled_to) = (new.spec, new.phase, new.scheduled_to);
             self.schedules.plan(job);
         } else if job.phase == Phase::Blocked {
             // No instance has started, so no rolling update is needed.
             (job.spec, job.phase) = (new.spec, new.phase);
             Versions::of(job, &mut self.changed).record(now);
             self.restart_progress(id);
-        } else if new.phase == Phase::Blocked {
-            job.pending = Some(new.spec);
         } else {
-            self.update_service(now, id, new.spec);
+            self.apply_submission(now, id, new.spec);
         }
         self.occupancy.note(&self.jobs[&id]);
+    }
+
+    /// Gives a running service a submitted definition. If that is unchanged and its instances keep
+    /// failing, they get new attempts, because the cause may have been corrected elsewhere.
+    pub(in crate::jobs) fn apply_submission(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
+        self.update_service(now, id, spec);
+        if self.jobs[&id].progress_state() == RolloutState::Failed {
+            self.restart_progress(id);
+        }
+    }
+
+    /// Records a request that has just changed a service or a schedule, whose goals were `before`.
+    pub(in crate::jobs) fn begin_deployment(
+        &mut self,
+        id: JobId,
+        before: &Goals,
+        origin: Origin<'_>,
+    ) {
+        let job = &mut self.jobs[&id];
+        job.follow_goals(before, origin.request);
+        // An older leader would drop the deployments, and their numbers would be used again.
+        if self.mode.supports(DEPLOYMENTS_REVISION) {
+            job.add_deployment(origin);
+        }
+        self.changed.insert(Key::Job(id));
+        self.services.wake(job);
     }
 
     /// Changes a running service.
@@ -189,16 +220,14 @@ impl Jobs {
             )));
         }
         let Some(target) = job.rollback_target(number) else {
-            let which = number.map_or("earlier version".to_owned(), |n| format!("version {n}"));
-            return Err(Refusal::Conflict(format!(
-                "service '{name}' has no {which} to roll back to: see 'caprock job history {name}'"
-            )));
+            return Err(Refusal::Conflict(job.why_no_rollback(number)));
         };
         let undoes_routes = number.is_none() && job.routes_to_restore().is_some();
         let ends_update = job.update_ended_by_rollback(number).is_some();
         let spec = Arc::new(target.with_count(job.count_after_rollback(number)));
         (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
-        self.check_routes(std::slice::from_ref(&spec))?;
+        self.services
+            .check_routes(&self.jobs, &self.teams, std::slice::from_ref(&spec))?;
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
         if changes_version && !ends_update {
@@ -252,8 +281,8 @@ impl Jobs {
         if width != job.runs.len() {
             (job.progress.since, job.progress.stalled) = (None, false);
         }
-        self.trim_runs(id);
-        self.extend_runs(id, width);
+        self.jobs[&id].trim_runs(&mut self.occupancy, &mut self.changed);
+        self.jobs[&id].extend_runs(width, &mut self.occupancy, &mut self.changed);
         self.enqueue(id);
         self.wake_service(id);
     }
@@ -272,7 +301,7 @@ impl Jobs {
 
 impl Job {
     /// Returns the given version. The default is the one before an unfinished update, the current
-    /// one with its previous routes, or else the last deployed one with different tasks.
+    /// one with its previous routes, or else the one that was deployed before.
     pub(in crate::jobs) fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
         if let Some(routes) = self.routes_to_restore().filter(|_| number.is_none()) {
             let mut spec = Spec::clone(&self.spec);
@@ -283,14 +312,46 @@ impl Job {
             (Some(number), _) => self.history.get(&number).map(|version| &version.spec),
             (None, _) if self.pending.is_some() => Some(&self.spec),
             (None, Some(fallback)) => Some(&fallback.spec),
-            (None, None) => {
-                let deployed = self.history.values().filter(|version| version.deployed);
-                let mut deployed = deployed.map(|version| &version.spec);
-                deployed.rfind(|spec| !spec.has_same_tasks(&self.spec))
-            }
+            (None, None) => self
+                .deployed_before()
+                .filter(|it| !it.has_same_tasks(&self.spec)),
         };
         // A job never returns to a team that it has left.
         target.filter(|it| it.team() == self.spec.team()).cloned()
+    }
+
+    fn deployed_before(&self) -> Option<&Arc<Spec>> {
+        let mut earlier = self.history.range(..self.version).map(|(_, it)| it);
+        earlier.rfind(|it| it.deployed).map(|it| &it.spec)
+    }
+
+    /// Explains why there is no [`Job::rollback_target`].
+    fn why_no_rollback(&self, number: Option<u32>) -> String {
+        let name = &self.spec.name;
+        let (wanted, which) = match number {
+            Some(n) => (
+                self.history.get(&n).map(|it| &it.spec),
+                format!("version {n}"),
+            ),
+            None => (self.deployed_before(), "earlier version".to_owned()),
+        };
+        match wanted {
+            None => format!(
+                "service '{name}' has no {which} to roll back to: see 'caprock job history {name}'"
+            ),
+            Some(old) if old.team() != self.spec.team() => format!(
+                "the {} of '{name}' is from before it left the team '{}', and a rollback does not \
+                 move a service: submit that definition in its present team, or use 'caprock job \
+                 move'",
+                number.map_or("previous version", |_| "requested version"),
+                old.team().unwrap_or(team::DEFAULT)
+            ),
+            Some(_) => format!(
+                "the last update of '{name}' was a restart, so there is no change to undo: restore \
+                 a changed secret and restart again, or choose an older version from 'caprock job \
+                 history {name}' with --to"
+            ),
+        }
     }
 
     /// Returns the version before the update in progress, if a rollback would return to it.

@@ -41,7 +41,10 @@ fn dependencies_that_can_never_be_met_are_rejected() {
     for (specs, expected) in [
         (vec![after("a", "a")], "there is no job 'a'"),
         (cycle, "job 'a': after: the dependencies form a cycle"),
-        (vec![after("a", "web")], "is a service"),
+        (
+            vec![spec("b", "ok 1"), after("a", "b:ready")],
+            "is not a service",
+        ),
         (vec![after("a", "cron")], "is a schedule"),
         (vec![after("a", "bad")], "has failed"),
     ] {

@@ -100,10 +100,17 @@ fn service_on_every_agent_keeps_its_port_through_a_restart() {
         priority: 1,
         ..of_team("blog", proxy("rival"))
     };
-    world.submit_all(vec![rival]).unwrap();
+    let rival = world.submit_all(vec![rival]).unwrap()[0];
     world.run(5);
     world.act(shared, Action::Restart).unwrap();
-    world.run(30);
+    for _ in 0..30 {
+        world.run(1);
+        let reason = world.reason(rival);
+        assert!(
+            reason.contains(&format!("is kept for job {shared}")),
+            "{reason}"
+        );
+    }
     assert_eq!((world.starts("shared"), world.starts("rival")), (2, 0));
 }
 
@@ -138,7 +145,11 @@ fn service_moves_with_its_volumes_and_keeps_serving_across_elections() {
         assert_eq!(state(&world, id), RolloutState::Complete);
         assert_eq!(world.jobs.find("web@shop"), Ok(id));
         assert!(world.jobs.find("web").is_err());
-        assert!(world.act(id, Action::Rollback(Some(1))).is_err());
+        for version in [None, Some(1)] {
+            let refusal = world.act(id, Action::Rollback(version)).unwrap_err();
+            let text = refusal.to_string();
+            assert!(text.contains("left the team 'default'"), "{text}");
+        }
     }
 }
 

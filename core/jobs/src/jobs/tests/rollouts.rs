@@ -192,7 +192,7 @@ fn update_waits_for_its_migration() {
 }
 
 #[test]
-fn rollback_skips_failed_versions_and_restarts_and_keeps_the_count() {
+fn rollback_skips_failed_versions_and_keeps_the_count_but_stops_at_a_restart() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, web("ok 9001", 1));
     assert!(world.act(id, Action::Rollback(None)).is_err());
@@ -204,10 +204,17 @@ fn rollback_skips_failed_versions_and_restarts_and_keeps_the_count() {
         world.elect();
     }
     assert_eq!(world.detail(id).version, 4, "the retry has no effect");
-    world.act(id, Action::Rollback(None)).unwrap();
+    let refusal = world.act(id, Action::Rollback(None)).unwrap_err();
+    assert!(refusal.to_string().contains("was a restart"), "{refusal}");
+    world.act(id, Action::Rollback(Some(1))).unwrap();
     world.run(60);
     assert_eq!(world.commands("web"), ["ok 9001"; 2]);
     assert_eq!(world.detail(id).history[4].changes, ["command"]);
+    deploy(&mut world, web("fail 1", 2));
+    deploy(&mut world, web("ok 9007", 2));
+    world.act(id, Action::Rollback(None)).unwrap();
+    world.run(60);
+    assert_eq!(world.commands("web"), ["ok 9001"; 2]);
     for _ in 0..20 {
         world.act(id, Action::Restart).unwrap();
     }

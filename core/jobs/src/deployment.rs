@@ -1,0 +1,176 @@
+//! Deployments: what has become of each request that changed a service or a schedule.
+//!
+//! The job's state cannot tell a client that: after a rollback, or after a later submission, the
+//! service is ready with another version. So each request gets a numbered entry, whose result is
+//! stored and never changes. `jobs/services/deployments.rs` decides the results.
+//!
+//! ```text
+//!   Waiting ──► Progressing ◄──► Canary
+//!      └─────────────┴─────────────┴──► Ready, Failed, Replaced, Cancelled
+//! ```
+//!
+//! The serializable types are a public API and are stored: values may be added but not changed.
+
+use caprock_model::sizes::truncated;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::JobId;
+
+/// The first log revision whose leaders keep deployments, and let jobs wait for them.
+pub(crate) const DEPLOYMENTS_REVISION: u32 = 8;
+/// The number of deployments that a job remembers.
+const DEPLOYMENTS_MAX: usize = 10;
+const REASON_BYTES: usize = 512;
+
+/// Names one of the `deployments` of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentId {
+    pub job: JobId,
+    pub number: u32,
+}
+
+/// The result of one request that has changed a service or a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Deployment {
+    pub number: u32,
+    pub request: DeploymentRequest,
+    pub state: DeploymentState,
+    /// The version of a service that it deploys. It is absent until the deployment starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+    /// Why it has failed, or was replaced.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+/// The kind of request that has begun a deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DeploymentRequest {
+    Submit,
+    Scale,
+    Restart,
+    Rollback,
+    Promote,
+    Move,
+}
+
+/// The state of a deployment. The last four are final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DeploymentState {
+    /// It waits for the jobs in `after`.
+    Waiting,
+    Progressing,
+    /// The canaries are ready, and the update waits for promotion.
+    Canary,
+    /// All instances were ready with its definition, or the schedule has got it.
+    Ready,
+    /// Its instances did not become ready, or a job in `after` has failed.
+    Failed,
+    /// A later request has asked for something else before it was ready.
+    Replaced,
+    /// The job was cancelled before it was ready.
+    Cancelled,
+}
+
+impl DeploymentState {
+    /// Returns whether the state can still change.
+    pub fn is_open(self) -> bool {
+        self == Self::Waiting || self.is_rolling_out()
+    }
+
+    pub(crate) fn is_rolling_out(self) -> bool {
+        matches!(self, Self::Progressing | Self::Canary)
+    }
+}
+
+impl Deployment {
+    pub(crate) fn mark(&mut self, state: DeploymentState, reason: &str) {
+        self.state = state;
+        self.reason = truncated(reason, REASON_BYTES).into_owned();
+    }
+}
+
+/// The place of a service among those that were submitted together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Membership {
+    /// The deployment of the first service, which identifies the submission.
+    pub first: DeploymentId,
+    pub position: usize,
+}
+
+/// A deployment, and what only the runner needs to know about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub deployment: Deployment,
+    /// The idempotency key of the request.
+    pub key: String,
+    pub membership: Option<Membership>,
+}
+
+/// The recent deployments of a job, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deployments(pub(crate) Vec<Entry>);
+
+impl Deployments {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Deployment> {
+        self.0.iter().map(|entry| &entry.deployment)
+    }
+
+    pub fn get(&self, number: u32) -> Option<&Deployment> {
+        self.iter().find(|it| it.number == number)
+    }
+
+    pub(crate) fn newest(&self) -> Option<&Deployment> {
+        self.iter().next_back()
+    }
+
+    /// Returns the deployment that a request with this idempotency key has begun.
+    pub(crate) fn with_key(&self, key: &str) -> Option<&Deployment> {
+        let entry = self.0.iter().rfind(|entry| entry.key == key);
+        entry.map(|entry| &entry.deployment)
+    }
+
+    pub(crate) fn next_number(&self) -> u32 {
+        self.newest().map_or(1, |it| it.number.saturating_add(1))
+    }
+
+    pub(crate) fn is_rolling_out(&self) -> bool {
+        self.iter().any(|it| it.state.is_rolling_out())
+    }
+
+    /// Returns the submissions for which instances are being started.
+    pub(crate) fn starting_in(&self) -> impl Iterator<Item = Membership> {
+        let is_starting = |it: &&Entry| it.deployment.state == DeploymentState::Progressing;
+        let entries = self.0.iter().filter(is_starting);
+        entries.filter_map(|entry| entry.membership)
+    }
+
+    pub(crate) fn open_mut(&mut self) -> impl Iterator<Item = &mut Deployment> {
+        let all = self.0.iter_mut().map(|entry| &mut entry.deployment);
+        all.filter(|it| it.state.is_open())
+    }
+
+    /// Gives a state to the open deployments whose present state `applies`.
+    pub(crate) fn mark(
+        &mut self,
+        applies: impl Fn(DeploymentState) -> bool,
+        state: DeploymentState,
+        reason: &str,
+    ) {
+        for deployment in self.open_mut().filter(|it| applies(it.state)) {
+            deployment.mark(state, reason);
+        }
+    }
+
+    /// Adds a deployment. It displaces an open one only if all are open.
+    pub(crate) fn push(&mut self, entry: Entry) {
+        if self.0.len() >= DEPLOYMENTS_MAX {
+            let oldest = self.iter().position(|it| !it.state.is_open());
+            self.0.remove(oldest.unwrap_or(0));
+        }
+        self.0.push(entry);
+    }
+}

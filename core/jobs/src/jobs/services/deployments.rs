@@ -1,0 +1,262 @@
+//! Decides the results of [deployments](crate::deployment).
+//!
+//! A job has up to two goals: the definition that it rolls out, and one that waits for other jobs.
+//! An open deployment belongs to one of them. It is replaced when a request changes that goal, and
+//! otherwise shares its fate. So several deployments of one definition can be open together.
+
+use std::sync::Arc;
+
+use super::Services;
+use super::rollout::FAILURES_MAX;
+use crate::deployment::{
+    Deployment, DeploymentId, DeploymentRequest, DeploymentState, Entry, Membership,
+};
+use crate::job::{Job, Live, Phase, Readiness, Run};
+use crate::jobs::JobTable;
+use crate::spec::Spec;
+use crate::view::RolloutState;
+
+/// What a job is asked to run at one moment.
+#[derive(Clone, Debug, Default)]
+pub(in crate::jobs) struct Goals {
+    current: Option<Arc<Spec>>,
+    waiting: Option<Arc<Spec>>,
+    version: u32,
+}
+
+/// The request that begins a deployment.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::jobs) struct Origin<'a> {
+    pub request: DeploymentRequest,
+    pub key: &'a str,
+    pub membership: Option<Membership>,
+}
+
+impl<'a> Origin<'a> {
+    pub fn new(request: DeploymentRequest, key: &'a str) -> Self {
+        Self {
+            request,
+            key,
+            membership: None,
+        }
+    }
+}
+
+impl Deployment {
+    /// Returns whether `new` still is what was asked for with `own`. Scaling does not replace an
+    /// update, unless no instance is left that could prove it.
+    fn survives(&self, own: &Spec, new: &Spec) -> bool {
+        let is_about_count = self.request == DeploymentRequest::Scale || new.count == 0;
+        own.with_count(new.count) == *new && (own.count == new.count || !is_about_count)
+    }
+
+    fn start(&mut self, version: Option<u32>) {
+        self.version = version;
+        // A schedule has no instances to wait for.
+        self.state = version.map_or(DeploymentState::Ready, |_| DeploymentState::Progressing);
+    }
+
+    fn replace(&mut self, by: DeploymentRequest) {
+        let subject = match self.version {
+            Some(version) if self.request != DeploymentRequest::Scale => {
+                format!("version {version}")
+            }
+            _ => "the change".to_owned(),
+        };
+        let how = match by {
+            DeploymentRequest::Submit => "was replaced by a later submission",
+            DeploymentRequest::Rollback => "was rolled back on request",
+            DeploymentRequest::Scale => "was overridden by scaling",
+            DeploymentRequest::Restart | DeploymentRequest::Promote | DeploymentRequest::Move => {
+                "was replaced by a later request"
+            }
+        };
+        let reason = format!("{subject} {how} before it was ready");
+        self.mark(DeploymentState::Replaced, &reason);
+    }
+}
+
+impl Job {
+    pub(in crate::jobs) fn goals(&self) -> Goals {
+        let (current, waiting) = match self.phase {
+            Phase::Blocked => (None, Some(Arc::clone(&self.spec))),
+            _ => (Some(Arc::clone(&self.spec)), self.pending.clone()),
+        };
+        Goals {
+            current,
+            waiting,
+            version: self.version,
+        }
+    }
+
+    /// Starts or replaces the open deployments after the goals have changed.
+    pub(in crate::jobs) fn follow_goals(&mut self, before: &Goals, request: DeploymentRequest) {
+        let (now, version) = (self.goals(), self.is_service().then_some(self.version));
+        // The rollback of a restart changes the version, but not the definition.
+        let is_undone = request == DeploymentRequest::Rollback && now.version != before.version;
+        for deployment in self.deployments.open_mut() {
+            let waits = deployment.state == DeploymentState::Waiting;
+            let (own, new) = match waits {
+                true => (
+                    &before.waiting,
+                    now.waiting.as_ref().or(now.current.as_ref()),
+                ),
+                false => (&before.current, now.current.as_ref()),
+            };
+            let both = own.as_ref().zip(new);
+            if is_undone || !both.is_some_and(|(own, new)| deployment.survives(own, new)) {
+                deployment.replace(request);
+            } else if !waits || now.waiting.is_none() {
+                deployment.start(version);
+            }
+        }
+    }
+
+    /// Adds the deployment of a request that has just been applied.
+    pub(in crate::jobs) fn add_deployment(&mut self, origin: Origin<'_>) {
+        let mut deployment = Deployment {
+            number: self.deployments.next_number(),
+            request: origin.request,
+            state: DeploymentState::Waiting,
+            version: None,
+            reason: String::new(),
+        };
+        if origin.request != DeploymentRequest::Submit || self.goals().waiting.is_none() {
+            deployment.start(self.is_service().then_some(self.version));
+        }
+        self.deployments.push(Entry {
+            deployment,
+            key: origin.key.to_owned(),
+            membership: origin.membership,
+        });
+    }
+
+    /// Returns the deployment that a request has begun, also to a retry of that request. If the job
+    /// has forgotten it, the number is one that no deployment has.
+    pub(in crate::jobs) fn deployment_of(&self, key: &str) -> Option<DeploymentId> {
+        self.deployments.newest()?;
+        Some(DeploymentId {
+            job: self.id,
+            number: self.deployments.with_key(key).map_or(0, |it| it.number),
+        })
+    }
+
+    /// Returns whether all instances were ready with the current version at some point.
+    pub(super) fn is_deployed(&self) -> bool {
+        let version = self.history.get(&self.version);
+        version.is_some_and(|version| version.deployed)
+    }
+
+    /// Returns whether a version with `every_agent` has yet to find an agent that proves it.
+    pub(super) fn lacks_agents(&self) -> bool {
+        self.spec.every_agent && self.used_runs().next().is_none() && !self.is_deployed()
+    }
+
+    /// Returns how far the instances of an active service are from its current definition.
+    pub(crate) fn progress_state(&self) -> RolloutState {
+        let runs = || self.used_runs().map(|(_, run)| run);
+        let is_replacing = (self.fallback.is_some() && !self.is_suspended_update())
+            || runs().any(|run| run.tasks().count() > 1)
+            || (self.surplus_runs()).any(|(_, run)| run.kept().next().is_some());
+        // A service with `every_agent` has no runs until it is evaluated for the first time.
+        let is_evaluated = self.progress.wake_at.is_none();
+        let is_ready = runs().all(|run| run.is_ready(self.version)) && !self.lacks_agents();
+        // An update fails by being rolled back. Until then, the old version may be what crashes.
+        let has_failed =
+            self.fallback.is_none() && (self.progress.stalled || runs().any(Run::keeps_failing));
+        if self.awaits_promotion() && self.ready_canaries() == self.canaries() {
+            RolloutState::Canary
+        } else if is_ready && is_evaluated && !is_replacing {
+            RolloutState::Complete
+        } else if has_failed && !is_ready {
+            RolloutState::Failed
+        } else {
+            RolloutState::Progressing
+        }
+    }
+
+    /// Gives the deployments that are rolled out the state of the instances. Returns whether that
+    /// has changed any.
+    pub(super) fn judge_deployments(&mut self) -> bool {
+        if !self.deployments.is_rolling_out() {
+            return false;
+        }
+        let (state, reason) = match self.progress_state() {
+            RolloutState::Complete => (DeploymentState::Ready, String::new()),
+            RolloutState::Failed => (DeploymentState::Failed, self.why_failing()),
+            RolloutState::Canary => (DeploymentState::Canary, String::new()),
+            RolloutState::Progressing | RolloutState::Blocked => {
+                (DeploymentState::Progressing, String::new())
+            }
+        };
+        let is_outdated = |it: DeploymentState| it.is_rolling_out() && it != state;
+        let has_changed = self.deployments.iter().any(|it| is_outdated(it.state));
+        self.deployments.mark(is_outdated, state, &reason);
+        has_changed
+    }
+
+    fn why_failing(&self) -> String {
+        let mut runs = self.used_runs().map(|(_, run)| run);
+        let last = runs
+            .find(|run| run.keeps_failing())
+            .and_then(|run| run.attempts.last_failure());
+        match last {
+            Some(last) => format!("its instances keep failing: {}", last.text()),
+            None => "its instances did not become healthy within the progress deadline".to_owned(),
+        }
+    }
+
+    /// Returns what a job waits for that names this service, but is not submitted with it.
+    pub(in crate::jobs) fn readiness_to_await(&self) -> Readiness {
+        let open = self.deployments.newest().filter(|it| it.state.is_open());
+        open.map_or(Readiness::Instances, |it| Readiness::Deployment(it.number))
+    }
+
+    /// Returns whether a wait for this unfinished service has ended. The error completes a sentence
+    /// about the service.
+    pub(in crate::jobs) fn ends_wait(
+        &self,
+        readiness: Readiness,
+    ) -> Option<Result<(), &'static str>> {
+        let number = match readiness {
+            Readiness::Reached => return Some(Ok(())),
+            Readiness::Deployment(number) => number,
+            Readiness::Instances => {
+                let serves = self.phase == Phase::Active
+                    && self.used_runs().next().is_some()
+                    && self.progress_state() == RolloutState::Complete;
+                return serves.then_some(Ok(()));
+            }
+        };
+        match self.deployments.get(number).map(|it| it.state) {
+            Some(DeploymentState::Ready) => Some(Ok(())),
+            Some(DeploymentState::Failed) => Some(Err("failed to roll out")),
+            Some(DeploymentState::Cancelled) => Some(Err("was cancelled")),
+            Some(DeploymentState::Replaced) | None => Some(Err("was changed before it was ready")),
+            Some(
+                DeploymentState::Waiting | DeploymentState::Progressing | DeploymentState::Canary,
+            ) => None,
+        }
+    }
+}
+
+impl Run {
+    fn keeps_failing(&self) -> bool {
+        self.failures >= FAILURES_MAX && !self.live.as_ref().is_some_and(Live::is_healthy)
+    }
+}
+
+impl Services {
+    /// Returns whether a service that was submitted together with this one is still starting. The
+    /// instances of this one may exit for that reason alone. If both fail, the one that comes first
+    /// in the submission is judged first, so that they cannot excuse each other.
+    pub(super) fn has_starting_peer(&self, jobs: &JobTable, job: &Job) -> bool {
+        job.deployments.starting_in().any(|own| {
+            self.all(jobs).filter(|it| it.id != job.id).any(|peer| {
+                let works = || peer.runs.iter().all(|run| run.failures == 0);
+                let mut places = peer.deployments.starting_in();
+                places.any(|it| it.first == own.first && (it.position < own.position || works()))
+            })
+        })
+    }
+}
