@@ -70,8 +70,14 @@ impl Request {
     }
 
     pub async fn move_to(self, Target { job, precondition }: Target, body: Body<Move>) -> Acted {
-        let id = self.job_to_change(job).await?;
-        let (Move { team }, agents) = (parse("move", body)?, self.master.agent_versions.clone());
+        let Move { team } = match parse("move", body) {
+            Ok(body) => body,
+            // The caller is authorized before an invalid body is reported.
+            Err(invalid) => return self.job_to_change(job).await.and(Err(invalid)),
+        };
+        let (name, target) = (self.qualify(job), team.clone());
+        let id = (self.ask(move |jobs, _| jobs.find_to_move(&name, &target))).await?;
+        let agents = self.master.agent_versions.clone();
         self.change(move |jobs, now| {
             let renames_volumes = |address: &str| agents.renames_volumes(address);
             let answer = jobs.move_to(now, (id, &team), &precondition, &renames_volumes)?;

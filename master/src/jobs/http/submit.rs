@@ -30,8 +30,9 @@ type Definitions = Body<Either<Spec, Vec<Spec>>>;
 
 impl Request {
     /// Parses a submission, and makes the checks that do not need the runner's state.
-    fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
+    async fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
         let mut specs = specs(body)?;
+        self.keep_users(&mut specs).await?;
         let judge = Judge {
             rights: &self.caller,
             registry: &self.master.published.registry(),
@@ -45,6 +46,29 @@ impl Request {
         }
         self.check_revision()?;
         Ok(specs)
+    }
+
+    /// Gives each update that names no user the one that its service or schedule has.
+    async fn keep_users(&self, specs: &mut [Spec]) -> Result<(), Box<Reply>> {
+        let lacks_user = |spec: &&mut Spec| spec.user.is_empty() && !spec.is_batch();
+        let updates: Vec<&mut Spec> = specs.iter_mut().filter(lacks_user).collect();
+        if updates.is_empty() {
+            return Ok(());
+        }
+        let name = |spec: &Spec| {
+            let own = spec.team.as_deref();
+            team::qualify(&spec.name, own.map_or(self.selection.team(), team::stored))
+        };
+        let names: Vec<String> = updates.iter().map(|spec| name(spec)).collect();
+        let users = self.ask(move |jobs, _| {
+            let users = names.iter().map(|name| jobs.user_to_keep(name));
+            Ok(users.collect::<Vec<_>>())
+        });
+        let users = users.await?;
+        for (spec, user) in updates.into_iter().zip(users) {
+            spec.user = user.unwrap_or_default();
+        }
+        Ok(())
     }
 
     /// Stores the job's team in it, and the team's role and user unless it names its own.
@@ -77,7 +101,7 @@ impl Request {
         MayCreate(Condition(precondition)): MayCreate,
         body: Definitions,
     ) -> Answer<Json<Vec<Plan>>> {
-        let mut specs = self.admit(body.bytes())?;
+        let mut specs = self.admit(body.bytes()).await?;
         specs.iter_mut().for_each(Spec::hide_environment);
         let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
         let network = |spec: &Spec| spec.own_network().map(str::to_owned);
@@ -109,15 +133,16 @@ impl Request {
         MayCreate(Condition(precondition)): MayCreate,
         body: Definitions,
     ) -> Answer<Json<Submitted>> {
-        let mut specs = self.admit(body.bytes())?;
+        let mut specs = self.admit(body.bytes()).await?;
         let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
         let teams = self.caller.teams();
         let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
-        let warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
-        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+        let mut warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
         let edit = self.edit(precondition)?;
         self.change(move |jobs, now| {
-            let answer = jobs.submit(now, specs, &edit)?;
+            let mut answer = jobs.submit(now, specs, &edit)?;
+            warnings.extend(answer.warning.take());
+            let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
             Ok((
                 describe_submission(&answer.ids),
                 Submitted { warning, ..answer },
@@ -186,6 +211,39 @@ mod tests {
     use http::StatusCode;
 
     use super::*;
+
+    #[test]
+    fn output_in_a_private_temporary_directory_causes_a_warning() {
+        let mut teams = Teams::default();
+        for (name, relaxed) in [("shop", None), ("open", Some("all".to_owned()))] {
+            let mut team = team::Team {
+                name: name.to_owned(),
+                ..team::Team::default()
+            };
+            team.policy.relaxed.extend(relaxed);
+            teams.insert(&team.to_record());
+        }
+        for (team, work_dir, output, lost_in) in [
+            (Some("shop"), None, "/tmp/%j.out", Some("/tmp")),
+            (Some("shop"), Some("/var/tmp/a"), "out", Some("/var/tmp")),
+            (Some("shop"), Some("/tmp"), "/home/ann/out", None),
+            (Some("shop"), None, "/tmpfiles/out", None),
+            (Some("shop"), None, "tmp/out", None),
+            (Some("open"), None, "/tmp/out", None),
+            (None, None, "/tmp/out", None),
+        ] {
+            let spec = Spec {
+                team: team.map(str::to_owned),
+                work_dir: work_dir.map(str::to_owned),
+                output: Some(output.to_owned()),
+                ..Spec::new("report", "true")
+            };
+            let warning = warning_about_output(&teams, &spec);
+            let start = lost_in.map(|it| format!("job 'report' writes its output below {it}"));
+            let found = warning.as_deref().and_then(|it| it.split(',').next());
+            assert_eq!(found, start.as_deref(), "{team:?} {output}");
+        }
+    }
 
     #[test]
     fn body_is_one_job_or_a_list_without_unknown_fields() {

@@ -14,6 +14,7 @@ use super::change::Request;
 use super::{Forbidden, Guarded, Judge, Rejection};
 use crate::api::Precondition;
 use crate::job::JobId;
+use crate::jobs::plan::Simulation;
 use crate::jobs::{Displaced, Jobs, Refusal};
 use crate::plan::Plan;
 use crate::reason::Reader;
@@ -42,7 +43,9 @@ impl Guarded<'_> {
             let rights = judge.rights;
             return Ok(Visible { jobs, rights, id });
         }
-        let team = jobs.spec(jobs.find(name)?).and_then(Spec::team);
+        let id = jobs.find(name)?;
+        self.check_team_is_known(id)?;
+        let team = jobs.spec(id).and_then(Spec::team);
         Err(Forbidden::Denied(judge.rights.denial(Action::ViewTasks, team)).into())
     }
 
@@ -57,8 +60,53 @@ impl Guarded<'_> {
             .jobs
             .find_to_change_where(name, |spec| judge.may_change(spec));
         let id = own.map_or_else(|| jobs.find_to_cancel(name), Ok)?;
+        self.check_team_is_known(id)?;
         judge.authorize(jobs, Request::Cancel(id))?;
         Ok(id)
+    }
+
+    /// Refuses a job of a team that is hidden from the caller. Other refusals name the team, so
+    /// trying one ID after another would list all teams.
+    fn check_team_is_known(&self, id: JobId) -> Result<(), Forbidden> {
+        let judge = self.judge();
+        let spec = self.jobs().spec(id);
+        let spec =
+            spec.filter(|it| it.team().is_some() && !judge.sees(it) && !judge.may_change(it));
+        match spec.and_then(|it| judge.rights.teams().get(it.team())) {
+            Some(team) if !judge.rights.sees_team(team) => Err(Forbidden::OfOtherTeam(id)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Finds the job that the caller means to move to a team.
+    ///
+    /// # Errors
+    /// As for [`Self::find_to_change`]. If the job seems to have moved already, the error says so.
+    pub fn find_to_move(&self, name: &str, team: &str) -> Result<JobId, Rejection> {
+        let (found, jobs) = (self.find_to_change(name), &self.jobs().jobs);
+        let is_missing = match &found {
+            Ok(id) => jobs.get(id).is_some_and(|job| !job.is_updatable()),
+            Err(rejection) => matches!(rejection, Rejection::Refused(Refusal::Unknown(_))),
+        };
+        let (plain, _) = team::split(name);
+        let moved = jobs.updatable_named(&team::qualify(plain, team::stored(team)));
+        match moved.filter(|job| is_missing && self.judge().sees(&job.spec)) {
+            Some(job) => Err(Refusal::Conflict(format!(
+                "there is nothing to move: '{plain}' is already in the team '{team}', as job {}",
+                job.id
+            ))
+            .into()),
+            None => found,
+        }
+    }
+
+    /// Returns the user of the service or schedule with a qualified name, which an update keeps if
+    /// it names no user.
+    pub fn user_to_keep(&self, name: &str) -> Option<String> {
+        let (spec, judge) = (&self.jobs().jobs.updatable_named(name)?.spec, self.judge());
+        let team = judge.rights.teams().get(spec.team());
+        let is_allowed = team.is_none_or(|team| team.users.contains(&spec.user));
+        (is_allowed && judge.may_change(spec)).then(|| spec.user.clone())
     }
 
     /// Checks the team of a name before the name, so that the response does not reveal which names
@@ -119,6 +167,24 @@ impl Guarded<'_> {
             self.judge().rights.clone(),
         );
         SecretUses { specs, rights }
+    }
+
+    /// Returns the names of the visible services whose instances have an earlier value of a secret,
+    /// by the secret's qualified name.
+    pub fn outdated_services(&self) -> BTreeMap<String, Vec<String>> {
+        let jobs = self.jobs();
+        let mut services = BTreeMap::<String, Vec<String>>::new();
+        for job in jobs
+            .services
+            .all(&jobs.jobs)
+            .filter(|it| self.judge().sees(&it.spec))
+        {
+            for name in jobs.secrets.outdated(job, &jobs.clock).into_keys() {
+                let names = services.entry(job.spec.qualified_secret(name)).or_default();
+                names.push(job.spec.name.clone());
+            }
+        }
+        services
     }
 
     /// Returns a copy of the runner, on which another thread can try a change.
@@ -257,7 +323,7 @@ impl Forecast {
             users.any(|user| !rights.sees_job(Owner { team, user }))
         };
         let hidden: Vec<bool> = specs.iter().map(replaces_hidden).collect();
-        let mut plans = jobs.plan_as(now, &rights, specs)?;
+        let mut plans = Simulation::new(jobs, now).plan(now, &rights, specs)?;
         for (plan, _) in plans.iter_mut().zip(hidden).filter(|(_, hidden)| *hidden) {
             plan.changes.clear();
             plan.notes
@@ -270,7 +336,8 @@ impl Forecast {
     pub fn drain(mut self, cluster: (&Registry, &LeaderView), agent: &str) -> Vec<Displaced> {
         self.refresh(cluster);
         let reader = Reader::Caller(&self.rights);
-        let mut displaced = self.jobs.plan_drain_for(reader, self.now, agent);
+        let mut displaced =
+            Simulation::new(self.jobs, self.now).plan_drain(reader, self.now, agent);
         displaced.retain(|job| {
             let (team, user) = (job.team.as_deref(), job.user.as_str());
             self.rights.sees_job(Owner { team, user })
