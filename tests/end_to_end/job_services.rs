@@ -49,6 +49,33 @@ async fn drain_waits_for_the_replacement_of_a_service_across_a_failover() -> Res
 }
 
 #[tokio::test]
+async fn drain_reports_its_wait_and_can_be_cancelled_or_forced() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    submit(&cluster, &web("exec sleep 900"))?;
+    let before = instance(&cluster);
+    let id = before["agent"]["id"].as_str().unwrap_or_default();
+    let agent = |arguments: &[&str]| -> Result<Value> {
+        let output = std::process::Command::new(caprock_tests::process::binary())
+            .args(["agent", arguments[0], id, "-o", "json", "--timeout=30s"])
+            .args(["--masters", &cluster.masters[0].address()])
+            .args(&arguments[1..])
+            .output()?;
+        anyhow::ensure!(output.status.success(), "{}", stderr(&output));
+        Ok(serde_json::from_slice(&output.stdout)?)
+    };
+    for report in [agent(&["drain", "--yes"])?, agent(&["status"])?] {
+        let wait = &report["drain"]["waiting_for"][0];
+        assert_eq!(wait["reason"], "replacement", "{report}");
+        assert_eq!(wait["instance"]["service"], "web", "{report}");
+    }
+    agent(&["reactivate"])?;
+    assert_eq!(agent(&["status"])?["drain"], Value::Null);
+    let report = agent(&["drain", "--yes", "--wait", "--force-after=1s"])?;
+    assert_eq!(report["result"], "drained");
+    Ok(())
+}
+
+#[tokio::test]
 async fn repeated_drain_without_grace_does_not_wait_for_services() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     submit(&cluster, &web("exec sleep 900"))?;
@@ -118,7 +145,11 @@ async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
         job(&cluster, &["history", "web"])[2]["state"],
         "rolled back"
     );
-    job(&cluster, &["scale", "web", "0", "--wait"]);
+    job(&cluster, &["scale", "web", "+2"]);
+    assert_eq!(job(&cluster, &["status", "web"])["spec"]["count"], 3);
+    let refused = stderr(&try_job(&cluster, &["scale", "web", "-4"]));
+    assert!(refused.contains("its count is 3"), "{refused}");
+    job(&cluster, &["scale", "web", "-3", "--wait"]);
     assert_eq!(job(&cluster, &["status", "web"])["runs"], json!([]));
     assert!(stderr(&try_job(&cluster, &["pause", "web"])).contains("not an active schedule"));
     job(
@@ -132,6 +163,71 @@ async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
     );
     job(&cluster, &["run", "cron", "--wait"]);
     assert_eq!(job(&cluster, &["cancel", "cron"]), json!([2]));
+    Ok(())
+}
+
+#[tokio::test]
+async fn wait_reports_on_its_own_submission_and_names_the_versions() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let stack = |web: &str, migration: &str| {
+        let service = json!({"min_healthy_time": "0s", "health": {"command": web,
+            "interval": "200ms", "grace": "5m"}});
+        json!([
+            {"name": "db", "command": "exec sleep 900", "service": {"min_healthy_time": "0s"}},
+            {"name": "migrate", "command": migration, "after": "db"},
+            {"name": "web", "command": "exec sleep 900", "after": "migrate", "service": service},
+            {"name": "backup", "command": "true", "after": "web", "schedule": "@yearly"},
+        ])
+    };
+    submit(&cluster, &stack("true", "true"))?;
+    let file = cluster.dir.path().join("job.json");
+    let path = file.display().to_string();
+    let arguments = ["submit", "--wait", "--deadline=1m", &path];
+    let assert_fails = |output: &std::process::Output, expected: &str| {
+        let text = stderr(output);
+        assert_eq!(output.status.code(), Some(1), "{text}");
+        for line in [
+            expected,
+            "now: db is at version 1 (the requested version)",
+            "now: web is at version 1 (",
+            "now: backup does not have the new definition",
+        ] {
+            assert!(text.contains(line), "{line}: {text}");
+        }
+    };
+
+    std::fs::write(&file, stack("false", "exit 3").to_string())?;
+    assert_fails(&try_job(&cluster, &arguments), "the update did not start");
+
+    std::fs::write(&file, stack("false", "true").to_string())?;
+    let output = std::thread::scope(|scope| {
+        let pipeline = scope.spawn(|| try_job(&cluster, &arguments));
+        // Each read takes a process, and the pipeline's deadline ends the loop.
+        while !pipeline.is_finished() && job(&cluster, &["status", "web"])["version"] != 2 {}
+        job(&cluster, &["rollback", "web", "--wait"]);
+        pipeline.join().expect("the pipeline does not panic")
+    });
+    assert_fails(
+        &output,
+        "was not deployed: version 2 was rolled back on request",
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn service_keeps_its_user_when_a_colleague_submits_its_file() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    let flags = ["--service", "--name=db", "--command=exec sleep 900"];
+    for (user, expected) in [
+        (Some("--user=daemon"), json!(["daemon", 1])),
+        (None, json!(["daemon", 1])),
+        (Some("--user=nobody"), json!(["nobody", 2])),
+    ] {
+        let arguments = Vec::from_iter(["submit"].into_iter().chain(flags).chain(user));
+        job(&cluster, &arguments);
+        let db = job(&cluster, &["status", "db"]);
+        assert_eq!(json!([db["user"], db["version"]]), expected);
+    }
     Ok(())
 }
 

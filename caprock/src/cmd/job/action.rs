@@ -51,12 +51,10 @@ pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> 
         }
     }
     match action.wait {
-        Some(wait) => wait::until_finished(
-            &[affected.id.to_string()],
-            wait.deadline,
-            &flags.target,
-            |_| Ok(()),
-        ),
+        Some(wait) => {
+            let mut jobs = [wait::Awaited::change(affected.id, affected.deployment)];
+            wait::until_finished(&mut jobs, wait.deadline, &flags.target)
+        }
         None => Ok(ExitCode::SUCCESS),
     }
 }

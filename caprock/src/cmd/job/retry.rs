@@ -38,8 +38,8 @@ pub fn run(
     let Some(waiting) = waiting else {
         return Ok(ExitCode::SUCCESS);
     };
-    let jobs = [changed.id.to_string()];
-    wait::until_finished(&jobs, waiting.deadline, &flags.target, |_| Ok(()))
+    let mut jobs = [wait::Awaited::change(changed.id, None)];
+    wait::until_finished(&mut jobs, waiting.deadline, &flags.target)
 }
 
 /// Returns a text such as "task 2" or "tasks 1-3".

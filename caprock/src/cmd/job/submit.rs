@@ -1,27 +1,20 @@
 //! `caprock job submit`: from files, or one job from flags.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use anyhow::bail;
-use caprock_jobs::plan::CountChange;
-use caprock_jobs::{Spec, schedule_warning};
+use caprock_jobs::api::Submitted;
+use caprock_jobs::spec::Awaited;
+use caprock_jobs::{JobId, Spec, schedule_warning};
 use caprock_model::team;
 use http::Method;
-use serde::Deserialize;
 
 use super::{Client, definition, owner, plan, wait};
 use crate::block_on;
 use crate::cli::SubmitFlags;
 use crate::output::{self, Format};
-
-#[derive(Deserialize)]
-struct Submitted {
-    ids: Vec<u64>,
-    #[serde(default)]
-    count_changes: Vec<CountChange>,
-    warning: Option<String>,
-}
 
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
@@ -40,27 +33,31 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
+        for spec in specs.iter().filter(|_| warns) {
+            for problem in caprock_jobs::warnings(spec) {
+                let text = format!("job '{}': {problem}", spec.name);
+                eprintln!("warning: {}", output::visible(&text));
+            }
+        }
         specs.iter_mut().for_each(Spec::hide_environment);
         output::print_one(&specs)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let is_schedule = |spec: &&Spec| spec.schedule.is_some();
-    if let Some(spec) = specs.iter().find(is_schedule).filter(|_| waiting.is_some()) {
-        bail!(
-            "--wait is for batch jobs and services, and '{}' is a schedule. Nothing was submitted",
-            spec.name
-        );
+    if waiting.is_some() {
+        check_wait_can_end(&specs)?;
     }
     let client = Client::new(&flags.query.target);
     let current = block_on(client.team())??;
-    owner::fill_in_users(&mut specs, current);
+    block_on(owner::complete_users(&client, &mut specs, current))??;
     let json = serde_json::to_string(&specs)?;
     let key = flags.idempotency_key.clone();
     let sent = client.send_with_key(&flags.condition, (Method::POST, "/jobs"), json, key);
     let Submitted {
         ids,
         count_changes,
+        deployments,
         warning,
+        ..
     } = block_on(sent)??;
     if let Some(warning) = warning.filter(|_| warns) {
         eprintln!("warning: {}", output::visible(&warning));
@@ -71,11 +68,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
             for (id, spec) in ids.iter().zip(&specs) {
                 let name = team::qualify(&spec.name, owner::team_of(spec, current));
                 output::write_out(format!("job {id} ({name})\n").as_bytes())?;
-                if spec.schedule.is_some() {
+                // A schedule that waits for other jobs has no times yet, or still its old ones.
+                if spec.schedule.is_some() && spec.after.is_empty() {
                     report_next_runs(&client, *id)?;
-                }
-                if spec.routes().iter().any(|route| route.tcp.is_some()) {
-                    report_notes(&client, *id)?;
                 }
                 if spec.slurm.is_some() && !spec.constraints.is_empty() {
                     report_waiting(&client, *id)?;
@@ -94,12 +89,37 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let Some(waiting) = waiting else {
         return Ok(ExitCode::SUCCESS);
     };
-    let jobs: Vec<String> = ids.iter().map(u64::to_string).collect();
-    wait::until_finished(&jobs, waiting.deadline, &flags.query.target, |_| Ok(()))
+    let awaited = ids.iter().zip(&specs).filter_map(|(id, spec)| {
+        let deployment = deployments.iter().find(|it| it.job == *id);
+        // Without deployments, a schedule has its definition as soon as that is accepted.
+        (deployment.is_some() || spec.schedule.is_none())
+            .then(|| wait::Awaited::change(*id, deployment.map(|it| it.number)))
+    });
+    let mut awaited: Vec<_> = awaited.collect();
+    wait::until_finished(&mut awaited, waiting.deadline, &flags.query.target)
+}
+
+/// Rejects a job that starts only when a service of its submission is cancelled.
+fn check_wait_can_end(specs: &[Spec]) -> anyhow::Result<()> {
+    let services = specs.iter().filter(|spec| spec.service.is_some());
+    let services: BTreeSet<&str> = services.map(|spec| spec.name.as_str()).collect();
+    for spec in specs {
+        for (name, awaited) in spec.awaited() {
+            if matches!(awaited, Awaited::Any | Awaited::Failure) && services.contains(name) {
+                bail!(
+                    "--wait would never end, because '{}' waits until the service '{name}' is \
+                     cancelled: write 'after: {name}' to wait until it is ready. Nothing was \
+                     submitted",
+                    spec.name
+                );
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Shows why a script waits. It may name the features of another cluster, which Slurm would refuse.
-fn report_waiting(client: &Client, id: u64) -> anyhow::Result<()> {
+fn report_waiting(client: &Client, id: JobId) -> anyhow::Result<()> {
     // The job is submitted at this point, so a failed query must not fail the command.
     match block_on(client.detail(&id.to_string()))?.map(|detail| detail.summary.reason) {
         Ok(reason) if reason.is_empty() => {}
@@ -109,22 +129,8 @@ fn report_waiting(client: &Client, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Shows the notes of a job, such as a TCP route on which no proxy listens.
-fn report_notes(client: &Client, id: u64) -> anyhow::Result<()> {
-    // The job is submitted at this point, so a failed query must not fail the command.
-    match block_on(client.detail(&id.to_string()))? {
-        Ok(detail) => {
-            for note in &detail.notes {
-                eprintln!("note: {}", output::visible(note));
-            }
-        }
-        Err(error) => eprintln!("cannot check the job's routes: {error}"),
-    }
-    Ok(())
-}
-
 /// Shows how the cron expression was understood. It goes to stderr because scripts parse stdout.
-fn report_next_runs(client: &Client, id: u64) -> anyhow::Result<()> {
+fn report_next_runs(client: &Client, id: JobId) -> anyhow::Result<()> {
     // The job is submitted at this point, so a failed query must not fail the command.
     match block_on(client.detail(&id.to_string()))?.map(|detail| detail.schedule) {
         Ok(Some(schedule)) if schedule.paused => {

@@ -1,13 +1,16 @@
-//! `caprock job wait`: waits for batch jobs to finish and for services to be rolled out.
+//! `caprock job wait` and `--wait`: waits for batch jobs to finish and for deployments to end.
+
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use caprock_jobs::view::{Detail, RolloutState, State, Summary};
+use caprock_jobs::JobId;
+use caprock_jobs::view::Summary;
 
-use super::{Client, list, name_of};
+use super::{Client, last_output, name_of};
 use crate::block_on;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, first_paragraph};
@@ -20,115 +23,144 @@ const BLOCKING_MAX: usize = 16;
 const POLL_DIVISOR: u32 = 20;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+/// How long the report after a failure may take to read the present versions.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
-/// By position on the command line, each job as last seen and, once known, whether it succeeded.
-type Seen = BTreeMap<usize, (Summary, Option<bool>)>;
+/// A job to wait for.
+#[derive(Clone, Debug)]
+pub struct Awaited {
+    /// Its ID or its name.
+    job: String,
+    /// The deployment whose result counts. Without one, it is the one that is open at the first
+    /// read, or else the state of the job.
+    deployment: Option<u32>,
+    /// The job as last seen.
+    summary: Option<Summary>,
+    has_succeeded: Option<bool>,
+    reported_reason: String,
+}
+
+impl Awaited {
+    /// Waits for the job that a request has changed, and for the deployment that it has begun.
+    pub fn change(id: JobId, deployment: Option<u32>) -> Self {
+        Self {
+            deployment,
+            ..Self::named(id.to_string())
+        }
+    }
+
+    fn named(job: String) -> Self {
+        Self {
+            job,
+            deployment: None,
+            summary: None,
+            has_succeeded: None,
+            reported_reason: String::new(),
+        }
+    }
+}
 
 pub fn run(
     jobs: &[String],
     deadline: Option<Duration>,
     flags: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
-    until_finished(jobs, deadline, &flags.target, |over| match flags.output {
-        Format::Json => output::print_one(&over),
-        Format::Table => Ok(()),
-    })
-}
-
-/// Waits for all jobs, reports each result on stderr, and passes the results to `show`.
-pub fn until_finished(
-    jobs: &[String],
-    deadline: Option<Duration>,
-    target: &Target,
-    show: impl FnOnce(Vec<Summary>) -> anyhow::Result<()>,
-) -> anyhow::Result<ExitCode> {
-    let client = Client::with_failover_timeout(target);
-    let mut seen = Seen::new();
-    let followed = block_on(async {
-        let following = follow(&client, jobs, &mut seen);
-        match deadline {
-            Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
-            None => Some(following.await),
-        }
-    })?;
-    let status = match followed.transpose()? {
-        Some(()) if seen.values().all(|(_, result)| *result == Some(true)) => ExitCode::SUCCESS,
-        Some(()) => ExitCode::FAILURE,
-        None => {
-            let is_open = |position| {
-                seen.get(&position)
-                    .is_none_or(|(_, result)| result.is_none())
-            };
-            let open = jobs
-                .iter()
-                .enumerate()
-                .filter(|(position, _)| is_open(*position));
-            let open: Vec<&str> = open.map(|(_, job)| job.as_str()).collect();
-            eprintln!(
-                "caprock: the --deadline has passed; the jobs keep running: {}",
-                output::visible(&open.join(", "))
-            );
-            ExitCode::from(TIMED_OUT)
-        }
-    };
-    show(seen.into_values().map(|(job, _)| job).collect())?;
+    let mut jobs: Vec<Awaited> = jobs.iter().cloned().map(Awaited::named).collect();
+    let status = until_finished(&mut jobs, deadline, &flags.target)?;
+    if matches!(flags.output, Format::Json) {
+        output::print_one(&Vec::from_iter(
+            jobs.into_iter().filter_map(|it| it.summary),
+        ))?;
+    }
     Ok(status)
 }
 
-/// Returns whether the job succeeded and a word for its result, or `None` if it has no result yet.
-fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
-    let Summary { id, state, .. } = &detail.summary;
-    let name = name_of(&detail.summary);
-    if state.is_finished() {
-        return Ok(Some((*state == State::Succeeded, list::word(*state))));
-    }
-    match (detail.rollout.as_ref(), detail.summary.kind.as_str()) {
-        (Some(_), _) if *state == State::Cancelling => Ok(None),
-        (Some(rollout), _) => Ok(match rollout.state {
-            RolloutState::Complete => Some((true, "is ready")),
-            RolloutState::Canary => Some((true, "waits for promotion")),
-            RolloutState::Failed => Some((false, "failed to roll out")),
-            RolloutState::Blocked | RolloutState::Progressing => None,
-        }),
-        (None, "batch") => Ok(None),
-        (None, "service") => anyhow::bail!(
-            "cannot wait for service {id} ({name}): the leader runs an older release that does \
-             not report rollouts"
-        ),
-        (None, _) => anyhow::bail!(
-            "job {id} ({name}) is a schedule and never finishes: wait for one of its runs"
-        ),
-    }
+/// Waits for all jobs, and reports each result on stderr.
+pub fn until_finished(
+    jobs: &mut [Awaited],
+    deadline: Option<Duration>,
+    target: &Target,
+) -> anyhow::Result<ExitCode> {
+    let client = Client::with_failover_timeout(target);
+    block_on(async {
+        let following = follow(&client, jobs);
+        let followed = match deadline {
+            Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
+            None => Some(following.await),
+        };
+        let status = match followed.transpose()? {
+            Some(()) if jobs.iter().all(|it| it.has_succeeded == Some(true)) => {
+                return anyhow::Ok(ExitCode::SUCCESS);
+            }
+            Some(()) => ExitCode::FAILURE,
+            None => {
+                let open = jobs.iter().filter(|it| it.has_succeeded.is_none());
+                let open: Vec<&str> = open.map(|it| it.job.as_str()).collect();
+                eprintln!(
+                    "caprock: the --deadline has passed; the jobs keep running: {}",
+                    output::visible(&open.join(", "))
+                );
+                ExitCode::from(TIMED_OUT)
+            }
+        };
+        match tokio::time::timeout(REPORT_TIMEOUT, report_versions(&client, jobs)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => eprintln!("cannot read the present versions: {error}"),
+            Err(_) => eprintln!("cannot read the present versions: the leader does not respond"),
+        }
+        Ok(status)
+    })?
 }
 
-async fn follow(client: &Client, jobs: &[String], seen: &mut Seen) -> anyhow::Result<()> {
-    let mut open: BTreeMap<usize, String> = jobs.iter().cloned().enumerate().collect();
-    let mut reported: BTreeMap<usize, String> = BTreeMap::new();
+/// Says what each service and schedule runs now, because a failure may have left them mixed.
+async fn report_versions(client: &Client, jobs: &[Awaited]) -> anyhow::Result<()> {
+    let deployed = jobs.iter();
+    let deployed = deployed.filter_map(|it| Some((it.summary.as_ref()?.id, it.deployment?)));
+    for (id, number) in deployed.collect::<Vec<_>>() {
+        let detail = client.detail(&id.to_string()).await?;
+        let standing = verdict::standing(&detail, number);
+        eprintln!("now: {} {standing}", name_of(&detail.summary));
+    }
+    Ok(())
+}
+
+async fn follow(client: &Client, jobs: &mut [Awaited]) -> anyhow::Result<()> {
+    let mut open: BTreeMap<usize, &mut Awaited> = jobs.iter_mut().enumerate().collect();
     let started = Instant::now();
     while !open.is_empty() {
         let mut changes = Vec::new();
-        for (position, job) in open.clone() {
-            let (detail, tag) = client.tagged_detail(&job).await?;
+        for awaited in open.values_mut() {
+            // The ID is used once it is known, because a newer job may take the name.
+            let known = awaited.summary.as_ref().map(|it| it.id.to_string());
+            let (detail, tag) =
+                (client.tagged_detail(known.as_ref().unwrap_or(&awaited.job))).await?;
+            if known.is_none() && awaited.deployment.is_none() {
+                let newest = detail.deployments.last().filter(|it| it.state.is_open());
+                awaited.deployment = newest.map(|it| it.number);
+            }
             let (id, name) = (detail.summary.id, name_of(&detail.summary));
-            let reason = output::visible(first_paragraph(&detail.summary.reason)).into_owned();
-            if let Some((succeeded, word)) = result(&detail)? {
+            let shown = |reason: &str| output::visible(first_paragraph(reason)).into_owned();
+            awaited.summary = Some(detail.summary.clone());
+            if let Some(verdict) = verdict::of(&detail, awaited.deployment)? {
+                let reason = shown(verdict.reason);
                 let separator = if reason.is_empty() { "" } else { ": " };
-                eprintln!("job {id} ({name}) {word}{separator}{reason}");
-                open.remove(&position);
-                seen.insert(position, (detail.summary, Some(succeeded)));
+                eprintln!("job {id} ({name}) {}{separator}{reason}", verdict.words);
+                awaited.has_succeeded = Some(verdict.has_succeeded);
+                if verdict.blames_tasks {
+                    last_output::report(client, &detail).await;
+                }
                 continue;
             }
-            seen.insert(position, (detail.summary, None));
             changes.extend(tag.map(|tag| Box::pin(client.changed(id, tag))));
-            // Use the ID from now on, because a newer job may take the name.
-            open.insert(position, id.to_string());
-            if !reason.is_empty() && reported.get(&position) != Some(&reason) {
+            let reason = shown(&detail.summary.reason);
+            if !reason.is_empty() && awaited.reported_reason != reason {
                 eprintln!("job {id} ({name}): {reason}");
-                reported.insert(position, reason);
+                awaited.reported_reason = reason;
             }
         }
+        open.retain(|_, awaited| awaited.has_succeeded.is_none());
         if !open.is_empty() {
             let interval = started.elapsed() / POLL_DIVISOR;
             let pause = tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
