@@ -89,6 +89,12 @@ impl Groups {
         self.process_ids
     }
 
+    /// Returns how many processes and threads a confined container may have.
+    pub fn process_limit(&self, resources: &ContainerResources) -> Option<u64> {
+        let memory = resources.requests.get("mem").copied().unwrap_or_default();
+        self.process_ids.map(|it| it.process_limit(memory))
+    }
+
     /// Returns the path of the launchers' cgroup, relative to the root of each hierarchy.
     pub fn launchers(&self) -> PathBuf {
         self.root.join(LAUNCHERS)
@@ -177,9 +183,7 @@ impl Groups {
         let mut limits = self
             .policy
             .limits(resources, record.is_always_limited || is_limited);
-        let memory = resources.requests.get("mem").copied().unwrap_or_default();
-        let supply = self.process_ids.filter(|_| record.is_confined);
-        limits.pids = supply.map(|it| it.process_limit(memory));
+        limits.pids = self.process_limit(resources).filter(|_| record.is_confined);
         self.hierarchies.group(&record.path).set(&limits)
     }
 
