@@ -133,6 +133,45 @@ def test_change_with_a_stale_revision_is_refused(cluster: Cluster) -> None:
         jobs.cancel("shared", if_revision=jobs.status("shared")["revision"])
 
 
+def test_wait_reports_on_the_version_that_was_submitted(cluster: Cluster) -> None:
+    def version(check: str) -> Job:
+        return {
+            "name": "mine",
+            "command": "exec sleep 900",
+            "service": {
+                "health": {"command": check, "interval": "200ms", "grace": "5m"},
+                "min_healthy_time": "0s",
+            },
+        }
+
+    with Jobs(cluster.masters) as jobs, Jobs(cluster.masters) as colleague:
+        nightly: Job = {"name": "nightly", "command": "true", "schedule": "@yearly"}
+        statuses = jobs.deploy(version("true"), nightly, timeout_seconds=60)
+        assert [each["state"] for each in statuses] == ["running", "scheduled"]
+        jobs.submit(version("false"))
+        colleague.rollback("mine")
+        colleague.wait("mine", 60)
+        with pytest.raises(JobFailed, match="was not deployed: version 2 was rolled back"):
+            jobs.wait("mine", 60)
+        assert jobs.wait("mine", 60)["version"] == 1
+        update = version("test 1")
+        update["after"] = ["migrate"]
+        with pytest.raises(JobFailed, match=r"now: mine is at version 1 \(without the update"):
+            jobs.deploy({"name": "migrate", "command": "exit 3"}, update, timeout_seconds=60)
+        jobs.cancel("mine")
+        jobs.cancel("nightly")
+
+
+def test_update_keeps_the_user_of_a_schedule(cluster: Cluster) -> None:
+    with Jobs(cluster.masters) as jobs:
+        schedule: Job = {"name": "theirs", "command": "true", "schedule": "@yearly"}
+        jobs.submit({**schedule, "user": "daemon"})
+        with pytest.warns(UserWarning, match="backoff: it has no effect"):
+            jobs.submit({**schedule, "backoff": "1s"})
+        assert jobs.status("theirs")["user"] == "daemon"
+        jobs.cancel("theirs")
+
+
 def test_schedule_is_paused_and_run(cluster: Cluster) -> None:
     with Jobs(cluster.masters) as jobs:
         (schedule,) = jobs.submit({"name": "yearly", "command": "true", "schedule": "@yearly"})

@@ -5,6 +5,7 @@
     delivery      one call, until it is answered    ◄──  nonblocking   asyncio
     subscription  one event stream, over failovers
     scheduler, executor, operator, job_requests: the contents of calls
+    results       the result of a job or a deployment in its status
     waiting       many waits on few connections
 
 The core consists of generators that ask for one step of I/O after another (steps); each shell

@@ -55,11 +55,11 @@ class SubscriptionEnded(CaprockError):
 
 
 class JobFailed(CaprockError):
-    """A job has failed or was cancelled, or the update of a service has failed."""
+    """A job has failed or was cancelled, or a change of a service was not deployed."""
 
-    def __init__(self, status: JobStatus) -> None:
+    def __init__(self, status: JobStatus, text: str | None = None) -> None:
         outcome = "was cancelled" if status["state"] == "cancelled" else "failed"
-        super().__init__(_describe(status, outcome))
+        super().__init__(text or _describe(status, outcome))
         self.status = status
 
 

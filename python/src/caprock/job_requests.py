@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import json
 import math
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, TypedDict, Union
@@ -14,6 +15,7 @@ from .delivery import PROBLEM, AnyMaster, Call, Clock, authorization, deliver, n
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Addresses, Masters
+from .results import has_succeeded, open_deployment, standing
 from .steps import Answer, Lane, Message, Pause, Steps, Turn
 from .waiting import Waits
 
@@ -64,13 +66,54 @@ class JobRequests:
         self._team_exists = team in (None, DEFAULT_TEAM)
         self._waits = Waits(clock, self._unfinished_batch_jobs)
         self._answered_at = -math.inf
+        # By job, the deployment of this client's last change, until a wait has reported on it.
+        self._deployments: dict[int, int] = {}
 
     def submit(
         self, jobs: Iterable[Job], if_revision: Revision = None, key: str | None = None
     ) -> Steps[list[int]]:
-        body = yield from self._encode(list(jobs))
+        ids, deployments = yield from self._submit(list(jobs), if_revision, key)
+        self._deployments.update(deployments)
+        return ids
+
+    def deploy(
+        self,
+        jobs: Sequence[Job],
+        timeout_seconds: float | None,
+        if_revision: Revision = None,
+        key: str | None = None,
+    ) -> Steps[list[JobStatus]]:
+        begun = self._clock()
+        ids, deployments = yield from self._submit(list(jobs), if_revision, key)
+        statuses, failures = [], []
+        for job, definition in zip(ids, jobs):
+            if definition.get("schedule") and job not in deployments:
+                # Without deployments, a schedule has its definition as soon as that is accepted.
+                statuses.append((yield from self.status(job)))
+                continue
+            try:
+                wait = self._wait(job, begun, timeout_seconds, deployments.get(job))
+                statuses.append((yield from wait))
+            except JobFailed as failure:
+                failures.append(failure)
+        if not failures:
+            return statuses
+        lines = [str(failure) for failure in failures]
+        for job, number in deployments.items():
+            lines.append(f"now: {standing((yield from self.status(job)), number)}")
+        raise JobFailed(failures[0].status, "\n".join(lines))
+
+    def _submit(
+        self, jobs: list[Job], if_revision: Revision, key: str | None
+    ) -> Steps[tuple[list[int], dict[int, int]]]:
+        body = yield from self._encode(jobs)
         response = yield from self._send("POST", "/jobs", body, if_revision, key)
-        return list(response["ids"])
+        if "warning" in response:
+            warnings.warn(response["warning"], stacklevel=1)
+        deployments = {each["job"]: each["number"] for each in response.get("deployments", [])}
+        for job in deployments:
+            self._deployments.pop(job, None)
+        return list(response["ids"]), deployments
 
     def plan(self, jobs: Iterable[Job]) -> Steps[list[Plan]]:
         body = yield from self._encode(list(jobs))
@@ -97,6 +140,7 @@ class JobRequests:
         if index is not None:
             return (yield from self.act(job, "cancel", {"indexes": _text(index)}, if_revision))
         response = yield from self._send("DELETE", _path("jobs", job), b"", if_revision)
+        self._deployments.pop(response["id"], None)
         return int(response["id"])
 
     def retry(self, job: JobRef, index: Indexes | None, if_revision: Revision) -> Steps[int]:
@@ -115,16 +159,32 @@ class JobRequests:
         response = yield from self._send(
             "POST", f"{_path('jobs', job)}/{action}", body, if_revision, key
         )
+        if "deployment" in response:
+            self._deployments[response["id"]] = response["deployment"]
         return int(response["id"])
 
     def wait(self, job: JobRef, timeout_seconds: float | None) -> Steps[JobStatus]:
+        return (yield from self._wait(job, self._clock(), timeout_seconds, None))
+
+    def _wait(
+        self, job: JobRef, begun: float, timeout_seconds: float | None, deployment: int | None
+    ) -> Steps[JobStatus]:
         asked = self._clock()
-        deadline = asked + (math.inf if timeout_seconds is None else timeout_seconds)
+        deadline = begun + (math.inf if timeout_seconds is None else timeout_seconds)
         answer = yield from self._exchange("GET", _path("jobs", job), lane="wait")
+        status: JobStatus = _decode(answer)
+        if deployment is None and status["kind"] == "service":
+            deployment = self._deployments.get(status["id"], open_deployment(status))
         while True:
             if answer.status != 304:
-                status: JobStatus = _decode(answer)
-            if _has_succeeded(status):
+                status = _decode(answer)
+            has_result = True
+            try:
+                has_result = has_succeeded(status, deployment)
+            finally:
+                if has_result and self._deployments.get(status["id"]) == deployment:
+                    self._deployments.pop(status["id"], None)
+            if has_result:
                 return status
             read_at = self._clock()
             if timeout_seconds is not None and read_at >= deadline:
@@ -196,17 +256,34 @@ class JobRequests:
 
     def _encode(self, jobs: list[Job]) -> Steps[bytes]:
         """As with `caprock job submit`, a job without a user runs as the local user, or in another
-        team than the default one as that team's user, which the leader fills in."""
+        team than the default one as that team's user, which the leader fills in. A service or a
+        schedule that exists keeps its user."""
         team = self._team
         if team is None and any(not job.get("user") and not job.get("team") for job in jobs):
             team = yield from self._usual_team()
-        complete = [
-            job
-            if job.get("user") or job.get("team", team) != DEFAULT_TEAM
-            else {**job, "user": getpass.getuser()}
-            for job in jobs
-        ]
+        complete = []
+        for job in jobs:
+            if job.get("user") or job.get("team", team) != DEFAULT_TEAM:
+                complete.append(job)
+                continue
+            is_lasting = job.get("service") not in (None, False) or job.get("schedule")
+            user = (yield from self._present_user(job.get("name", ""))) if is_lasting else None
+            complete.append({**job, "user": user or getpass.getuser()})
         return json.dumps(complete).encode()
+
+    def _present_user(self, name: str) -> Steps[str | None]:
+        """Returns the user of a service or a schedule of the default team, if it is visible."""
+        try:
+            jobs: list[JobSummary] = yield from self._send("GET", f"/jobs?{_query(name=name)}")
+        except Refused as error:
+            if error.status in (401, 403):
+                return None
+            raise
+        for job in jobs:
+            is_updatable = job["kind"] != "batch" and job["state"] != "cancelling"
+            if is_updatable and job["name"] == name and "team" not in job:
+                return job["user"]
+        return None
 
     def _usual_team(self) -> Steps[str]:
         try:
@@ -309,15 +386,3 @@ def _path(collection: str, name: JobRef) -> str:
     if not str(name).strip("/."):
         raise CaprockError(f"invalid name {name!r}: expected the name of one of the {collection}")
     return f"/{collection}/{quote(str(name), safe='')}"
-
-
-def _has_succeeded(status: JobStatus) -> bool:
-    """Raises an error if the job can no longer succeed."""
-    if status["state"] == "cancelling":
-        return False
-    rollout = status["rollout"]["state"] if "rollout" in status else None
-    if status["state"] in ("failed", "cancelled") or rollout == "failed":
-        raise JobFailed(status)
-    if status["kind"] == "scheduled":
-        raise CaprockError(f"job {status['name']} is a schedule: wait for one of its runs")
-    return status["state"] == "succeeded" or rollout in ("complete", "canary")

@@ -76,6 +76,21 @@ class Jobs(_Blocking):
         """
         return self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
 
+    def deploy(
+        self,
+        *jobs: Job,
+        timeout_seconds: float | None = None,
+        if_revision: Revision = None,
+        idempotency_key: str | None = None,
+    ) -> list[JobStatus]:
+        """Submits jobs and waits for exactly that submission, like `caprock job submit --wait`.
+
+        Raises `WaitTimeout`, or `JobFailed` with a text that says what is now at which version.
+        """
+        return self._caller.run(
+            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key)
+        )
+
     def plan(self, *jobs: Job) -> list[Plan]:
         """Returns what `submit` would change."""
         return self._caller.run(self._requests.plan(jobs))
@@ -107,7 +122,8 @@ class Jobs(_Blocking):
     def wait(self, job: JobRef, timeout_seconds: float | None = None) -> JobStatus:
         """Waits until a batch job has succeeded, or a service or its canaries are ready.
 
-        Raises `JobFailed` or `WaitTimeout`.
+        After this client has changed a service, the result is that of the change, which fails if
+        it is rolled back or replaced. Raises `JobFailed` or `WaitTimeout`.
         """
         return self._caller.run(self._requests.wait(job, timeout_seconds))
 
@@ -188,7 +204,7 @@ class Jobs(_Blocking):
     def rollback(
         self, job: JobRef, version: int | None = None, *, if_revision: Revision = None
     ) -> int:
-        """Returns a service to a version; by default to the last one that was deployed."""
+        """Returns a service to a version; by default the last update is undone."""
         return self._caller.run(
             self._requests.act(job, "rollback", {"version": version}, if_revision)
         )
@@ -223,6 +239,17 @@ class AsyncJobs(_Async):
         self, *jobs: Job, if_revision: Revision = None, idempotency_key: str | None = None
     ) -> list[int]:
         return await self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
+
+    async def deploy(
+        self,
+        *jobs: Job,
+        timeout_seconds: float | None = None,
+        if_revision: Revision = None,
+        idempotency_key: str | None = None,
+    ) -> list[JobStatus]:
+        return await self._caller.run(
+            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key)
+        )
 
     async def plan(self, *jobs: Job) -> list[Plan]:
         return await self._caller.run(self._requests.plan(jobs))
