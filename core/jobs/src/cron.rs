@@ -1,28 +1,23 @@
 //! Cron expressions in a time zone.
 
 use caprock_model::Millis;
-use chrono::{DateTime, Utc};
-use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
 /// The times at which a scheduled job starts.
 #[derive(Clone, Debug)]
 pub(crate) struct Timetable {
     pattern: Cron,
-    zone: Tz,
+    zone: TimeZone,
+    runs_in_every_hour: bool,
 }
 
-/// The part of a schedule that cannot be parsed.
+/// A cron expression that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidTimetable {
-    #[error(
-        "'{0}' is not a known time zone: write a name such as Europe/Berlin, or omit it for UTC"
-    )]
-    Zone(String),
-    #[error("invalid cron expression '{0}': {remedy}", remedy = remedy(.0))]
-    Pattern(String),
-}
+#[error("invalid cron expression '{0}': {remedy}", remedy = remedy(.0))]
+pub(crate) struct InvalidPattern(String);
 
 impl Timetable {
     /// Parses five crontab fields, six with leading seconds, or a name such as `@daily`.
@@ -30,22 +25,21 @@ impl Timetable {
     /// A schedule that runs in every hour keeps its interval across a daylight saving change. Any
     /// other schedule follows the wall clock: a skipped time runs right after the change, and a
     /// repeated time runs once.
-    pub fn parse(pattern: &str, zone: Option<&str>) -> Result<Self, InvalidTimetable> {
-        let zone = zone.unwrap_or("UTC");
-        let unknown = |_| InvalidTimetable::Zone(zone.to_owned());
-        let zone = zone.parse::<Tz>().map_err(unknown)?;
+    pub fn parse(pattern: &str, zone: TimeZone) -> Result<Self, InvalidPattern> {
         let parse = |rule| {
             let parser = CronParser::builder().sloppy_ranges(true);
             let parsed = parser.fixed_time_rule(rule).build().parse(pattern);
-            parsed.map_err(|_| InvalidTimetable::Pattern(pattern.to_owned()))
+            parsed.map_err(|_| InvalidPattern(pattern.to_owned()))
         };
         let mut cron = parse(FixedTimeRule::All)?;
-        if (0..24).all(|hour| cron.pattern.hour_match(hour).unwrap_or(false)) {
+        let runs_in_every_hour = (0..24).all(|it| cron.pattern.hour_match(it).unwrap_or(false));
+        if runs_in_every_hour {
             cron = parse(FixedTimeRule::SingleValue)?;
         }
         Ok(Self {
             pattern: cron,
             zone,
+            runs_in_every_hour,
         })
     }
 
@@ -53,19 +47,28 @@ impl Timetable {
     pub fn after(&self, time: Millis) -> Option<Millis> {
         let time = self.moment(time)?;
         let next = self.pattern.find_next_occurrence(&time, false).ok()?;
-        Some(Millis(next.timestamp_millis()))
+        Some(Millis(next.timestamp().as_millisecond()))
     }
 
     /// Returns the last start at or before `time`.
     pub fn last_until(&self, time: Millis) -> Option<Millis> {
         let time = self.moment(time)?;
         let last = self.pattern.find_previous_occurrence(&time, true).ok()?;
-        Some(Millis(last.timestamp_millis()))
+        Some(Millis(last.timestamp().as_millisecond()))
     }
 
-    fn moment(&self, time: Millis) -> Option<DateTime<Tz>> {
-        let utc = DateTime::<Utc>::from_timestamp_millis(time.0)?;
-        Some(utc.with_timezone(&self.zone))
+    /// Returns where `newer` has to continue if this timetable has handled all starts up to `time`.
+    /// If the new rules set the clocks back, a start does not repeat, as at the end of summer time.
+    pub fn handed_over(&self, time: Millis, newer: &Self) -> Millis {
+        let last = self.last_until(time).filter(|_| !self.runs_in_every_hour);
+        let local = last.and_then(|last| Some(self.moment(last)?.datetime()));
+        let moved = local.and_then(|local| newer.zone.to_timestamp(local).ok());
+        moved.map_or(time, |it| time.max(Millis(it.as_millisecond())))
+    }
+
+    fn moment(&self, time: Millis) -> Option<ZonedDateTime> {
+        let utc = Timestamp::from_millisecond(time.0).ok()?;
+        Some(utc.to_zoned_datetime(self.zone.clone()))
     }
 }
 
@@ -85,7 +88,7 @@ fn remedy(pattern: &str) -> &'static str {
 /// Explains a valid schedule that probably does not mean what its author expects.
 pub fn schedule_warning(pattern: &str) -> Option<String> {
     let fields: Vec<&str> = pattern.split_whitespace().collect();
-    if Timetable::parse(pattern, None)
+    if Timetable::parse(pattern, TimeZone::UTC)
         .ok()?
         .after(Millis(0))
         .is_none()
@@ -106,12 +109,13 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> Millis {
-        Millis(text.parse::<DateTime<Utc>>().unwrap().timestamp_millis())
+        Millis(text.parse::<Timestamp>().unwrap().as_millisecond())
     }
 
     /// Returns the next starts as UTC times of day, and checks that a backward search agrees.
     fn starts(pattern: &str, zone: &str, from: &str, count: usize) -> String {
-        let timetable = Timetable::parse(pattern, Some(zone)).unwrap();
+        let zone = TimeZone::tzif(zone, crate::zones::built_in(zone).unwrap()).unwrap();
+        let timetable = Timetable::parse(pattern, zone).unwrap();
         let times = std::iter::successors(Some(at(from)), |time| timetable.after(*time));
         let times = times.skip(1).take(count).map(|time| {
             assert_eq!(
@@ -130,6 +134,18 @@ mod tests {
         let berlin = |from| starts("0 3 * * *", "Europe/Berlin", from, 1);
         assert_eq!(berlin("2026-01-10T01:30:00Z"), "02:00");
         assert_eq!(berlin("2026-07-10T01:00:00Z"), "01:00");
+    }
+
+    #[test]
+    fn built_in_rules_have_the_changes_of_2026() {
+        for (zone, expected) in [
+            ("America/Vancouver", "19:00"),
+            ("America/Edmonton", "18:00"),
+            ("Africa/Casablanca", "12:00"),
+        ] {
+            let found = starts("0 12 10 12 *", zone, "2026-12-01T00:00:00Z", 1);
+            assert_eq!(found, expected, "{zone}");
+        }
     }
 
     #[test]
@@ -180,15 +196,14 @@ mod tests {
 
     #[test]
     fn errors_say_what_to_write() {
-        for (pattern, zone, remedy) in [
-            ("every day", None, "five fields"),
-            ("60 * * * *", None, "minute (0-59)"),
-            ("*/0 * * * *", None, "five fields"),
-            ("@every 5m", None, "*/5"),
-            ("CRON_TZ=UTC 0 3 * * *", None, "time_zone"),
-            ("0 3 * * *", Some("Berlin"), "Europe/Berlin"),
+        for (pattern, remedy) in [
+            ("every day", "five fields"),
+            ("60 * * * *", "minute (0-59)"),
+            ("*/0 * * * *", "five fields"),
+            ("@every 5m", "*/5"),
+            ("CRON_TZ=UTC 0 3 * * *", "time_zone"),
         ] {
-            let error = Timetable::parse(pattern, zone).unwrap_err();
+            let error = Timetable::parse(pattern, TimeZone::UTC).unwrap_err();
             assert!(error.to_string().contains(remedy), "{error}");
         }
     }

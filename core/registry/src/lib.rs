@@ -75,7 +75,7 @@ mod testing;
 pub use agent::{Agent, Reachability};
 pub use audit::AUDIT_RECORDS_MAX;
 pub use digest::{Digest, Hasher};
-pub use drain::Drain;
+pub use drain::{Drain, DrainDeadline};
 pub use executor::Executor;
 pub use failures::FAILURES_KIND;
 pub use framework::{Framework, NAMED_AT_LABEL};
@@ -93,6 +93,7 @@ pub use pki::PkiState;
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;
+pub use secrets::Secrets;
 pub use snapshot::RestoreError;
 pub use summary::TaskSummary;
 pub use task::{Kill, Task};
@@ -112,6 +113,12 @@ pub const REVISION: u32 = 8;
 /// The first revision that supports the hold after a restore or a recovery.
 pub const HOLD_REVISION: u32 = 8;
 
+/// The first revision in which a drain can have a deadline, and can be cancelled.
+pub const DRAINS_REVISION: u32 = 8;
+
+/// The first revision whose members know the DNS names in the templates of jobs.
+pub const DNS_NAMES_REVISION: u32 = 8;
+
 /// The first revision that supports the policies of teams, and moving a job to another team.
 pub const OWNERS_REVISION: u32 = 8;
 
@@ -124,6 +131,9 @@ pub const TEAMS_REVISION: u32 = 7;
 
 /// The first revision with the environments of scripts, and their dependencies and constraints.
 pub const SLURM_REVISION: u32 = 8;
+
+/// The first revision that stores the rules of time zones, and knows the filters of templates.
+pub const JOB_VALUES_REVISION: u32 = 8;
 
 /// The first revision whose members take the limits of the history from the log.
 pub const HISTORY_REVISION: u32 = 6;

@@ -11,6 +11,7 @@
 //! ```
 
 mod actions;
+pub(crate) mod drains;
 mod handle;
 pub(crate) mod held;
 pub(crate) mod http;
@@ -18,6 +19,7 @@ pub mod limits;
 mod networks;
 pub(crate) mod routes;
 mod session;
+mod time_zones;
 pub(crate) mod usage;
 mod waiters;
 

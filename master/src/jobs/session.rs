@@ -19,7 +19,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
-use super::{Answer, JobContext, Work};
+use super::{Answer, JobContext, Work, time_zones};
 use crate::driver::{Answer as CallAnswer, EventStream};
 
 /// The maximum number of requests in one step.
@@ -149,6 +149,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), Failure> {
         let own = Some((self.term, self.serial));
         let (started, cluster) = (Instant::now(), Cluster(self.master));
+        let mut zones = time_zones::Watcher::new();
         while leadership.borrow().own() == own {
             if matches!(self.mode, Mode::Crashed(pause) if started.elapsed() >= pause) {
                 break;
@@ -176,6 +177,9 @@ impl<'a> Session<'a> {
             let now = self.read_clock();
             if self.core.reconcile_if_due(now, &cluster) {
                 self.apply_effects(Vec::new()).await?;
+            }
+            if let Some(database) = zones.poll() {
+                self.core.jobs.set_time_zones(database);
             }
         }
         Ok(())
@@ -278,7 +282,8 @@ impl<'a> Session<'a> {
             ..Caller::default()
         };
         let claims = effects.claims.into_iter().map(|mut call| {
-            crate::discovery::environment::add_to_launches(&master.store, &master.tls, &mut call);
+            let (store, dns) = (&master.store, &master.config.dns);
+            crate::discovery::environment::add_to_launches(store, &master.tls, dns, &mut call);
             let tasks = session::task_ids(&call);
             let answer = (master.driver).job_call(caller.clone(), framework.as_str().into(), call);
             async move { (tasks, answer.await) }.left_future()

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::JOB_VALUES_REVISION;
 
 use super::{Changed, JobTable, Jobs, Refusal, linked};
+use crate::check::Problem;
 use crate::cron::Timetable;
 use crate::job::{Job, JobId, Outcome, Phase};
 use crate::record::Key;
 use crate::spec::Spec;
+use crate::zones::{Database, Zones, zone_of};
 
 /// The reason why a run of a schedule cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +34,7 @@ pub(super) struct Schedules {
     starts: BTreeSet<(Millis, JobId)>,
     /// Pairs of a schedule and an unfinished job that it started.
     runs: BTreeSet<(JobId, JobId)>,
+    pub zones: Zones,
 }
 
 impl Schedules {
@@ -39,10 +43,51 @@ impl Schedules {
         if let Some(planned) = job.next_start.take() {
             self.starts.remove(&(planned, job.id));
         }
+        job.zone_rules = None;
         if job.phase == Phase::Active && !job.schedule.paused {
+            job.zone_rules = job
+                .spec
+                .time_zone
+                .as_ref()
+                .and_then(|it| self.zones.adopt(it));
             job.next_start = timetable(job).and_then(|times| times.after(job.scheduled_to?));
             self.starts
                 .extend(job.next_start.map(|next| (next, job.id)));
+        }
+    }
+
+    /// Rejects a schedule in a zone whose rules this leader does not have.
+    pub fn check_zones(&self, specs: &[Spec]) -> Result<(), Refusal> {
+        for spec in specs {
+            if let Some(Err(error)) = spec.time_zone.as_deref().map(|it| self.zones.check(it)) {
+                let (field, text) = ("time_zone", error.to_string());
+                let (name, problem) = (spec.name.clone(), Problem { field, text });
+                return Err(Refusal::Invalid { name, problem });
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the next starts if there are newer rules for their time zones.
+    fn follow_zones(&mut self, jobs: &mut JobTable, changed: &mut Changed) {
+        if !self.zones.update() {
+            return;
+        }
+        for (_, id) in self.starts.clone() {
+            let job = &mut jobs[&id];
+            let old = timetable(job);
+            self.plan(job);
+            let Some(((old, new), handled)) = old.zip(timetable(job)).zip(job.scheduled_to) else {
+                continue;
+            };
+            // A new schedule has had no start that could repeat.
+            let has_started = old.last_until(handled) >= Some(job.submitted_at);
+            let moved = old.handed_over(handled, &new);
+            if has_started && moved != handled {
+                job.scheduled_to = Some(moved);
+                changed.insert(Key::Job(id));
+                self.plan(job);
+            }
         }
     }
 
@@ -113,9 +158,19 @@ impl Schedules {
 }
 
 impl Jobs {
+    /// Supplies the time zones of this machine. They apply if they are newer than the cluster's.
+    pub fn set_time_zones(&mut self, database: Arc<Database>) {
+        self.schedules.zones.set_database(database);
+    }
+
     /// Starts the schedules that are due. If several start times were missed, only one run starts.
     pub(super) fn start_scheduled(&mut self, now: Millis) {
         let wall = self.clock.wall_time(now);
+        (self.schedules).follow_zones(&mut self.jobs, &mut self.changed);
+        if self.mode.supports(JOB_VALUES_REVISION) {
+            let zones = self.schedules.zones.take_unwritten();
+            self.changed.extend(zones.into_iter().map(Key::Zone));
+        }
         while let Some((at, id)) = self.schedules.starts.first().copied()
             && at <= wall
         {
@@ -173,7 +228,7 @@ impl Jobs {
     pub(super) fn start_run(&mut self, now: Millis, id: JobId) -> Result<JobId, NotStarted> {
         let parent = self.jobs.get(&id).ok_or(NotStarted::NoSchedule)?;
         if let Some(running) = self.schedules.runs_of(id).next()
-            && !parent.spec.overlap
+            && parent.spec.overlap != Some(true)
         {
             return Err(NotStarted::Overlap(running));
         }
@@ -196,7 +251,8 @@ impl Jobs {
 impl Job {
     fn spec_of_runs(&self) -> Spec {
         let mut spec = Spec::clone(&self.spec);
-        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, false);
+        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, None);
+        spec.after.clear();
         spec
     }
 
@@ -216,6 +272,7 @@ impl Job {
 
 fn timetable(job: &Job) -> Option<Timetable> {
     let schedule = job.spec.schedule.as_deref()?;
-    // The expression was validated at submission.
-    Timetable::parse(schedule, job.spec.time_zone.as_deref()).ok()
+    // The expression and the zone were validated at submission.
+    let zone = zone_of(job.spec.time_zone.as_deref(), job.zone_rules.as_deref())?;
+    Timetable::parse(schedule, zone).ok()
 }
