@@ -4,11 +4,13 @@ mod filling;
 mod foreign;
 mod literals;
 mod schema;
+mod values;
 mod variables;
 #[cfg(test)]
 mod variables_test;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -20,6 +22,7 @@ use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 
 pub use schema::json_schema;
+use values::Values;
 use variables::Declarations;
 pub use variables::Settings;
 use yaml::Mistake;
@@ -37,9 +40,17 @@ impl<'de> Deserialize<'de> for Found {
     }
 }
 
+/// The jobs of some files.
+#[derive(Debug, Default)]
+pub struct Parsed {
+    pub specs: Vec<Spec>,
+    /// What is probably a mistake in the use of their variables.
+    pub warnings: Vec<String>,
+}
+
 /// Reads the jobs of several files, in order. A job without a `user` field runs as `user`, which
 /// may be empty.
-pub fn read_all(paths: &[PathBuf], user: &str, settings: &Settings) -> anyhow::Result<Vec<Spec>> {
+pub fn read_all(paths: &[PathBuf], user: &str, settings: &Settings) -> anyhow::Result<Parsed> {
     let files = paths.iter().map(|path| read(path));
     parse_all(&files.collect::<Result<Vec<_>, _>>()?, user, settings)
 }
@@ -57,14 +68,14 @@ fn read(path: &Path) -> anyhow::Result<(String, String)> {
 /// Parses the jobs in a text, with the defaults of its variables. Errors begin with `:LINE: `.
 pub(crate) fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
     let files = [(String::new(), text.to_owned())];
-    parse_all(&files, user, &Settings::default())
+    Ok(parse_all(&files, user, &Settings::default())?.specs)
 }
 
 fn parse_all(
     files: &[(String, String)],
     user: &str,
     settings: &Settings,
-) -> anyhow::Result<Vec<Spec>> {
+) -> anyhow::Result<Parsed> {
     let in_file =
         |(name, text): &(String, String), error: anyhow::Error| match foreign::advice(text) {
             Some(advice) => anyhow!("{name}: {advice}"),
@@ -77,44 +88,46 @@ fn parse_all(
     }
     let names = declarations.iter().flatten().flat_map(Declarations::names);
     settings.check_declared(&names.collect())?;
-    let mut specs = Vec::new();
+    let (mut parsed, mut used) = (Parsed::default(), BTreeSet::new());
     for (file, declared) in files.iter().zip(&declarations) {
-        let jobs = parse_jobs(&file.1, user, declared.as_ref(), settings);
-        specs.extend(jobs.map_err(|error| in_file(file, error))?);
+        let values = declared.as_ref().map(|it| it.bind(settings).map(Rc::new));
+        let values = values.transpose().map_err(|it| in_file(file, it.into()))?;
+        let jobs = parse_jobs(&file.1, user, declared.as_ref().zip(values.as_ref()));
+        parsed.specs.extend(jobs.map_err(|it| in_file(file, it))?);
+        if let Some(values) = values {
+            used.extend(values.used());
+            let warnings = values.take_warnings().into_iter();
+            let warnings = warnings.map(|text| format!("{}: {text}", file.0));
+            parsed.warnings.extend(warnings);
+        }
     }
-    Ok(specs)
+    parsed.warnings.extend(settings.unused(&used));
+    Ok(parsed)
 }
 
+/// The variables of a file that declares any.
+type Variables<'a> = Option<(&'a Declarations, &'a Rc<Values>)>;
+
 /// Returns the entries of a file with their first lines. One that has only `variables` is `None`.
-fn entries(
-    text: &str,
-    declared: Option<&Declarations>,
-    settings: &Settings,
-) -> Result<Vec<(usize, Option<Found>)>, Mistake> {
-    let Some(declared) = declared else {
+fn entries(text: &str, variables: Variables<'_>) -> Result<Vec<(usize, Option<Found>)>, Mistake> {
+    let Some((declared, values)) = variables else {
         let jobs = yaml::parse(text)?.into_iter();
         return Ok(jobs.map(|(line, job)| (line, Some(job))).collect());
     };
-    let values = Rc::new(declared.bind(settings)?);
-    let entries = filling::parse(text, &values)?.into_iter();
+    let entries = filling::parse(text, values)?.into_iter();
     let entries: Vec<_> = entries.map(|(line, entry)| (line, entry.0)).collect();
     // A placeholder in an unknown field is not counted, and that field is the better error.
     let mut jobs = entries.iter().filter_map(|(_, job)| job.as_ref());
     if jobs.all(|job| job.unknown.is_empty()) {
-        declared.check_used(&values)?;
+        declared.check_used(values)?;
     }
     Ok(entries)
 }
 
-fn parse_jobs(
-    text: &str,
-    user: &str,
-    declared: Option<&Declarations>,
-    settings: &Settings,
-) -> anyhow::Result<Vec<Spec>> {
+fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Result<Vec<Spec>> {
     let mut specs = Vec::new();
     let mut bare = yaml::bare_fields(text).into_iter();
-    for (begins, found) in entries(text, declared, settings)? {
+    for (begins, found) in entries(text, variables)? {
         let bare = bare.next().unwrap_or_default();
         let Some(Found { mut spec, unknown }) = found else {
             continue;
@@ -277,6 +290,24 @@ mod tests {
     }
 
     #[test]
+    fn arguments_and_modes_stay_as_written() {
+        let args = "[010, 1.10, ~, no, 80, -.5, {template: '{{ index }}'}]";
+        let spec = job(&format!(
+            "image: i\nargs: {args}\nsidecars: {{name: b, image: i, args: {args}}}\n\
+             files: {{a: {{text: x, mode: 0755}}, b: {{secret: x, mode: 600}}}}"
+        ));
+        let json = serde_json::json!(spec);
+        let template = serde_json::json!({"template": "{{ index }}"});
+        let expected = serde_json::json!(["010", "1.10", "~", "no", "80", "-.5", template]);
+        assert_eq!(
+            [&json["args"], &json["sidecars"][0]["args"]],
+            [&expected; 2]
+        );
+        let modes = ["a", "b"].map(|path| &json["files"][path]["mode"]);
+        assert_eq!(modes, ["0755", "0600"]);
+    }
+
+    #[test]
     fn alternative_forms_give_the_same_job() {
         for (written, canonical) in [
             ("cpus: 500m\nmem: 1Gi", "cpus: 0.5\nmem: 1024"),
@@ -390,6 +421,7 @@ mod tests {
             ),
             ("command: x\ncontainer_ports: {a: http}", 3, "up to 65535"),
             ("command: x\ncount: ${{ var.n }}", 3, "invalid number"),
+            ("command: x\nenv:\n  A: {{ port.http }}", 4, "in quotes"),
             ("command: x\ncpus: .inf", 3, "cpus: "),
             ("command: x\nmem: .nan", 3, "invalid amount"),
             ("command: x\n\ncpus: 0", 4, "cpus: "),

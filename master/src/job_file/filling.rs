@@ -4,16 +4,30 @@
 //! scalar. A value therefore cannot add a field or a list element, and maps keep their order.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::rc::Rc;
 
+use caprock_model::Invalid;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::Found;
-use super::variables::{FIELD, OPENING, Values};
+use super::values::{Site, Values};
+use super::variables::{FIELD, OPENING};
 use super::yaml::{self, Mistake};
+
+/// The maps whose keys are names that users choose.
+const NAMED_BY_USERS: [&str; 7] = [
+    "env",
+    "labels",
+    "secrets",
+    "files",
+    "named_ports",
+    "container_ports",
+    "port_variables",
+];
 
 thread_local! {
     /// The parser takes no `DeserializeSeed` for a file with several documents.
@@ -69,6 +83,8 @@ struct State {
     values: Rc<Values>,
     /// The keys from the job down to the current value.
     path: RefCell<Vec<String>>,
+    /// The keys of the maps from the job down to the current value.
+    keys: RefCell<Vec<BTreeSet<String>>>,
     declares: Cell<bool>,
     has_fields: Cell<bool>,
 }
@@ -79,6 +95,8 @@ enum Target {
     Key,
     /// Whatever the parser finds, which for a placeholder is text.
     Any,
+    /// The same, in a list.
+    Element,
     Boolean,
     Integer,
 }
@@ -178,18 +196,17 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
     pass! { visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        let fill = || {
-            self.state
-                .values
-                .fill(text, self.state.is_in_template())
-                .map_err(E::custom)
+        let (state, is_element) = (self.state, matches!(self.target, Target::Element));
+        let fill = || state.fill(text, is_element).map_err(E::custom);
+        let target = match state.is_at_switch() && text.contains(OPENING) {
+            true if matches!(self.target, Target::Any) => Target::Boolean,
+            _ => self.target,
         };
-        match self.target {
-            Target::Key => {
-                self.state.enter(text)?;
-                self.inner.visit_str(text)
-            }
-            Target::Any => self.inner.visit_string(fill()?),
+        match target {
+            Target::Key => self
+                .inner
+                .visit_string(state.enter(text).map_err(E::custom)?),
+            Target::Any | Target::Element => self.inner.visit_string(fill()?),
             Target::Boolean => match fill()?.trim().to_ascii_lowercase().as_str() {
                 "true" | "yes" | "on" | "y" => self.inner.visit_bool(true),
                 "false" | "no" | "off" | "n" => self.inner.visit_bool(false),
@@ -226,29 +243,71 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_map(Filling::value(map, self.state))
+        self.state.keys.borrow_mut().push(BTreeSet::new());
+        let value = self.inner.visit_map(Filling::value(map, self.state));
+        self.state.keys.borrow_mut().pop();
+        value
     }
 }
 
 impl State {
-    fn is_in_template(&self) -> bool {
-        matches!(&self.path.borrow()[..], [.., field, _, key]
-            if key == "template" && matches!(field.as_str(), "env" | "files"))
+    /// Calls `decide` with the current path within its container, which may be a sidecar.
+    fn at<T>(&self, decide: impl FnOnce(&[&str]) -> T) -> T {
+        let path = self.path.borrow();
+        let path = Vec::from_iter(path.iter().map(String::as_str));
+        decide(path.strip_prefix(&["sidecars"]).unwrap_or(&path))
     }
 
-    /// Records the key whose value follows.
-    fn enter<E: Error>(&self, key: &str) -> Result<(), E> {
-        let mut path = self.path.borrow_mut();
+    /// Returns whether the value is a section that `true` and `false` can stand for.
+    fn is_at_switch(&self) -> bool {
+        self.at(|path| matches!(path, ["service" | "identity"]))
+    }
+
+    fn fill(&self, text: &str, is_element: bool) -> Result<String, Invalid> {
+        let site = self.at(|path| match path {
+            ["env" | "files", _, "template"] | ["args", "template"] => Site::Template,
+            ["command"] if is_element => Site::Text,
+            ["command"] | ["health", "command"] | ["service", "health", "command"] => {
+                Site::ShellCommand
+            }
+            ["env" | "labels" | "files", _] | ["files", _, "text"] | ["args"] => Site::Text,
+            ["service", "routes"] => Site::Route,
+            _ => Site::Setting,
+        });
+        self.values.fill(text, site)
+    }
+
+    /// Records the key whose value follows, and returns it with its variables filled in.
+    fn enter(&self, key: &str) -> Result<String, Invalid> {
         match key {
-            _ if !path.is_empty() => {}
+            _ if !self.path.borrow().is_empty() => {}
             FIELD => self.declares.set(true),
             _ => self.has_fields.set(true),
         }
-        path.push(key.to_owned());
-        match key.contains(OPENING) {
-            true => Err(E::custom("variables work only in values, not in names")),
-            false => Ok(()),
+        let is_users_name = self.at(|path| match path {
+            [field] => NAMED_BY_USERS.contains(field),
+            path => path == ["identity", "audiences"],
+        });
+        let key = match is_users_name {
+            true => self.values.fill(key, Site::Setting)?,
+            false if key.contains(OPENING) => {
+                let text = "a variable cannot stand for the name of a field";
+                return Err(Invalid(text.to_owned()));
+            }
+            false => key.to_owned(),
+        };
+        // The parser has compared the keys as they are written.
+        let mut keys = self.keys.borrow_mut();
+        if keys
+            .last_mut()
+            .is_some_and(|keys| !keys.insert(key.clone()))
+        {
+            return Err(Invalid(format!(
+                "'{key}' is set twice: remove one of the two"
+            )));
         }
+        self.path.borrow_mut().push(key.clone());
+        Ok(key)
     }
 }
 
@@ -268,7 +327,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Filling<'_, A> {
     where
         S: DeserializeSeed<'de>,
     {
-        let seed = Filling::value(seed, self.state);
+        let seed = Filling::new(seed, self.state, Target::Element);
         self.inner.next_element_seed(seed)
     }
 }

@@ -16,6 +16,7 @@ pub(super) struct Untyped {
     after: Option<Spanned<Node>>,
     fetch: Option<Spanned<Node>>,
     env: Option<Node>,
+    args: Option<Node>,
     sidecars: Option<Node>,
 }
 
@@ -24,7 +25,7 @@ enum Node {
     Literal(Option<String>),
     Null,
     Text,
-    List(Vec<Node>),
+    List(Vec<Spanned<Node>>),
     Map(Vec<(String, Spanned<Node>)>),
 }
 
@@ -36,12 +37,16 @@ impl Node {
         }
     }
 
-    /// Returns the items of a list, for which a single one may stand.
-    fn items(&self) -> &[Self] {
+    fn elements(&self) -> &[Spanned<Self>] {
         match self {
-            Self::List(items) => items,
-            one => std::slice::from_ref(one),
+            Self::List(elements) => elements,
+            _ => &[],
         }
+    }
+
+    /// Returns the items of a list, for which a single map may stand.
+    fn items(&self) -> impl Iterator<Item = &Self> {
+        self.elements().iter().map(|it| &it.value).chain([self])
     }
 }
 
@@ -52,19 +57,27 @@ impl Untyped {
             .into_iter()
             .flatten();
         let fields = fields.filter(|it| matches!(it.value, Node::Literal(_)));
-        let sidecars = self.sidecars.iter().flat_map(Node::items);
-        let of_sidecars = sidecars.flat_map(Node::entries).filter(|it| it.0 == "env");
-        let maps = self.env.iter().chain(of_sidecars.map(|it| &it.1.value));
+        let of_sidecars = move |field: &'static str| {
+            let sidecars = self.sidecars.iter().flat_map(Node::items);
+            let entries = sidecars.flat_map(Node::entries);
+            entries
+                .filter(move |it| it.0 == field)
+                .map(|it| &it.1.value)
+        };
+        let maps = self.env.iter().chain(of_sidecars("env"));
         let variables = maps.flat_map(Node::entries).map(|(_, value)| value);
-        let variables = variables.filter(|it| {
-            let written = place(it).and_then(|range| text.get(range));
-            match &it.value {
-                // An alias may use the same value in a field that accepts no quotes.
-                Node::Literal(unquoted) => unquoted.as_deref() != written,
-                Node::Null => matches!(written, Some("~" | "null" | "Null" | "NULL")),
-                Node::Text | Node::List(_) | Node::Map(_) => false,
-            }
-        });
+        let lists = self.args.iter().chain(of_sidecars("args"));
+        let variables = variables
+            .chain(lists.flat_map(Node::elements))
+            .filter(|it| {
+                let written = place(it).and_then(|range| text.get(range));
+                match &it.value {
+                    // An alias may use the same value in a field that accepts no quotes.
+                    Node::Literal(unquoted) => unquoted.as_deref() != written,
+                    Node::Null => matches!(written, Some("~" | "null" | "Null" | "NULL")),
+                    Node::Text | Node::List(_) | Node::Map(_) => false,
+                }
+            });
         fields.chain(variables).filter_map(place)
     }
 }

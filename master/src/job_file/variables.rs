@@ -1,23 +1,23 @@
-//! The variables of job files: their declarations, their values and `${{ var.NAME }}`.
+//! The variables of job files: their declarations, and the user's settings.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{anyhow, bail};
-use caprock_model::Invalid;
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 
+use super::values::{Site, Values};
 use super::yaml::{self, Mistake};
 
+/// The origin of a value from the command line.
+const FLAG: &str = "--var";
 /// The field that declares variables.
 pub(super) const FIELD: &str = "variables";
 pub(super) const OPENING: &str = "${{";
-/// Masters parse the files that users paste into the console, and a short file can repeat a long
-/// value.
-const INSERTED_BYTES_MAX: usize = 64 << 20;
+/// The maximum length of a chain of defaults that use each other.
+const DEFAULTS_DEPTH_MAX: usize = 16;
 
 /// Names with optional values, as `variables` and variable files hold them.
 type Entries = BTreeMap<String, Spanned<Option<String>>>;
@@ -46,7 +46,7 @@ impl Settings {
             let Some((name, value)) = pair.split_once('=') else {
                 bail!("--var '{pair}' is not NAME=VALUE");
             };
-            settings.set(name, value, "--var".to_owned());
+            settings.set(name, value, FLAG.to_owned());
         }
         Ok(settings)
     }
@@ -82,9 +82,16 @@ impl Settings {
             None => Ok(()),
         }
     }
+
+    /// Warns of each `--var` that changes nothing. A variable file may serve several job files.
+    pub(super) fn unused(&self, used: &BTreeSet<String>) -> impl Iterator<Item = String> {
+        let flags = self.0.iter().filter(|(_, it)| it.origin == FLAG);
+        let unused = flags.filter(move |(name, _)| !used.contains(*name));
+        unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"))
+    }
 }
 
-fn undeclared<'a>(name: &str, declared: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn undeclared<'a>(name: &str, declared: impl Iterator<Item = &'a str>) -> String {
     let declared: Vec<&str> = declared.collect();
     let others = match declared.is_empty() {
         true => String::new(),
@@ -155,20 +162,40 @@ impl Declarations {
 
     /// Gives each variable its value.
     pub(super) fn bind(&self, settings: &Settings) -> Result<Values, Mistake> {
-        let (mut values, mut missing) = (BTreeMap::new(), Vec::new());
+        self.check_required(settings)?;
+        let mut values = Values::new(self.names());
+        let mut defaults = BTreeMap::new();
         for (name, Declaration { default, line }) in &self.0 {
-            let set = settings.0.get(name).map(|setting| &setting.value);
-            match set.or(default.as_ref()) {
-                Some(value) => drop(values.insert(name.clone(), value.clone())),
-                None => missing.push((*line, name.as_str())),
+            let Some(Setting { value, origin }) = settings.0.get(name) else {
+                defaults.extend(
+                    default
+                        .as_deref()
+                        .map(|text| (name.as_str(), (text, *line))),
+                );
+                continue;
+            };
+            // An unset variable of the shell looks like this: `--var host=$HOST`.
+            let is_emptied = value.is_empty() && default.as_deref() != Some("");
+            if is_emptied && default.is_none() {
+                let text = format!(
+                    "variable '{name}' is required, but its value from {origin} is empty: set \
+                     one, or give the variable the default '' if it may be empty"
+                );
+                return Err(Mistake { line: *line, text });
             }
+            values.insert(name, value.clone(), is_emptied.then_some(origin.as_str()));
         }
+        fill_defaults(&mut values, defaults)?;
+        Ok(values)
+    }
+
+    fn check_required(&self, settings: &Settings) -> Result<(), Mistake> {
+        let required = self.0.iter().filter(|(_, it)| it.default.is_none());
+        let missing = required.filter(|(name, _)| !settings.0.contains_key(*name));
+        let mut missing = Vec::from_iter(missing.map(|(name, it)| (it.line, name.as_str())));
         missing.sort_unstable();
         let Some(((line, name), others)) = missing.split_first() else {
-            return Ok(Values {
-                values,
-                ..Values::default()
-            });
+            return Ok(());
         };
         let others: Vec<&str> = others.iter().map(|(_, name)| *name).collect();
         let others = match others.is_empty() {
@@ -186,7 +213,7 @@ impl Declarations {
     /// `variables`, and such a job must not start without it.
     pub(super) fn check_used(&self, values: &Values) -> Result<(), Mistake> {
         let first = self.0.iter().min_by_key(|(_, it)| it.line);
-        match first.filter(|_| !values.is_used.get()) {
+        match first.filter(|_| values.used().is_empty()) {
             Some((name, Declaration { line, .. })) => Err(Mistake {
                 line: *line,
                 text: format!(
@@ -199,85 +226,34 @@ impl Declarations {
     }
 }
 
-fn is_name(text: &str) -> bool {
+/// Fills in the defaults, each after the variables that it uses. They have their text and line.
+fn fill_defaults(
+    values: &mut Values,
+    mut defaults: BTreeMap<&str, (&str, usize)>,
+) -> Result<(), Mistake> {
+    for _ in 0..DEFAULTS_DEPTH_MAX {
+        let is_ready = |text: &str| Values::names_in(text).all(|it| !defaults.contains_key(it));
+        let ready = defaults.iter().filter(|(_, (text, _))| is_ready(text));
+        for (name, (text, line)) in Vec::from_iter(ready.map(|(name, it)| (*name, *it))) {
+            let filled = values.fill(text, Site::Default(name));
+            let value = filled.map_err(|it| Mistake { line, text: it.0 })?;
+            values.insert(name, value, None);
+            defaults.remove(name);
+        }
+    }
+    match defaults.first_key_value() {
+        None => Ok(()),
+        Some((name, (_, line))) => Err(Mistake {
+            line: *line,
+            text: format!(
+                "the default of '{name}' depends on a cycle of variables, or on a chain of more \
+                 than {DEFAULTS_DEPTH_MAX}: give one of them a plain value"
+            ),
+        }),
+    }
+}
+
+pub(super) fn is_name(text: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && text.chars().all(fits)
-}
-
-/// The values of one file's variables, and what has happened while they were filled in.
-#[derive(Debug, Default)]
-pub(super) struct Values {
-    values: BTreeMap<String, String>,
-    is_used: Cell<bool>,
-    inserted_bytes: Cell<usize>,
-    /// The placeholder that could not be filled in, and the reason.
-    failure: RefCell<Option<(String, Invalid)>>,
-}
-
-impl Values {
-    /// Replaces the placeholders in a scalar. Inserted text is not searched again.
-    pub(super) fn fill(&self, text: &str, is_template: bool) -> Result<String, Invalid> {
-        let (mut filled, mut rest) = (String::new(), text);
-        while let Some(start) = rest.find(OPENING) {
-            let (before, from) = rest.split_at(start);
-            if let Some(before) = before.strip_suffix('$') {
-                filled.extend([before, OPENING]);
-                rest = &from[OPENING.len()..];
-                continue;
-            }
-            let end = from.find("}}").map_or(from.len(), |at| at + 2);
-            let (placeholder, after) = from.split_at(end);
-            let value = self.value_of(placeholder).inspect_err(|reason| {
-                let first_line = placeholder.lines().next().unwrap_or(OPENING).to_owned();
-                self.failure.replace(Some((first_line, reason.clone())));
-            })?;
-            match is_template {
-                // Otherwise a value could name a secret, and have it written to the file.
-                true => filled.extend([before, &caprock_template::escape(value)]),
-                false => filled.extend([before, value]),
-            }
-            rest = after;
-        }
-        Ok(filled + rest)
-    }
-
-    fn value_of(&self, placeholder: &str) -> Result<&str, Invalid> {
-        let inner = placeholder[OPENING.len()..].strip_suffix("}}");
-        let name = inner.and_then(|inner| inner.trim().strip_prefix("var."));
-        let Some(name) = name.filter(|name| is_name(name)) else {
-            let shown = placeholder.chars().take_while(|c| *c != '\n').take(60);
-            return Err(Invalid(format!(
-                "'{}' is not a variable: write {OPENING} var.NAME }}}}, or ${OPENING} for the \
-                 text {OPENING}",
-                shown.collect::<String>()
-            )));
-        };
-        let Some(value) = self.values.get(name) else {
-            let declared = self.values.keys().map(String::as_str);
-            return Err(Invalid(undeclared(name, declared)));
-        };
-        self.is_used.set(true);
-        let inserted = self.inserted_bytes.get() + value.len();
-        self.inserted_bytes.set(inserted);
-        match inserted <= INSERTED_BYTES_MAX {
-            true => Ok(value),
-            false => Err(Invalid(
-                "the file is too large with its variables filled in: split it".to_owned(),
-            )),
-        }
-    }
-
-    /// Moves an error about a placeholder to its own line. The parser reports the line in which
-    /// the scalar starts, which may be a whole configuration file.
-    pub(super) fn locate(&self, text: &str, mistake: Mistake) -> Mistake {
-        let Some((placeholder, Invalid(reason))) = self.failure.take() else {
-            return mistake;
-        };
-        let mut lines = (1..).zip(text.lines()).skip(mistake.line - 1);
-        let found = lines.find(|(_, line)| line.contains(&placeholder));
-        Mistake {
-            line: found.map_or(mistake.line, |(number, _)| number),
-            text: reason,
-        }
-    }
 }

@@ -6,7 +6,8 @@ use super::*;
 
 fn jobs_with(text: &str, settings: &Settings) -> Result<Vec<Spec>, String> {
     let files = [("f".to_owned(), text.to_owned())];
-    parse_all(&files, "me", settings).map_err(|error| error.to_string())
+    let parsed = parse_all(&files, "me", settings);
+    parsed.map(|it| it.specs).map_err(|error| error.to_string())
 }
 
 fn jobs(text: &str, pairs: &[&str]) -> Result<Vec<Spec>, String> {
@@ -38,7 +39,7 @@ variables: {stage: null, tag: 1.10, n: 2, on: true, pool: reserved}";
 
 #[test]
 fn value_stays_text() {
-    let text = "variables: {v: null, w: other}\nname: a\ncommand: [echo, '${{ var.v }}']
+    let text = "variables: {v: '', w: other}\nname: a\ncommand: [echo, '${{ var.v }}']
 env:\n  A: ${{ var.v }}\nlabels: ['A=${{ var.v }}']\nfiles:\n  a: |\n    <${{ var.v }}>\n";
     for value in [
         "007",
@@ -77,7 +78,6 @@ fn defaults_and_variable_files_stay_as_written() {
         ("no", "no"),
         ("''", ""),
         ("'null'", "null"),
-        ("${{ var.v }}", "${{ var.v }}"),
     ] {
         let job = "name: a\ncommand: <${{ var.v }}>\nvariables:\n  v:";
         let by_default = jobs(&format!("{job} {written}"), &[]).unwrap();
@@ -111,7 +111,7 @@ fn variables_apply_to_every_job_of_their_file() {
     assert!(parse(bare, "me").unwrap()[0].service.is_some());
     let files = [bare, "name: b\ncommand: ${{ var.v }}"].map(|it| (String::new(), it.to_owned()));
     let settings = Settings::read(&[], &["v=y".to_owned()]).unwrap();
-    let specs = parse_all(&files, "me", &settings).unwrap();
+    let specs = parse_all(&files, "me", &settings).unwrap().specs;
     assert_eq!(
         [&specs[0].command, &specs[1].command],
         ["y", "${{ var.v }}"]
@@ -155,8 +155,16 @@ fn errors_name_the_variable_and_its_line() {
         ("image: ${{ var.v", 5, "is not a variable"),
         ("count: ${{ var.v }}", 5, "invalid number 'many'"),
         ("gang: ${{ var.v }}", 5, "true or false"),
-        ("service: ${{ var.v }}", 5, "expected true, or fields"),
-        ("env:\n  ${{ var.v }}: 1", 6, "only in values"),
+        ("service: ${{ var.v }}", 5, "true or false"),
+        ("${{ var.v }}: 1", 5, "name of a field"),
+        (
+            "env:\n  many: 1\n  ${{ var.v }}: 2",
+            7,
+            "'many' is set twice",
+        ),
+        ("image: ${{ var.v | b }}", 5, "there is no filter 'b'"),
+        ("  w: ${{ var.u }}", 5, "'u' is not declared"),
+        ("  u: ${{ var.w }}\n  w: a${{ var.u }}", 5, "a cycle"),
         ("args: [${{ var.v }}]", 5, "variable in quotes"),
         ("env: {A: ${{ var.v }}}", 5, "variable in quotes"),
         ("---\n- name: b", 6, "'- variables: ...'"),
@@ -199,4 +207,97 @@ fn value_cannot_add_a_placeholder_to_a_template() {
                 env: {A: {template: '${{ var.a }} {{ secret.${{ var.b }}/key }}'}}";
     let spec = super::parse(text, "me").unwrap().remove(0);
     assert_eq!(Vec::from_iter(spec.secret_names()), [("env", "shop/key")]);
+    assert!(warnings(text, &[]).contains("the value of 'a' stays text"));
+    let error = jobs(text, &["b=other }} "]).unwrap_err();
+    assert!(error.contains("cannot contain braces"), "{error}");
+}
+
+fn warnings(text: &str, pairs: &[&str]) -> String {
+    let pairs: Vec<String> = pairs.iter().map(ToString::to_string).collect();
+    let (files, settings) = (
+        [("f".to_owned(), text.to_owned())],
+        Settings::read(&[], &pairs),
+    );
+    let parsed = parse_all(&files, "me", &settings.unwrap()).unwrap();
+    parsed.warnings.join("\n")
+}
+
+#[test]
+fn empty_value_passes_silently_only_if_it_is_the_default() {
+    let job = |default: &str, field: &str| {
+        format!("variables: {{v: {default}}}\nname: a\ncommand: x\nports: 1\n{field}")
+    };
+    let (route, suffix) = (
+        "service: {routes: '${{ var.v }}/api'}",
+        "image: a${{ var.v }}",
+    );
+    for (default, field, expected) in [
+        ("null", route, "f:1: variable 'v' is required"),
+        ("null", suffix, "f:1: variable 'v' is required"),
+        ("a.example", route, "f:5: variable 'v' is empty"),
+        ("web", "user: ${{ var.v }}", "f:5: variable 'v' is empty"),
+    ] {
+        let error = jobs(&job(default, field), &["v="]).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+    assert!(warnings(&job("-debug", suffix), &["v="]).contains("'v' is empty"));
+    assert_eq!(warnings(&job("''", route), &["v="]), "");
+}
+
+#[test]
+fn default_may_use_other_variables() {
+    let text = "variables:\n  a: ${{ var.db }}.example\n  db: shop_${{ var.stage }}\n  \
+                stage: staging\nname: a\ncommand: ${{ var.a }}";
+    for (pair, command) in [
+        ("stage=live", "shop_live.example"),
+        ("db=other", "other.example"),
+        ("stage=${{ var.db }}", "shop_${{ var.db }}.example"),
+    ] {
+        assert_eq!(jobs(text, &[pair]).unwrap()[0].command, command);
+        assert_eq!(warnings(text, &[pair]), "");
+    }
+    let unused = warnings(text, &["db=other", "stage=live"]);
+    assert_eq!(unused, "--var: no job uses the variable 'stage'");
+    let doubling =
+        (1..16).map(|n| format!("  v{n}: {}\n", format!("${{{{var.v{}}}}}", n - 1).repeat(9)));
+    let text = format!(
+        "name: a\ncommand: x\nvariables:\n  v0: x\n{}",
+        String::from_iter(doubling)
+    );
+    assert!(jobs(&text, &[]).unwrap_err().contains("too large"));
+}
+
+#[test]
+fn variables_work_in_chosen_names_and_in_switches() {
+    let text = "variables: {v: web, on: 'yes', off: false}\nname: a\ncommand: x
+service: ${{ var.on }}\nidentity: ${{ var.off }}\nenv:\n  ${{ var.v }}_HOME: /a
+files:\n  ${{ var.v }}.ini: {template: '${{ var.v }}'}\nnamed_ports:\n  ${{ var.v }}: auto
+sidecars:\n- {name: b, command: y, secrets: {'${{ var.v }}': key}}";
+    let plain = text
+        .split_once('\n')
+        .unwrap()
+        .1
+        .replace("${{ var.v }}", "web");
+    let plain = plain
+        .replace("${{ var.on }}", "true")
+        .replace("${{ var.off }}", "false");
+    assert_eq!(jobs(text, &[]).unwrap(), jobs(&plain, &[]).unwrap());
+}
+
+#[test]
+fn filters_keep_a_value_from_changing_the_text_around_it() {
+    let text = "variables: {v: null}\nname: a\ncommand: echo ${{ var.v | shell }}
+env:\n  URL: //a:${{ var.v|url }}@b\nfiles:\n  a: '{\"a\": ${{ var.v | json }}} ${{ .Price }}'";
+    let pairs = ["v=it's; \"a\"\n#"];
+    let json = json!(jobs(text, &pairs).unwrap()[0]);
+    assert_eq!(json["command"], "echo 'it'\\''s; \"a\"\n#'");
+    assert_eq!(json["env"]["URL"], "//a:it%27s%3B%20%22a%22%0A%23@b");
+    assert_eq!(
+        json["files"]["a"],
+        r#"{"a": "it's; \"a\"\n#"} ${{ .Price }}"#
+    );
+    assert_eq!(warnings(text, &pairs), "");
+    let unfiltered = text.replace(" | shell", "");
+    assert!(warnings(&unfiltered, &pairs).contains("write ${{ var.v | shell }}"));
+    assert_eq!(warnings(&unfiltered, &["v=--two words"]), "");
 }

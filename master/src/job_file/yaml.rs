@@ -135,7 +135,13 @@ fn explain(text: &str, error: &Error) -> Mistake {
     let message = message.lines().next().unwrap_or_default();
     // Remove the location that the parser appends, because it is reported separately.
     let message = message.split(" at line ").next().unwrap_or(message);
+    let value = source.split_once(": ").map_or(source, |(_, value)| value);
     let reason = match error {
+        _ if value.trim_start_matches([' ', '-']).starts_with("{{") => {
+            "write a value that starts with '{{' in quotes; in 'env', 'files' and 'args', \
+             {template: \"TEXT\"} fills in its placeholders"
+                .to_owned()
+        }
         Error::SerdeMissingField { field: "name", .. }
             if text.lines().any(|it| it.starts_with("jobs:")) =>
         {

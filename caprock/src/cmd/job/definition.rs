@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Health;
 
-use super::file::{self, Settings};
+use super::file::{self, Parsed, Settings};
 use super::script::{self, Script, Submitter};
 use crate::cli::job::{DefinitionFlags, FieldFlags};
 
@@ -19,8 +19,14 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         script.is_some() || flags.fields.typed.export.is_none(),
         "--export applies only to scripts: pass --env NAME=VALUE"
     );
-    if let Some(command) = &flags.command {
-        let mut spec = Spec::new(&Spec::default_name(command), command);
+    if flags.files.is_empty() {
+        ensure!(
+            flags.variables.is_empty() && flags.variable_files.is_empty(),
+            "variables apply only to job files: pass a file, or use --env"
+        );
+        let program = flags.command.as_ref().or(flags.fields.all.image.as_ref());
+        let name = Spec::default_name(program.map_or("", String::as_str));
+        let mut spec = Spec::new(&name, flags.command.as_deref().unwrap_or_default());
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
         return Ok(vec![spec]);
@@ -36,7 +42,13 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         "standard input can be read only once: pass the other file by its name"
     );
     let settings = Settings::read(&flags.variable_files, &flags.variables)?;
-    let mut specs = file::read_all(&flags.files, user, &settings)?;
+    let Parsed {
+        mut specs,
+        warnings,
+    } = file::read_all(&flags.files, user, &settings)?;
+    for warning in warnings {
+        eprintln!("warning: {}", crate::output::visible(&warning));
+    }
     ensure!(
         flags.owner.typed.user.is_none() || specs.iter().any(|spec| spec.user == user),
         "--user is the default for jobs without 'user', and every job here names another user: \
@@ -106,7 +118,7 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     if let Some(path) = &flags.output_file {
         spec.output = (path != "-").then(|| path.clone());
     }
-    spec.overlap |= flags.overlap;
+    put(&mut spec.overlap, flags.overlap.then_some(Some(true)));
     spec.preemptible |= flags.preemptible;
     spec.gang |= flags.gang;
     spec.ends_with_rank_0 |= flags.ends_with_rank_0;
