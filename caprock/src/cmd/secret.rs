@@ -37,6 +37,9 @@ struct SecretRow {
     /// Whether the masters have its key. Older masters do not report that.
     #[serde(skip_serializing_if = "Option::is_none")]
     readable: Option<bool>,
+    /// The services that still have an earlier value. Older masters do not report them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outdated_services: Option<Vec<String>>,
 }
 
 /// Describes secrets whose key the masters lack, given their names or their number.
@@ -48,7 +51,8 @@ pub(super) fn unreadable(which: &dyn std::fmt::Display) -> String {
 }
 
 impl Row for SecretRow {
-    const TITLES: &'static [&'static str] = &["NAME", "VERSION", "UPDATED", "BY"];
+    const TITLES: &'static [&'static str] = &["NAME", "VERSION", "UPDATED", "BY", "OLD VALUE IN"];
+    const OPTIONAL_COLUMNS: usize = 1;
 
     fn team(&self) -> Option<&str> {
         self.team.as_deref()
@@ -56,7 +60,18 @@ impl Row for SecretRow {
 
     fn cells(&self) -> Vec<String> {
         let (version, updated) = (self.version.to_string(), output::utc(self.updated_at));
-        vec![self.name.clone(), version, updated, self.principal.clone()]
+        let outdated = self
+            .outdated_services
+            .as_deref()
+            .unwrap_or_default()
+            .join(", ");
+        vec![
+            self.name.clone(),
+            version,
+            updated,
+            self.principal.clone(),
+            outdated,
+        ]
     }
 }
 
@@ -74,7 +89,11 @@ pub fn run(flags: &SecretFlags) -> anyhow::Result<ExitCode> {
         SecretCommand::Set { name, file, query } => {
             let value = read_value(name, file.as_deref())?;
             let (client, path) = (Client::new(&query.target), format!("/secrets/{name}"));
-            report(&block_on(client.put_bytes(&path, value))??, query)?;
+            let changed: Changed = block_on(client.put_bytes(&path, value))??;
+            report(&changed, query)?;
+            if query.output == Format::Table && changed.version > Some(1) {
+                report_outdated(&client, &changed.name)?;
+            }
         }
         SecretCommand::List(query) => {
             let rows: Vec<SecretRow> = block_on(Client::new(&query.target).get("/secrets"))??;
@@ -111,6 +130,29 @@ fn report(changed: &Changed, query: &QueryFlags) -> anyhow::Result<()> {
         Some(version) => format!("version {version}; running tasks keep the previous value"),
     };
     output::write_out(format!("secret {}: {outcome}\n", changed.name).as_bytes())
+}
+
+/// Names the services that need a restart to get the new value of a secret.
+fn report_outdated(client: &Client, qualified: &str) -> anyhow::Result<()> {
+    // The secret is set at this point, so a failed query must not fail the command.
+    let rows: Vec<SecretRow> = match block_on(client.get("/secrets"))? {
+        Ok(rows) => rows,
+        Err(error) => {
+            eprintln!("cannot list the services that have the previous value: {error}");
+            return Ok(());
+        }
+    };
+    for row in rows
+        .iter()
+        .filter(|row| qualify(&row.name, row.team()) == qualified)
+    {
+        for service in row.outdated_services.iter().flatten() {
+            let service = qualify(service, row.team());
+            let service = output::visible(&service);
+            eprintln!("note: to give {service} the new value, run 'caprock job restart {service}'");
+        }
+    }
+    Ok(())
 }
 
 fn read_value(name: &str, file: Option<&Path>) -> anyhow::Result<Vec<u8>> {

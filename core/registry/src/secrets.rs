@@ -9,9 +9,14 @@ use caprock_proto::caprock::registry::SecretRecord;
 use crate::{Map, Registry};
 
 /// The secrets by name.
-pub(crate) type Secrets = Map<Arc<str>, SecretRecord>;
+pub type Secrets = Map<Arc<str>, SecretRecord>;
 
 impl Registry {
+    /// Returns all secrets as a map that is cheap to clone.
+    pub fn secrets_by_name(&self) -> &Secrets {
+        &self.secrets
+    }
+
     /// Returns the secret with this name.
     pub fn secret(&self, name: &str) -> Option<&SecretRecord> {
         self.secrets.get(name)

@@ -1,6 +1,7 @@
 //! `GET /secrets`, `PUT /secrets/NAME` and `DELETE /secrets/NAME`. No route returns a value.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
@@ -29,6 +30,8 @@ use crate::machine::Leading;
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// The limit that all owners share.
 const SECRETS_MAX: usize = 1_000;
+/// How long a list waits for the job runner. Secrets must be listable without it.
+const RUNNER_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
                       read their traffic can obtain secrets";
 
@@ -49,6 +52,10 @@ pub(crate) struct Secret<'a> {
     principal: &'a str,
     /// Whether the leader has the key that decrypts it.
     readable: bool,
+    /// The services whose instances still have an earlier value, and need a restart. It is absent
+    /// while the job runner does not answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outdated_services: Option<Vec<String>>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -185,6 +192,10 @@ impl Request {
                 readable.push(id);
             }
         }
+        let jobs = &self.secrets.jobs;
+        let outdated = jobs.ask_as(&self.caller, |jobs, _| jobs.outdated_services(), |_| None);
+        let outdated = tokio::time::timeout(RUNNER_TIMEOUT, outdated).await;
+        let outdated = outdated.ok().flatten();
         let visible = self.caller.secrets(&registry);
         let listed = visible.filter(|it| self.selection.lists(team::split(&it.name).1));
         let rows = listed.map(|it| {
@@ -197,6 +208,9 @@ impl Request {
                 updated_at: it.updated_ms,
                 principal: &it.principal,
                 readable: readable.contains(&it.key_id),
+                outdated_services: outdated
+                    .as_ref()
+                    .map(|all| all.get(&it.name).cloned().unwrap_or_default()),
             }
         });
         Ok(Json::of(&rows.collect::<Vec<_>>()))

@@ -43,7 +43,7 @@ impl Guarded<'_> {
         }
         let count_changes: Vec<CountChange> = specs
             .iter()
-            .filter_map(|it| jobs.count_change(it))
+            .filter_map(|it| jobs.jobs.count_change(it))
             .collect();
         let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs));
         let submitter = principal.clone();
