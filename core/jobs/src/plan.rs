@@ -1,5 +1,7 @@
 //! The response of `POST /job-plan`: what a submission would change. It is a public API.
 
+mod lines;
+
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
@@ -56,6 +58,21 @@ pub struct Change {
     pub field: String,
     pub old: Value,
     pub new: Value,
+    /// For a long value, the lines that differ, as in a unified diff.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diff: Vec<String>,
+}
+
+impl Change {
+    fn new(field: String, old: Value, new: Value) -> Self {
+        let diff = lines::diff(&old, &new);
+        Self {
+            field,
+            old,
+            new,
+            diff,
+        }
+    }
 }
 
 /// A submission's change to the count of an existing service.
@@ -95,7 +112,7 @@ pub(crate) fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
         let [old, new] = [old, new].map(|it| it.named_ports.keys().cloned().collect());
         let field = "named_ports".to_owned();
         let at = changes.partition_point(|change| change.field < field);
-        changes.insert(at, Change { field, old, new });
+        changes.insert(at, Change::new(field, old, new));
     }
     changes
 }
@@ -106,7 +123,7 @@ fn compare(field: &str, old: &Value, new: &Value, changes: &mut Vec<Change>) {
     }
     if ![old, new].iter().all(|it| it.is_object() || it.is_null()) {
         let (field, old, new) = (field.to_owned(), old.clone(), new.clone());
-        return changes.push(Change { field, old, new });
+        return changes.push(Change::new(field, old, new));
     }
     let objects = [old, new].into_iter().filter_map(Value::as_object);
     let keys: BTreeSet<&String> = objects.flat_map(|object| object.keys()).collect();

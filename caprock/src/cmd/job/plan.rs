@@ -20,7 +20,8 @@ const AGENTS_SHOWN: usize = 10;
 pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let mut specs = definition::read(&flags.definition)?;
     let client = Client::new(&flags.query.target);
-    owner::fill_in_users(&mut specs, block_on(client.team())??);
+    let current = block_on(client.team())??;
+    block_on(owner::complete_users(&client, &mut specs, current))??;
     let json = serde_json::to_string(&specs)?;
     let mut plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
     for (plan, spec) in plans.iter_mut().zip(&specs) {
@@ -58,7 +59,7 @@ fn describe(plan: &Plan) -> Vec<String> {
     };
     let name = team::qualify(&plan.name, plan.team.as_deref());
     let mut lines = vec![format!("{name}: {action}")];
-    lines.extend(plan.changes.iter().map(change));
+    lines.extend(plan.changes.iter().flat_map(change));
     for (verb, agents) in [("starts", &plan.starts), ("stops", &plan.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));
     }
@@ -82,12 +83,27 @@ fn describe(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn change(Change { field, old, new }: &Change) -> String {
-    match (old.is_null(), new.is_null()) {
-        (true, _) => format!("  + {field}: {new}"),
-        (_, true) => format!("  - {field}: {old}"),
-        _ => format!("  ~ {field}: {old} -> {new}"),
+fn change(
+    Change {
+        field,
+        old,
+        new,
+        diff,
+    }: &Change,
+) -> Vec<String> {
+    let (sign, whole) = match (old.is_null(), new.is_null()) {
+        (true, _) => ('+', new.to_string()),
+        (_, true) => ('-', old.to_string()),
+        _ => ('~', format!("{old} -> {new}")),
+    };
+    if diff.is_empty() {
+        return vec![format!("  {sign} {field}: {whole}")];
     }
+    let lines = diff.iter().map(|line| format!("      {line}"));
+    [format!("  {sign} {field}:")]
+        .into_iter()
+        .chain(lines)
+        .collect()
 }
 
 fn tasks(count: usize) -> String {

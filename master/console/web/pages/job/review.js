@@ -24,6 +24,7 @@ function placement(verb, agents) {
 /** @param {Plan} plan */
 function describe(plan) {
   const { action, changes, starts, stops, evicts, unplaced, reason, notes } = plan;
+  const short = changes.filter((change) => !change.diff);
   const columns = [
     { title: "Field", cell: (/** @type {Plan["changes"][0]} */ change) => change.field },
     { title: "Old", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.old) },
@@ -38,7 +39,10 @@ function describe(plan) {
       placement("Starts", starts),
       placement("Stops", stops),
     ),
-    action === "update" && changes.length > 0 && h("div.card", null, table(columns, changes)),
+    action === "update" && short.length > 0 && h("div.card", null, table(columns, short)),
+    changes.map(
+      ({ field, diff }) => diff && h("div", null, code(field), h("pre", null, diff.join("\n"))),
+    ),
     evicts?.map((it) => notice("warning", `Evicts ${plural(it.tasks, "task")} of job ${it.job}.`)),
     unplaced > 0 && notice("warning", `${plural(unplaced, "task")} cannot start now: ${reason}`),
     notes.map((note) => notice("info", note)),
