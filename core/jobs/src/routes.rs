@@ -3,7 +3,6 @@
 //! The runner keeps each service's routes in a small record of their own, so that every master can
 //! serve them from its registry without reading all jobs. [`traefik`] formats them.
 
-mod entry_points;
 pub mod traefik;
 
 use std::fmt;
@@ -17,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use crate::job::{Job, JobId, Phase};
 use crate::record::{Key, ROUTES_PREFIX, Stored};
 use crate::revision::Since;
-pub(crate) use entry_points::missing_entry_points;
 
 /// HTTP requests for a host, a path prefix or both, or TCP connections to a port of the proxy. The
 /// short form is `HOST`, `HOST/PATH` or `/PATH`.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{Match, Protocol, Published, Route, entry_points};
+use super::{Match, Protocol, Published, Route};
 use crate::job::JobId;
 use crate::task;
 
@@ -120,7 +120,7 @@ impl Configuration {
     fn add_tcp(&mut self, name: &str, port: u16, servers: &Servers<'_>) {
         let addresses = servers.values().flatten();
         let servers: Vec<Value> = addresses.map(|it| json!({ "address": it })).collect();
-        let (tcp, entry) = (&mut self.0["tcp"], entry_points::name(port));
+        let (tcp, entry) = (&mut self.0["tcp"], format!("tcp-{port}"));
         tcp["routers"][name] =
             json!({"entryPoints": [entry], "rule": "HostSNI(`*`)", "service": name});
         tcp["serversTransports"][TRANSPORT] = json!({ "dialTimeout": DIAL_TIMEOUT });

@@ -327,30 +327,3 @@ fn old_and_new_instances_keep_their_own_protocol_during_an_update() {
     ]);
     assert_eq!(found.collect::<Value>(), expected);
 }
-
-#[test]
-fn tcp_route_has_a_note_while_no_proxy_has_its_entry_point() {
-    let mut world = World::new(&[8]);
-    let db = routed("db", "me", json!([{"tcp": 543}]));
-    let proxy = |port: u16| Spec {
-        files: serde_json::from_value(
-            json!({"flags": format!("--entryPoints.tcp-{port}.address")}),
-        )
-        .unwrap(),
-        ..routed("proxy", "me", json!([]))
-    };
-    let is_noted = |notes: &[String]| notes.iter().any(|it| it.contains("entry point 'tcp-543'"));
-    for (port, expected) in [(5432, true), (543, false)] {
-        let plans = world
-            .jobs
-            .clone()
-            .plan(world.now, vec![db.clone(), proxy(port)]);
-        assert_eq!(is_noted(&plans.unwrap()[0].notes), expected, "{port}");
-    }
-    let id = deploy(&mut world, db);
-    assert!(is_noted(&world.detail(id).notes));
-    world.submit_all(vec![proxy(543)]).unwrap();
-    assert!(!is_noted(&world.detail(id).notes));
-    world.jobs.cancel(world.now, "proxy").unwrap();
-    assert!(is_noted(&world.detail(id).notes));
-}
