@@ -20,6 +20,9 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use crate::container::account::Account;
 use crate::container::sandbox::own;
 
+/// The permissions of the secret volumes that do not have the default, by their container paths.
+pub type FileModes = BTreeMap<String, u32>;
+
 /// A volume cannot be attached to a container.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {

@@ -20,13 +20,19 @@ const JOB: &str = r#"
 name: app
 command: |
   test "$(head -n 1 app.conf)" = "\$host $PORT0 127.0.0.1 0 $MESOS_SANDBOX" &&
-    test $PORT0 = $PORT_HTTP &&
+    test $PORT0 = $PORT_HTTP && ./check.sh &&
     ! env | grep caprock:template && tail -n 1 app.conf | cksum && echo "$URL" | cksum &&
     cat shared/copy in/a plain && sleep 900
 named_ports: {http: auto, admin: auto}
 fetch: {uri: ARCHIVE, destination: in/}
 env: {URL: {template: "db://{{ secret.key }}"}}
 files:
+  check.sh:
+    mode: 0750
+    template: |
+      #!/bin/sh
+      test "$(stat -Lc %a check.sh app.conf | xargs)" = "750 400" &&
+        echo {{ secret.key | url }} | grep -q %20%7B%7B%20
   plain: "{{ index }}\n"
   app.conf:
     template: |
@@ -77,6 +83,10 @@ async fn templates_are_filled_in_and_their_secrets_appear_nowhere_else() -> Resu
                  grep -rlE 'sesame|c2VzYW1l' shown master-? node-a/meta node-a/slaves *.log; \
                  test $? = 1";
     cluster.output(shown).await?;
+
+    let changed = "echo new | caprock secret set other 2>&1 | grep 'job restart app' && \
+                   caprock job status app | grep \"'other' has changed\"";
+    cluster.output(changed).await?;
     Ok(())
 }
 
@@ -104,7 +114,13 @@ fn templates_of_a_container_have_its_own_address_port_and_sandbox() -> Result<()
         let mut group = alone.clone();
         group["sidecars"] = container;
         group["sidecars"]["init"] = true.into();
-        for spec in [alone, group] {
+        let mut script = alone.clone();
+        script["command"] = "".into();
+        let argument = json!({"template": "{{ port.http }} {{ sandbox }}"});
+        script["args"] = json!(["-c", r#"/run.sh "$0""#, argument]);
+        let text = "#!/bin/sh\ntest \"$1\" = \"80 $MESOS_SANDBOX\"\n";
+        script["files"] = json!({"/run.sh": {"text": text, "mode": "0755"}});
+        for spec in [alone, group, script] {
             let file = cluster.dir.path().join("job.json");
             fs::write(&file, spec.to_string())?;
             let ended = try_job(&cluster, &["submit", "--wait", &file.display().to_string()]);

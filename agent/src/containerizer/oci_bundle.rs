@@ -108,8 +108,8 @@ impl Containerizer {
                 None => &root.sandbox,
             },
         };
-        let templates = std::mem::take(&mut root.templates);
-        Ok(templates.fill(location, &mut root.environment, &mut root.info)?)
+        let (templates, command) = (&root.templates, &mut root.command);
+        Ok(templates.fill(location, &mut root.environment, command, &mut root.info)?)
     }
 
     /// Returns the mounts of the container's volumes, its identity and its network's files.
@@ -132,6 +132,7 @@ impl Containerizer {
             account: root.account.as_ref(),
             host_paths: &self.settings().tools.allowed.host_paths,
             is_docker: root.info.r#type() == Type::Docker,
+            modes: &root.templates.modes,
             images: &images,
         };
         let (volumes, of_pod) = split_volumes(root.pod.as_ref(), root.volumes()?);

@@ -138,6 +138,7 @@ impl Containerizer {
         let secrets = SecretFiles {
             directory: &self.settings().secrets_dir(pod.as_str()),
             run: &run,
+            modes: &volumes::FileModes::new(),
         };
         let described = volumes::described::attach(&info, &sandbox.path, None, account, secrets)?;
         let read_only = volumes::read_only(work_dir, spec.pod_volumes.iter(), &described);

@@ -114,8 +114,8 @@ impl Containerizer {
             host_address,
             sandbox: &sandbox.path,
         };
-        let templates = std::mem::take(&mut config.templates);
-        templates.fill(location, &mut config.environment, &mut config.info)?;
+        let (templates, command) = (&config.templates, &mut config.command);
+        templates.fill(location, &mut config.environment, command, &mut config.info)?;
         (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
         launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
         let work_dir = &self.settings().work_dir;
@@ -128,6 +128,7 @@ impl Containerizer {
         let secrets = SecretFiles {
             directory: &self.settings().secrets_dir(&config.id),
             run: &config.run,
+            modes: &config.templates.modes,
         };
         let described = volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
         let own_files = volumes::described::secret_links(&info, &sandbox.path);

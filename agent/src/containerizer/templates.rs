@@ -7,8 +7,13 @@ use std::path::Path;
 use bytes::Bytes;
 use caprock_agent_core::LaunchSpec;
 use caprock_proto::mesos::v1::environment::Variable;
-use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
-use caprock_template::{INPUT, Part, Placeholder, REFERENCE};
+use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Secret, Volume, secret};
+use caprock_template::{
+    ARGUMENT, DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, FILE_MODE, INPUT, Part, Placeholder,
+    REFERENCE,
+};
+
+use crate::volumes::FileModes;
 
 /// The maximum size of a container's templates with their values. A short template can repeat a
 /// long secret.
@@ -51,17 +56,42 @@ pub(super) struct Templates {
     variables: Vec<(String, String)>,
     /// The positions of volumes, with their templates.
     files: Vec<(usize, String)>,
+    /// The templates of the command's arguments, by position.
+    arguments: BTreeMap<usize, String>,
+    pub modes: FileModes,
     secrets: BTreeMap<String, Bytes>,
+    /// The values of the variables that hold DNS names.
+    dns_names: BTreeMap<String, String>,
 }
 
 impl Templates {
     /// Removes the templates from a launch, so that only references to stored secrets remain. Until
     /// [`Self::fill`], the volume of a template has no contents and cannot be attached.
     pub fn take(spec: &mut LaunchSpec) -> Self {
-        let mut templates = Self::default();
+        let plain = super::environment::values_of(&spec.command);
+        let is_name = |name: &str| [DNS_NAME_VARIABLE, DNS_DOMAIN_VARIABLE].contains(&name);
+        let mut templates = Self {
+            dns_names: plain.filter(|(name, _)| is_name(name)).collect(),
+            ..Self::default()
+        };
         take_variables(spec, |variable| {
             let template = take_template(variable.secret.as_mut()?)?;
             templates.variables.push((variable.name.clone(), template));
+            Some(())
+        });
+        take_variables(spec, |variable| {
+            let (position, template) = carried(variable, ARGUMENT)?;
+            let position = position.parse().ok()?;
+            templates.arguments.insert(position, template.to_owned());
+            Some(())
+        });
+        take_variables(spec, |variable| {
+            let (path, mode) = carried(variable, FILE_MODE)?;
+            // A framework can write such a variable too, and must not get a set-user-ID file.
+            let mode = u32::from_str_radix(mode, 8)
+                .ok()
+                .filter(|it| *it <= 0o777)?;
+            templates.modes.insert(path.to_owned(), mode);
             Some(())
         });
         let volumes = spec
@@ -84,11 +114,12 @@ impl Templates {
         });
     }
 
-    /// Sets the variables and the contents of the files.
+    /// Sets the variables, the arguments and the contents of the files.
     pub fn fill(
-        self,
+        &self,
         location: Location<'_>,
         environment: &mut Vec<(String, String)>,
+        command: &mut CommandInfo,
         info: &mut ContainerInfo,
     ) -> Result<(), Error> {
         let mut room = FILLED_BYTES_MAX;
@@ -97,15 +128,16 @@ impl Templates {
             cause,
         };
         for (name, template) in &self.variables {
-            let value = self
-                .render(template, location, &mut room)
-                .and_then(|value| {
-                    let text = String::from_utf8(value).ok();
-                    text.filter(|it| !it.contains('\0')).ok_or(Cause::NotText)
-                });
+            let value = self.render(template, location, &mut room).and_then(as_text);
             let value = value.map_err(|cause| failed(name, cause))?;
             environment.retain(|(known, _)| known != name);
             environment.push((name.clone(), value));
+        }
+        for (at, argument) in command.arguments.iter_mut().enumerate() {
+            if let Some(template) = self.arguments.get(&at) {
+                let value = self.render(template, location, &mut room).and_then(as_text);
+                *argument = value.map_err(|cause| failed("args", cause))?;
+            }
         }
         for (at, template) in &self.files {
             let volume = &mut info.volumes[*at];
@@ -127,7 +159,13 @@ impl Templates {
     ) -> Result<Vec<u8>, Cause> {
         let mut filled = Vec::new();
         for part in caprock_template::parse(template)? {
+            let encoded;
             let value = match part {
+                Part::Encoded(name, filter) => {
+                    let value = self.value_of(Placeholder::Secret(name), location)?;
+                    encoded = filter.apply_to_bytes(value).ok_or(Cause::NotText)?;
+                    encoded.as_bytes()
+                }
                 Part::Text(text) => text.as_bytes(),
                 Part::Value(placeholder) => self.value_of(placeholder, location)?,
             };
@@ -143,7 +181,10 @@ impl Templates {
         location: Location<'a>,
     ) -> Result<&'a [u8], Cause> {
         let missing = || Cause::NoValue(placeholder.to_string());
+        let dns_name = |variable: &str| self.dns_names.get(variable).map(String::as_bytes);
         match placeholder {
+            Placeholder::DnsName => dns_name(DNS_NAME_VARIABLE).ok_or_else(missing),
+            Placeholder::DnsDomain => dns_name(DNS_DOMAIN_VARIABLE).ok_or_else(missing),
             Placeholder::Address => location.address.map(str::as_bytes).ok_or(Cause::NoAddress),
             Placeholder::HostAddress => Ok(location.host_address.as_bytes()),
             Placeholder::Sandbox => Ok(location.sandbox.as_os_str().as_encoded_bytes()),
@@ -154,6 +195,18 @@ impl Templates {
             Placeholder::Port(_) | Placeholder::HostPort(_) | Placeholder::Index => Err(missing()),
         }
     }
+}
+
+fn as_text(value: Vec<u8>) -> Result<String, Cause> {
+    let text = String::from_utf8(value).ok();
+    text.filter(|it| !it.contains('\0')).ok_or(Cause::NotText)
+}
+
+/// Returns the subject and the setting of a variable that refers to the secret `kind`.
+fn carried<'a>(variable: &'a Variable, kind: &str) -> Option<(&'a str, &'a str)> {
+    let subject = variable.name.strip_prefix(kind)?.strip_prefix('=')?;
+    let reference = variable.secret.as_ref()?.reference.as_ref()?;
+    (reference.name == kind).then(|| (subject, reference.key()))
 }
 
 /// Removes the variables that `take` accepts.
@@ -176,7 +229,6 @@ fn take_template(secret: &mut Secret) -> Option<String> {
 mod tests {
     use caprock_model::secrets::HasSecrets;
     use caprock_proto::MesosMessage;
-    use caprock_proto::mesos::v1::CommandInfo;
     use serde_json::json;
 
     use super::*;
@@ -213,7 +265,12 @@ mod tests {
         let mut environment = vec![("A".to_owned(), "replaced".to_owned())];
         let mut info = spec.container_info.unwrap();
         templates
-            .fill(location, &mut environment, &mut info)
+            .fill(
+                location,
+                &mut environment,
+                &mut CommandInfo::default(),
+                &mut info,
+            )
             .map_err(|it| it.to_string())?;
         let file = secret_of(&mut info.volumes[0])
             .unwrap()
@@ -236,6 +293,44 @@ mod tests {
             filled(["", "{{secret.key}}"], b"\xff\0").unwrap().1,
             &b"\xff\0"[..]
         );
+    }
+
+    #[test]
+    fn secret_is_encoded_by_its_filter() {
+        let templates = ["//a:{{secret.key|url}}@b", "{{secret.key|json}}"];
+        let (variable, file) = filled(templates, b"k/\"=").unwrap();
+        assert_eq!(variable, "//a:k%2F%22%3D@b");
+        assert_eq!(file, r#""k/\"=""#);
+    }
+
+    #[test]
+    fn arguments_and_modes_are_taken_from_their_variables() {
+        let variable = |kind: &str, subject: &str, key: &str| {
+            let reference = json!({"name": kind, "key": key});
+            json!({"name": format!("{kind}={subject}"), "secret": {"reference": reference}})
+        };
+        let variables = [
+            variable(ARGUMENT, "1", "--bind={{host_address}}"),
+            variable(FILE_MODE, "a=b", "755"),
+            variable(FILE_MODE, "su", "4755"),
+        ];
+        let command = json!({"arguments": ["{{a}}", ""], "environment": {"variables": variables}});
+        let mut spec = launch_spec("c");
+        spec.command = CommandInfo::from_json(command.to_string().as_bytes()).unwrap();
+        let templates = Templates::take(&mut spec);
+        assert_eq!(templates.modes, [("a=b".to_owned(), 0o755)].into());
+        // The reference that remains cannot be resolved, which fails the task.
+        assert_eq!(Vec::from_iter(spec.secret_names()), [FILE_MODE]);
+        let location = Location {
+            address: None,
+            host_address: "10.0.0.1",
+            sandbox: Path::new("/s"),
+        };
+        let (command, info) = (&mut spec.command, &mut ContainerInfo::default());
+        templates
+            .fill(location, &mut Vec::new(), command, info)
+            .unwrap();
+        assert_eq!(command.arguments, ["{{a}}", "--bind=10.0.0.1"]);
     }
 
     #[test]

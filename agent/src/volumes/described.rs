@@ -14,7 +14,7 @@ use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{Type, sandbox_path};
 use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
 
-use super::{MountError, link_one};
+use super::{FileModes, MountError, link_one};
 use crate::container::account::Account;
 use crate::container::run_dir::RunDir;
 use crate::container::sandbox::{make_owned, own, unique_sibling};
@@ -25,6 +25,7 @@ pub struct SecretFiles<'a> {
     pub directory: &'a Path,
     /// Records the directory, so that it is deleted with the container.
     pub run: &'a RunDir,
+    pub modes: &'a FileModes,
 }
 
 /// Links the volumes into a sandbox, and returns the directories that must be read-only. `parent`
@@ -137,7 +138,11 @@ impl Place<'_> {
         let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
         let value = value.and_then(|secret| secret.value.as_ref());
         let value = value.ok_or_else(|| unsupported("only secrets by value are supported"))?;
-        let SecretFiles { directory, run } = self.secrets;
+        let SecretFiles {
+            directory,
+            run,
+            modes,
+        } = self.secrets;
         run.record_secrets(directory)?;
         fs::create_dir_all(directory)?;
         // The task's user can open its files, but cannot list or add any, whatever the umask is.
@@ -152,6 +157,9 @@ impl Place<'_> {
             .mode(0o400)
             .open(&file)?;
         opened.write_all(&value.data)?;
+        if let Some(mode) = modes.get(container_path) {
+            opened.set_permissions(Permissions::from_mode(*mode))?;
+        }
         own(&file, self.account)?;
         self.link(container_path, &file)?;
         Ok(None)
@@ -218,6 +226,7 @@ mod tests {
         let secrets = SecretFiles {
             directory: &sandbox.join(".work/secrets/c"),
             run: &run_dir(sandbox),
+            modes: &FileModes::new(),
         };
         attach(&info, sandbox, parent, None, secrets)
     }

@@ -35,6 +35,7 @@ pub struct Place<'a> {
     /// Whether the container behaves as in Docker: missing host directories are created, and it
     /// runs as its image's user instead of `account`.
     pub is_docker: bool,
+    pub modes: &'a super::FileModes,
     /// The layers of each image from [`images`], lowest first, by image name.
     pub images: &'a BTreeMap<String, Vec<PathBuf>>,
 }
@@ -194,12 +195,14 @@ impl Place<'_> {
                 let found = source.sandbox_path.clone().unwrap_or_default();
                 self.shared(found.r#type(), &found.path).map(at)
             }
-            Type::Secret => self
-                .secret(index, source.secret.as_ref())
-                .map(|file| Mount {
+            Type::Secret => {
+                let mode = self.modes.get(&volume.container_path).copied();
+                let file = self.secret(index, source.secret.as_ref(), mode)?;
+                Ok(Mount {
                     read_only: true,
                     ..at(file)
-                }),
+                })
+            }
             Type::DockerVolume => {
                 let found = source.docker_volume.clone().unwrap_or_default();
                 self.named(&found, mount)
@@ -244,7 +247,12 @@ impl Place<'_> {
     }
 
     /// Writes a secret to a file that only its container can see.
-    fn secret(&self, index: usize, secret: Option<&Secret>) -> io::Result<PathBuf> {
+    fn secret(
+        &self,
+        index: usize,
+        secret: Option<&Secret>,
+        mode: Option<u32>,
+    ) -> io::Result<PathBuf> {
         let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
         let value = value.and_then(|secret| secret.value.as_ref());
         let value = value.ok_or_else(|| invalid("only secrets by value are supported"))?;
@@ -252,7 +260,7 @@ impl Place<'_> {
         // The image's user is not known yet, so the file is world-readable. Its directory is
         // private.
         let is_owned = self.account.is_some() && !self.is_docker;
-        let mode = if is_owned { 0o400 } else { 0o444 };
+        let mode = mode.unwrap_or(if is_owned { 0o400 } else { 0o444 });
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
         options.open(&file)?.write_all(&value.data)?;
@@ -430,6 +438,7 @@ mod tests {
                 sandbox: &sandbox,
                 parent: Some(&pod),
                 private: &self.path("private"),
+                modes: &BTreeMap::new(),
                 account: None,
                 host_paths: &self.host_paths,
                 is_docker,
@@ -487,6 +496,7 @@ mod tests {
             sandbox: &sandbox,
             parent: None,
             private: &fixture.path("private"),
+            modes: &BTreeMap::new(),
             account: None,
             host_paths: &HostPaths::None,
             is_docker: false,
@@ -650,6 +660,7 @@ mod tests {
             sandbox: &sandbox,
             parent: None,
             private: &fixture.path("private"),
+            modes: &BTreeMap::new(),
             account: None,
             host_paths: &HostPaths::Any,
             is_docker: true,

@@ -106,90 +106,23 @@ impl<'de> Deserialize<'de> for Fetch {
     }
 }
 
-/// The contents of a secret.
-#[derive(Serialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct SecretFile<'a> {
-    /// The secret that holds the contents.
-    #[schemars(transform = Since(5))]
-    secret: &'a str,
-}
-
 /// Text that is filled in when a task starts.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Template<'a> {
+pub(crate) struct Template<'a> {
     /// Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`.
     #[schemars(transform = Since(7))]
     template: Cow<'a, str>,
 }
 
 impl<'a> Template<'a> {
-    fn of(text: &'a str) -> Self {
+    pub(crate) fn of(text: &'a str) -> Self {
         let template = text.into();
         Self { template }
     }
 }
 
-/// The contents of a file: text, `{secret: NAME}` or `{template: TEXT}`.
-#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(inline)]
-#[schemars(with = "fields::Either<String, fields::Either<SecretFile<'_>, Template<'_>>>")]
-pub enum File {
-    Text(String),
-    Secret(String),
-    Template(String),
-}
-
-impl Serialize for File {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Text(text) => text.serialize(serializer),
-            Self::Secret(secret) => SecretFile { secret }.serialize(serializer),
-            Self::Template(text) => Template::of(text).serialize(serializer),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for File {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Long {
-            secret: Option<String>,
-            template: Option<String>,
-        }
-        struct Either;
-        impl<'de> Visitor<'de> for Either {
-            type Value = File;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(
-                    "the text of the file in quotes or after '|', {secret: NAME} or \
-                     {template: TEXT}",
-                )
-            }
-
-            fn visit_str<E: Error>(self, text: &str) -> Result<File, E> {
-                Ok(File::Text(text.to_owned()))
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<File, A::Error> {
-                let Long { secret, template } = Long::deserialize(MapAccessDeserializer::new(map))?;
-                match (secret, template) {
-                    (Some(name), None) => Ok(File::Secret(name)),
-                    (None, Some(text)) => Ok(File::Template(text)),
-                    _ => Err(A::Error::custom(
-                        "set exactly one of 'secret' and 'template'",
-                    )),
-                }
-            }
-        }
-        deserializer.deserialize_any(Either)
-    }
-}
-
-/// The value of an environment variable: text, or `{template: TEXT}`.
+/// The value of an environment variable or of an argument: text, or `{template: TEXT}`.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(inline, with = "fields::Either<String, Template<'_>>")]
 pub enum Variable {

@@ -139,7 +139,11 @@ mod tests {
         for (field, value, names) in [
             ("fetch", json!([{"?": 1}]), &["Fetch"][..]),
             ("service", json!({"routes": [{"?": 1}]}), &["Route"]),
-            ("files", json!({"a": {"?": 1}}), &["SecretFile", "Template"]),
+            (
+                "files",
+                json!({"a": {"?": 1}}),
+                &["SecretFile", "TextFile", "TemplateFile"],
+            ),
             ("env", json!({"a": {"?": 1}}), &["Template"]),
         ] {
             let error = crate::read(json!({ field: value }))

@@ -14,11 +14,12 @@ use crate::fields::{
     Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
 };
 pub use crate::fields::{Megabytes, Span, parse_cpus, shell_word};
+pub use crate::file::{Contents, File, FileMode};
 pub use crate::identity::Identity;
 use crate::ids::Index;
 pub use crate::index_set::IndexSet;
 pub use crate::named_ports::NamedPorts;
-pub use crate::options::{Fetch, File, Pool, Port, Variable, Volume};
+pub use crate::options::{Fetch, Pool, Port, Variable, Volume};
 use crate::revision::Since;
 pub use crate::routes::Route;
 use crate::schema::{closed, field_names};
@@ -111,8 +112,8 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub lost_after: Option<Span>,
-    /// Jobs that must succeed first. `NAME:any` only has to finish, and `NAME:failed` must not
-    /// succeed.
+    /// Jobs that must succeed first, and services that must be ready. `NAME:any` only has to
+    /// finish, and `NAME:failed` must not succeed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "List::<String>")]
     #[schemars(transform = Since(2))]
@@ -125,19 +126,20 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub time_zone: Option<String>,
-    /// Starts a scheduled run even if the previous one has not finished.
+    /// With `true`, a scheduled run starts even if the previous one has not finished. With `false`,
+    /// a batch job waits for the earlier jobs of its name.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(transform = Since(2))]
-    pub overlap: bool,
+    pub overlap: Option<bool>,
     /// Makes the job a service, whose tasks are replaced when they exit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "Section::<Service>")]
     #[schemars(transform = Since(2))]
     pub service: Option<Service>,
-    /// Arguments for the entrypoint of the image.
-    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    /// Arguments for the entrypoint of the image: text or templates.
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
     #[schemars(transform = Since(5))]
-    pub args: Vec<String>,
+    pub args: Vec<Variable>,
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(transform = Since(5))]
@@ -261,10 +263,13 @@ pub struct Spec {
     pub warn_signal: Option<String>,
 }
 
-/// How a job in `after` has to finish.
+/// What a job in `after` has to achieve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
+    /// A batch job succeeds, or a service is ready.
     Success,
+    /// A service is ready.
+    Ready,
     Any,
     /// It fails or is cancelled.
     Failure,
@@ -285,10 +290,10 @@ pub struct Sidecar {
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(transform = Since(6))]
     pub image: Option<String>,
-    /// Arguments for the entrypoint of the image.
-    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    /// Arguments for the entrypoint of the image: text or templates.
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
     #[schemars(transform = Since(6))]
-    pub args: Vec<String>,
+    pub args: Vec<Variable>,
     /// CPUs, in addition to those of the task.
     #[serde(default = "default_cpus", with = "Cpus")]
     #[schemars(transform = Since(6))]
@@ -484,7 +489,7 @@ impl Spec {
             after: Vec::new(),
             schedule: None,
             time_zone: None,
-            overlap: false,
+            overlap: None,
             service: None,
             args: Vec::new(),
             named_ports: NamedPorts::default(),
@@ -553,6 +558,11 @@ impl Spec {
         (self.count, self.array) = (indexes.count(), Some(indexes));
     }
 
+    /// Returns whether the job is neither a service nor a schedule, which a submission updates.
+    pub fn is_batch(&self) -> bool {
+        self.service.is_none() && self.schedule.is_none()
+    }
+
     /// Returns whether the job's tasks are told apart by their indexes, unlike the ranks of a gang.
     pub fn is_array(&self) -> bool {
         self.array.is_some() || (self.count > 1 && !self.gang)
@@ -587,6 +597,7 @@ impl Spec {
     pub fn awaited(&self) -> impl Iterator<Item = (&str, Awaited)> {
         self.after.iter().map(|text| match text.rsplit_once(':') {
             Some((name, "any")) => (name.trim(), Awaited::Any),
+            Some((name, "ready")) => (name.trim(), Awaited::Ready),
             Some((name, "failed")) => (name.trim(), Awaited::Failure),
             _ => (text.trim(), Awaited::Success),
         })
@@ -640,25 +651,31 @@ impl Spec {
             .files
             .values()
             .chain(sidecars().flat_map(|it| it.files.values()));
-        let files = files.filter_map(|file| match file {
-            File::Secret(name) => Some(("files", name.as_str())),
-            File::Text(_) | File::Template(_) => None,
+        let files = files.filter_map(|file| match &file.contents {
+            Contents::Secret(name) => Some(("files", name.as_str())),
+            Contents::Text(_) | Contents::Template(_) => None,
         });
         let login = self
             .image_secret
             .as_deref()
             .map(|name| ("image_secret", name));
-        let of_sidecars = sidecars().flat_map(|it| templates(&it.env, &it.files));
-        let in_templates = self.templates().chain(of_sidecars);
-        let in_templates =
-            in_templates.flat_map(|it| it.secret_names().map(move |name| (it.field, name)));
+        let in_templates = self
+            .all_templates()
+            .flat_map(|it| it.secret_names().map(move |name| (it.field, name)));
         let in_templates: BTreeSet<_> = in_templates.collect();
         variables.chain(files).chain(login).chain(in_templates)
     }
 
     /// Returns the templates of the main container.
     pub(crate) fn templates(&self) -> impl Iterator<Item = Template<'_>> {
-        templates(&self.env, &self.files)
+        templates(&self.env, &self.files, &self.args)
+    }
+
+    /// Returns the templates of the main container and of the sidecars.
+    pub(crate) fn all_templates(&self) -> impl Iterator<Item = Template<'_>> {
+        let sidecars = self.sidecars.iter();
+        let of_sidecars = sidecars.flat_map(|it| templates(&it.env, &it.files, &it.args));
+        self.templates().chain(of_sidecars)
     }
 
     /// Returns whether each instance has persistent volumes.
@@ -715,7 +732,7 @@ impl Spec {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Template<'a> {
     pub field: &'static str,
-    /// The name of the variable, or the path of the file.
+    /// The name of the variable, the path of the file, or the argument itself.
     pub name: &'a str,
     pub text: &'a str,
 }
@@ -732,16 +749,24 @@ impl<'a> Template<'a> {
 fn templates<'a>(
     env: &'a BTreeMap<String, Variable>,
     files: &'a BTreeMap<String, File>,
+    args: &'a [Variable],
 ) -> impl Iterator<Item = Template<'a>> {
     let env = env.iter().filter_map(|(name, value)| match value {
         Variable::Template(text) => Some(("env", name, text)),
         Variable::Text(_) => None,
     });
-    let files = files.iter().filter_map(|(path, file)| match file {
-        File::Template(text) => Some(("files", path, text)),
-        File::Text(_) | File::Secret(_) => None,
+    let files = files
+        .iter()
+        .filter_map(|(path, file)| match &file.contents {
+            Contents::Template(text) => Some(("files", path, text)),
+            Contents::Text(_) | Contents::Secret(_) => None,
+        });
+    let args = args.iter().filter_map(|argument| match argument {
+        Variable::Template(text) => Some(("args", text, text)),
+        Variable::Text(_) => None,
     });
     env.chain(files)
+        .chain(args)
         .map(|(field, name, text)| Template { field, name, text })
 }
 

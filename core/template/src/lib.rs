@@ -7,13 +7,31 @@
 //!
 //! Each secret of a template travels as an ordinary reference, in a variable whose name starts with
 //! [`INPUT`]. Masters therefore authorize it like any other, without reading the template.
+//!
+//! Mesos' API has no place for the mode of a file, or for an argument that the agent completes.
+//! They travel in variables with references to [`FILE_MODE`] and [`ARGUMENT`], which an agent that
+//! does not know them cannot resolve either.
+
+mod filter;
 
 use std::fmt;
+
+pub use filter::{Filter, UnknownFilter};
 
 /// The name of the secret that stands for a template.
 pub const REFERENCE: &str = "caprock:template";
 /// The prefix of the variables that carry the secrets of templates. No real variable contains `=`.
 pub const INPUT: &str = "caprock:template=";
+/// The name of the secret whose key is an octal mode. Its variable is this name, `=` and the path.
+pub const FILE_MODE: &str = "caprock:file-mode";
+/// The name of the secret whose key is the template of an argument. Its variable is this name, `=`
+/// and the argument's position.
+pub const ARGUMENT: &str = "caprock:argument";
+
+/// The variable with the value of [`Placeholder::DnsName`]. The leader sets it.
+pub const DNS_NAME_VARIABLE: &str = "CAPROCK_DNS_NAME";
+/// The variable with the value of [`Placeholder::DnsDomain`]. The leader sets it.
+pub const DNS_DOMAIN_VARIABLE: &str = "CAPROCK_DNS_DOMAIN";
 
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
@@ -31,6 +49,10 @@ pub enum Placeholder<'a> {
     Address,
     /// The IP address of the agent.
     HostAddress,
+    /// The DNS name of a service's instance, such as `0.db.shop.jobs.caprock`.
+    DnsName,
+    /// The domain of the services of the job's team, such as `shop.jobs.caprock`.
+    DnsDomain,
     Index,
     /// The path of the sandbox, as the task sees it.
     Sandbox,
@@ -39,10 +61,17 @@ pub enum Placeholder<'a> {
 
 impl<'a> Placeholder<'a> {
     /// The placeholders that take no name.
-    pub const SIMPLE: [Self; 4] = [Self::Address, Self::HostAddress, Self::Index, Self::Sandbox];
+    pub const SIMPLE: [Self; 6] = [
+        Self::Address,
+        Self::HostAddress,
+        Self::DnsName,
+        Self::DnsDomain,
+        Self::Index,
+        Self::Sandbox,
+    ];
 
     fn parse(text: &'a str) -> Option<Self> {
-        let is_name = |c: char| !c.is_whitespace() && !matches!(c, '{' | '}' | '"');
+        let is_name = |c: char| !c.is_whitespace() && !matches!(c, '{' | '}' | '"' | '|');
         match text.split_once('.') {
             None => Self::SIMPLE.into_iter().find(|it| it.to_string() == text),
             Some((_, name)) if name.is_empty() || !name.chars().all(is_name) => None,
@@ -61,6 +90,8 @@ impl fmt::Display for Placeholder<'_> {
             Self::HostPort(name) => write!(f, "host_port.{name}"),
             Self::Address => f.write_str("address"),
             Self::HostAddress => f.write_str("host_address"),
+            Self::DnsName => f.write_str("dns_name"),
+            Self::DnsDomain => f.write_str("dns_domain"),
             Self::Index => f.write_str("index"),
             Self::Sandbox => f.write_str("sandbox"),
             Self::Secret(name) => write!(f, "secret.{name}"),
@@ -73,6 +104,8 @@ impl fmt::Display for Placeholder<'_> {
 pub enum Part<'a> {
     Text(&'a str),
     Value(Placeholder<'a>),
+    /// The name of a secret, and the encoding of its value. No other value needs one.
+    Encoded(&'a str, Filter),
 }
 
 /// A mistake in a template, with the text that follows its opening braces.
@@ -82,6 +115,16 @@ pub enum Error {
     Unclosed(String),
     #[error("there is no placeholder '{0}'")]
     Unknown(String),
+    #[error(transparent)]
+    Filter(#[from] UnknownFilter),
+    #[error("'{0}' takes no filter: only secrets do")]
+    Filtered(String),
+}
+
+/// Shortens text for an error.
+fn quote(text: &str) -> String {
+    let line = text.chars().take_while(|c| *c != '\n');
+    line.take(QUOTED_MAX).collect()
 }
 
 /// Splits a template into its parts. `{{ "TEXT" }}` stands for `TEXT`, which may contain braces.
@@ -104,10 +147,6 @@ pub fn parse(template: &str) -> Result<Vec<Part<'_>>, Error> {
 
 /// Parses what follows opening braces, and returns it with the text after the closing ones.
 fn parse_part(inside: &str) -> Result<(Part<'_>, &str), Error> {
-    let quote = |text: &str| {
-        let line = text.chars().take_while(|c| *c != '\n');
-        line.take(QUOTED_MAX).collect()
-    };
     let unclosed = || Error::Unclosed(quote(inside));
     if let Some(quoted) = inside.trim_start().strip_prefix('"') {
         let (text, rest) = quoted.split_once('"').ok_or_else(unclosed)?;
@@ -115,9 +154,24 @@ fn parse_part(inside: &str) -> Result<(Part<'_>, &str), Error> {
         return Ok((Part::Text(text), rest));
     }
     let (name, rest) = inside.split_once(CLOSE).ok_or_else(unclosed)?;
-    let placeholder = Placeholder::parse(name.trim());
-    let placeholder = placeholder.ok_or_else(|| Error::Unknown(quote(name.trim())))?;
-    Ok((Part::Value(placeholder), rest))
+    let placeholder = placeholder_in(name).ok_or_else(|| Error::Unknown(quote(name.trim())))?;
+    let part = match (placeholder, Filter::split(name)?.1) {
+        (_, None) => Part::Value(placeholder),
+        (Placeholder::Secret(name), Some(filter)) => Part::Encoded(name, filter),
+        (_, Some(_)) => return Err(Error::Filtered(quote(&placeholder.to_string()))),
+    };
+    Ok((part, rest))
+}
+
+/// Returns the placeholder in the text between two pairs of braces, whatever its filter is.
+pub fn placeholder_in(inside: &str) -> Option<Placeholder<'_>> {
+    Placeholder::parse(inside.split('|').next()?.trim())
+}
+
+/// Returns what stands between double braces in any text, which need not be a valid template.
+pub fn braced(text: &str) -> impl Iterator<Item = &str> {
+    let closed = text.split_inclusive(CLOSE);
+    closed.filter_map(|it| Some(it.strip_suffix(CLOSE)?.rsplit_once(OPEN)?.1))
 }
 
 /// Returns the placeholders of a template, or none if it is invalid.
@@ -128,6 +182,7 @@ pub fn placeholders(template: &str) -> impl Iterator<Item = Placeholder<'_>> {
         .filter_map(|part| match part {
             Part::Text(_) => None,
             Part::Value(placeholder) => Some(placeholder),
+            Part::Encoded(name, _) => Some(Placeholder::Secret(name)),
         })
 }
 
@@ -144,7 +199,7 @@ pub enum Filled {
     Template(String),
 }
 
-/// Replaces the placeholders that have a value.
+/// Replaces the placeholders that have a value and no filter.
 ///
 /// # Errors
 /// The template is invalid.
@@ -155,16 +210,22 @@ pub fn fill(
     let quoted = |text: &str| text.replace(OPEN, r#"{{"{{"}}"#);
     let (mut remaining, mut text) = (String::new(), String::new());
     for part in parse(template)? {
-        match part {
-            Part::Text(part) => text.push_str(part),
+        let unfilled = match part {
+            Part::Text(part) => {
+                text.push_str(part);
+                continue;
+            }
             Part::Value(placeholder) => match value_of(placeholder) {
-                Some(value) => text.push_str(&value),
-                None => {
-                    remaining.push_str(&quoted(&std::mem::take(&mut text)));
-                    remaining.extend([OPEN, &placeholder.to_string(), CLOSE]);
+                Some(value) => {
+                    text.push_str(&value);
+                    continue;
                 }
+                None => placeholder.to_string(),
             },
-        }
+            Part::Encoded(name, filter) => format!("{}|{filter}", Placeholder::Secret(name)),
+        };
+        remaining.push_str(&quoted(&std::mem::take(&mut text)));
+        remaining.extend([OPEN, &unfilled, CLOSE]);
     }
     Ok(match remaining.is_empty() {
         true => Filled::Text(text),
@@ -201,7 +262,15 @@ mod tests {
             (r#"{{ "a" b }}"#, r#"'{{ "a" b }}' is not closed by '}}'"#),
             ("{{}}", "there is no placeholder ''"),
             ("{{ secret. }}", "there is no placeholder 'secret.'"),
-            ("{{ port.a | b }}", "there is no placeholder 'port.a | b'"),
+            (
+                "{{ port.a | url }}",
+                "'port.a' takes no filter: only secrets do",
+            ),
+            (
+                "{{ secret.a | b }}",
+                "there is no filter 'b': write url, json or shell",
+            ),
+            ("{{ $a | url }}", "there is no placeholder '$a | url'"),
             (r#"{{ env "A" }}"#, r#"there is no placeholder 'env "A"'"#),
         ] {
             assert_eq!(parse(template).unwrap_err().to_string(), expected);
@@ -229,6 +298,7 @@ mod tests {
             r#"{{"{"}}"#,
             "{{index}}",
             "{{sandbox}}",
+            "{{ secret.a | url }}",
         ];
         let index = |it: Placeholder<'_>| (it == Placeholder::Index).then(|| "{{address}}{".into());
         let all = |it: Placeholder<'_>| index(it).or_else(|| Some(format!("<{it}>")));

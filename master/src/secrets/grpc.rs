@@ -112,6 +112,11 @@ impl Secrets for SecretService {
                 let text = "the task has templates, which this agent cannot fill in: upgrade it";
                 return Err(Status::not_found(text));
             }
+            if [caprock_template::FILE_MODE, caprock_template::ARGUMENT].contains(&name.as_str()) {
+                let text = "the task has a file with a mode or a template in its arguments, which \
+                            this agent does not support: upgrade it";
+                return Err(Status::not_found(text));
+            }
             if name.starts_with(IDENTITY_PREFIX) {
                 let text = "only a job can have an identity, and its agent must support that: \
                             upgrade the agent";

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{File, Span, shell_word};
+use caprock_jobs::spec::{Contents, Span, shell_word};
 use caprock_process::source;
 
 use crate::cli::job::FieldFlags;
@@ -176,7 +176,8 @@ impl Script {
         let arguments = self.arguments.iter().map(|word| shell_word(word));
         let words: Vec<String> = [interpreter, script].into_iter().chain(arguments).collect();
         spec.command = format!("exec {}", words.join(" "));
-        spec.files.insert(file, File::Text(self.text.clone()));
+        spec.files
+            .insert(file, Contents::Text(self.text.clone()).into());
     }
 
     /// Sets the names, the directory and what else every script gets.

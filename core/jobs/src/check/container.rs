@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{NAME_MAX, Problem, problem};
-use crate::spec::{File, Spec, Volume};
+use crate::spec::{Contents, File, Spec, Volume};
 use crate::task::signal_name;
 
 /// Maximum number of files and volumes together, and of secrets.
@@ -24,6 +24,11 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
 }
 
 fn check_image(spec: &Spec) -> Result<(), Problem> {
+    let is_cut_off = |image: &&String| image.trim().is_empty() || image.ends_with([':', '@', '/']);
+    if let Some(image) = spec.image.as_ref().filter(is_cut_off) {
+        let text = format!("'{image}' is incomplete: write an image such as debian:13");
+        return problem("image", text);
+    }
     let settings = [
         ("image_secret", spec.image_secret.is_some()),
         ("force_pull", spec.force_pull),
@@ -76,9 +81,9 @@ fn check_paths(spec: &Spec) -> Result<(), Problem> {
         };
         return problem(field, text);
     }
-    let size = |file: &File| match file {
-        File::Text(text) | File::Template(text) => text.len(),
-        File::Secret(_) => 0,
+    let size = |file: &File| match &file.contents {
+        Contents::Text(text) | Contents::Template(text) => text.len(),
+        Contents::Secret(_) => 0,
     };
     let size: usize = spec.files.values().map(size).sum();
     if size > TEXT_BYTES_MAX {
@@ -166,6 +171,7 @@ mod tests {
                 json!({"secrets": {"A": "a"}, "env": {"A": "b"}}),
                 "also in 'env'",
             ),
+            (json!({"image": "shop:"}), "'shop:' is incomplete"),
             (json!({"image_secret": "login"}), "there is no 'image'"),
             (json!({"files": {"../x": ""}}), "without '..'"),
             (json!({"files": {"./stdout": ""}}), "holds the output"),

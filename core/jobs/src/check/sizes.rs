@@ -19,7 +19,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     let command = shell_command(spec, (JobId::MAX, Index::MAX));
     check_string("command", "it", command.len())?;
     for argument in &spec.args {
-        check_string("args", "an argument", argument.len())?;
+        check_string("args", "an argument", argument.text().len())?;
     }
     for (name, value) in &spec.env {
         let subject = format!("the variable '{name}'");

@@ -10,16 +10,22 @@ const BRACES: &str = r#"for literal braces, write {{ "{{" }}"#;
 
 pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     for template in spec.templates() {
+        if template.field == "args" && template.secret_names().next().is_some() {
+            let text = "other users of a machine can read the arguments of a process: pass the \
+                        secret in 'secrets', 'env' or 'files'";
+            return problem("args", text);
+        }
         let Err(error) = check_one(spec, template.text) else {
             continue;
         };
         let remedy = match &error {
-            Error::Unclosed(_) => BRACES.to_owned(),
-            Error::Unknown(name) => suggest(spec, name),
+            Error::Unclosed(_) => format!(": {BRACES}"),
+            Error::Unknown(name) => format!(": {}", suggest(spec, name)),
+            Error::Filter(_) | Error::Filtered(_) => String::new(),
         };
         return problem(
             template.field,
-            format!("'{}': {error}: {remedy}", template.name),
+            format!("'{}': {error}{remedy}", template.name),
         );
     }
     Ok(())
@@ -37,6 +43,7 @@ fn check_one(spec: &Spec, template: &str) -> Result<(), Error> {
 }
 
 fn suggest(spec: &Spec, unknown: &str) -> String {
+    let unknown = unknown.split('|').next().unwrap_or(unknown).trim_end();
     let (kind, name) = unknown.split_once('.').unwrap_or((unknown, ""));
     if kind == "var" {
         return format!("write ${{{{ {unknown} }}}}, and declare it in 'variables'");
@@ -57,8 +64,8 @@ fn suggest(spec: &Spec, unknown: &str) -> String {
             "add the port to 'named_ports', or use one that the job has".to_owned()
         }
         None => format!(
-            "there are port.NAME, host_port.NAME, address, host_address, index, sandbox and \
-             secret.NAME; {BRACES}"
+            "there are port.NAME, host_port.NAME, address, host_address, dns_name, dns_domain, \
+             index, sandbox and secret.NAME; {BRACES}"
         ),
     }
 }

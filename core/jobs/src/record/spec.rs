@@ -10,8 +10,8 @@ use super::routes::RouteRecord;
 use super::slurm::SlurmRecord;
 use super::{Stored, is_default};
 use crate::spec::{
-    Fetch, File, Health, Identity, IndexSet, Megabytes, NamedPorts, Pool, Service, Sidecar, Span,
-    Spec, Variable, Volume,
+    Contents, Fetch, File, FileMode, Health, Identity, IndexSet, Megabytes, NamedPorts, Pool,
+    Service, Sidecar, Span, Spec, Variable, Volume,
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
@@ -89,7 +89,7 @@ pub(crate) struct SpecRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     time_zone: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
-    overlap: bool,
+    overlap: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     service: Option<ServiceRecord>,
     // The following fields were added in schema 2.
@@ -180,6 +180,11 @@ pub(crate) struct SpecRecord {
     warn_before: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
     warn_signal: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    file_modes: Modes,
+    /// The indexes of the entries in `args` that are templates.
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_args: Vec<usize>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq)]
@@ -214,6 +219,7 @@ impl From<IdentityRecord> for Identity {
 }
 
 type Texts = BTreeMap<String, String>;
+type Modes = BTreeMap<String, u16>;
 
 #[derive(Serialize, Deserialize)]
 struct SidecarRecord {
@@ -234,6 +240,11 @@ struct SidecarRecord {
     template_env: Texts,
     #[serde(default, skip_serializing_if = "is_default")]
     template_files: Texts,
+    // The following fields were added in log revision 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    file_modes: Modes,
+    #[serde(default, skip_serializing_if = "is_default")]
+    template_args: Vec<usize>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq)]
@@ -310,7 +321,8 @@ impl Stored for Arc<Spec> {
         let places = spec.fetch.iter().enumerate();
         let places = places.filter_map(|(at, fetch)| Some((at, fetch.destination.clone()?)));
         let fetch_destination = places.collect();
-        let [text_files, secret_files, template_files] = store_files(spec.files);
+        let ([text_files, secret_files, template_files], file_modes) = store_files(spec.files);
+        let (args, template_args) = store_args(&spec.args);
         let [env, template_env] = store_env(spec.env);
         let ports = spec.named_ports.iter();
         let ports = ports.map(|(name, port)| (name.clone(), port.fixed().unwrap_or(0)));
@@ -342,7 +354,9 @@ impl Stored for Arc<Spec> {
             time_zone: spec.time_zone,
             overlap: spec.overlap,
             service: spec.service.map(store_service),
-            args: spec.args,
+            args,
+            template_args,
+            file_modes,
             fetch_executable,
             named_ports: ports.collect(),
             port_order: spec.named_ports.order_to_store(),
@@ -426,7 +440,7 @@ impl Stored for Arc<Spec> {
             time_zone: record.time_zone,
             overlap: record.overlap,
             service: record.service.map(load_service),
-            args: record.args,
+            args: load_args(record.args, &record.template_args),
             named_ports: NamedPorts::restore(ports, &record.port_order),
             stop_grace: record.stop_grace.map(load),
             max_running: record.max_running,
@@ -438,11 +452,14 @@ impl Stored for Arc<Spec> {
             team: record.team,
             secrets: record.secrets,
             image_secret: record.image_secret,
-            files: load_files([
-                record.text_files,
-                record.secret_files,
-                record.template_files,
-            ]),
+            files: load_files(
+                [
+                    record.text_files,
+                    record.secret_files,
+                    record.template_files,
+                ],
+                &record.file_modes,
+            ),
             volumes: record.volumes.into_iter().map(load_volume).collect(),
             network: record.network,
             container_ports: record.container_ports,
@@ -548,21 +565,42 @@ fn load_health(health: HealthRecord) -> Health {
     }
 }
 
-fn store_files(files: BTreeMap<String, File>) -> [Texts; 3] {
+fn store_files(files: BTreeMap<String, File>) -> ([Texts; 3], Modes) {
     let [mut texts, mut secrets, mut templates] = <[Texts; 3]>::default();
+    let mut modes = Modes::new();
     for (path, file) in files {
-        match file {
-            File::Text(text) => texts.insert(path, text),
-            File::Secret(name) => secrets.insert(path, name),
-            File::Template(text) => templates.insert(path, text),
+        modes.extend(file.mode.map(|mode| (path.clone(), mode.0)));
+        match file.contents {
+            Contents::Text(text) => texts.insert(path, text),
+            Contents::Secret(name) => secrets.insert(path, name),
+            Contents::Template(text) => templates.insert(path, text),
         };
     }
-    [texts, secrets, templates]
+    ([texts, secrets, templates], modes)
 }
 
-fn load_files([texts, secrets, templates]: [Texts; 3]) -> BTreeMap<String, File> {
-    let files = wrap(texts, File::Text).chain(wrap(secrets, File::Secret));
-    files.chain(wrap(templates, File::Template)).collect()
+fn load_files([texts, secrets, templates]: [Texts; 3], modes: &Modes) -> BTreeMap<String, File> {
+    let files = wrap(texts, Contents::Text).chain(wrap(secrets, Contents::Secret));
+    let files = files.chain(wrap(templates, Contents::Template));
+    let file = |(path, contents): (String, Contents)| {
+        let mode = modes.get(&path).copied().map(FileMode);
+        (path, File { contents, mode })
+    };
+    files.map(file).collect()
+}
+
+fn store_args(args: &[Variable]) -> (Vec<String>, Vec<usize>) {
+    let templates = (0..args.len()).filter(|at| matches!(args[*at], Variable::Template(_)));
+    let texts = args.iter().map(|it| it.text().to_owned());
+    (texts.collect(), templates.collect())
+}
+
+fn load_args(texts: Vec<String>, templates: &[usize]) -> Vec<Variable> {
+    let argument = |(at, text): (usize, String)| match templates.binary_search(&at) {
+        Ok(_) => Variable::Template(text),
+        Err(_) => Variable::Text(text),
+    };
+    texts.into_iter().enumerate().map(argument).collect()
 }
 
 fn store_env(env: BTreeMap<String, Variable>) -> [Texts; 2] {
@@ -587,13 +625,16 @@ fn wrap<T>(texts: Texts, kind: fn(String) -> T) -> impl Iterator<Item = (String,
 }
 
 fn store_sidecar(sidecar: Sidecar) -> SidecarRecord {
-    let [text_files, secret_files, template_files] = store_files(sidecar.files);
+    let ([text_files, secret_files, template_files], file_modes) = store_files(sidecar.files);
+    let (args, template_args) = store_args(&sidecar.args);
     let [env, template_env] = store_env(sidecar.env);
     SidecarRecord {
         name: sidecar.name,
         command: sidecar.command,
         image: sidecar.image,
-        args: sidecar.args,
+        args,
+        template_args,
+        file_modes,
         cpus: sidecar.cpus,
         mem: sidecar.mem.0,
         env,
@@ -612,16 +653,19 @@ fn load_sidecar(record: SidecarRecord) -> Sidecar {
         name: record.name,
         command: record.command,
         image: record.image,
-        args: record.args,
+        args: load_args(record.args, &record.template_args),
         cpus: record.cpus,
         mem: Megabytes(record.mem),
         env: load_env([record.env, record.template_env]),
         secrets: record.secrets,
-        files: load_files([
-            record.text_files,
-            record.secret_files,
-            record.template_files,
-        ]),
+        files: load_files(
+            [
+                record.text_files,
+                record.secret_files,
+                record.template_files,
+            ],
+            &record.file_modes,
+        ),
         health: record.health.map(load_health),
         init: record.init,
     }

@@ -44,17 +44,20 @@ pub(super) fn command(
         value: Some(value),
         ..environment::Variable::default()
     };
+    let (arguments, for_agent) = templates::arguments(spec, index, ports);
     let uses_entrypoint = spec.command.is_empty();
     let variables = variables.into_iter().map(variable);
     CommandInfo {
         value: (!uses_entrypoint).then(|| shell_command(spec, (job, index))),
         shell: uses_entrypoint.then_some(false),
-        arguments: spec.args.clone(),
+        arguments,
         user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
         environment: Some(Environment {
             variables: variables
                 .chain(secrets)
                 .chain(templates::inputs(spec))
+                .chain(templates::file_modes(spec))
+                .chain(for_agent)
                 .collect(),
         }),
         uris: spec.fetch.iter().map(uri).collect(),
@@ -103,9 +106,8 @@ fn default_variables(
     if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
         variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
     }
-    let warning = spec.warn_signal.as_deref().unwrap_or("SIGUSR1");
-    if let Some(Ok(signal)) = spec.warn_before.map(|_| signal_name(warning)) {
-        variables.insert(container::WARN_SIGNAL.to_owned(), signal.to_owned());
+    if let Some(warning) = super::Warning::of(spec) {
+        warning.add_variables(&mut variables);
     }
     variables
 }

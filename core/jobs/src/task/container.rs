@@ -11,12 +11,10 @@ use caprock_template::Filled;
 
 use super::{AssignedPorts, slurm, templates, volumes};
 use crate::job::Index;
-use crate::spec::{File, Spec, Volume};
+use crate::spec::{Contents, Spec, Volume};
 
 /// The variable from which an agent takes the signal that replaces SIGTERM.
 pub(super) const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
-/// The variable from which the agent learns the signal that announces the time limit.
-pub(super) const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
 const SIGNALS: [&str; 8] = [
     "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGPWR",
 ];
@@ -50,7 +48,7 @@ pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<C
     let files = spec
         .files
         .iter()
-        .map(|(path, contents)| file(path, secret_of(spec, contents, index, ports)));
+        .map(|(path, it)| file(path, secret_of(spec, &it.contents, index, ports)));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
     if spec.slurm.is_some() {
         let (path, text) = slurm::COMMANDS;
@@ -122,11 +120,11 @@ fn by_name(name: String) -> Secret {
 
 /// Returns the contents of a file. Text is passed as a secret by value, which is the only way to
 /// pass a file in Mesos' API.
-fn secret_of(spec: &Spec, contents: &File, index: Index, ports: &AssignedPorts) -> Secret {
+fn secret_of(spec: &Spec, contents: &Contents, index: Index, ports: &AssignedPorts) -> Secret {
     match contents {
-        File::Secret(name) => reference(spec, name),
-        File::Text(text) => by_value(text.clone()),
-        File::Template(text) => match templates::fill(spec, text, index, ports) {
+        Contents::Secret(name) => reference(spec, name),
+        Contents::Text(text) => by_value(text.clone()),
+        Contents::Template(text) => match templates::fill(spec, text, index, ports) {
             Filled::Text(text) => by_value(text),
             Filled::Template(rest) => templates::reference(rest),
         },

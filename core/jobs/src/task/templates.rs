@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_proto::mesos::v1::{Secret, secret};
-use caprock_template::{Filled, INPUT, Placeholder, REFERENCE};
+use caprock_template::{ARGUMENT, FILE_MODE, Filled, INPUT, Placeholder, REFERENCE};
 
 use super::{AssignedPorts, container, port_position};
 use crate::job::Index;
-use crate::spec::Spec;
+use crate::spec::{self, Spec};
 
 /// Finds the port of a placeholder by its name or its position.
 pub(crate) fn placeholder_port(spec: &Spec, port: &str) -> Option<usize> {
@@ -25,6 +25,8 @@ pub(super) fn fill(spec: &Spec, template: &str, index: Index, ports: &AssignedPo
         Placeholder::Index => Some(index.to_string()),
         Placeholder::Address
         | Placeholder::HostAddress
+        | Placeholder::DnsName
+        | Placeholder::DnsDomain
         | Placeholder::Sandbox
         | Placeholder::Secret(_) => None,
     });
@@ -34,7 +36,44 @@ pub(super) fn fill(spec: &Spec, template: &str, index: Index, ports: &AssignedPo
 
 /// Wraps a template that the agent has to complete.
 pub(super) fn reference(template: String) -> Secret {
-    let (name, key) = (REFERENCE.to_owned(), Some(template));
+    keyed(REFERENCE, template)
+}
+
+/// Returns the arguments, and the variables that carry those that the agent has to complete.
+pub(super) fn arguments(
+    spec: &Spec,
+    index: Index,
+    ports: &AssignedPorts,
+) -> (Vec<String>, Vec<Variable>) {
+    let (mut arguments, mut variables) = (Vec::new(), Vec::new());
+    for (at, argument) in spec.args.iter().enumerate() {
+        let filled = match argument {
+            spec::Variable::Text(text) => Filled::Text(text.clone()),
+            spec::Variable::Template(text) => fill(spec, text, index, ports),
+        };
+        arguments.push(match filled {
+            Filled::Text(text) => text,
+            Filled::Template(rest) => {
+                variables.push(carrier(ARGUMENT, &at.to_string(), rest.clone()));
+                rest
+            }
+        });
+    }
+    (arguments, variables)
+}
+
+/// Returns the variables that carry the modes of a container's files.
+pub(super) fn file_modes(spec: &Spec) -> impl Iterator<Item = Variable> {
+    let files = spec.files.iter();
+    files.filter_map(|(path, file)| Some(carrier(FILE_MODE, path, file.mode?.into())))
+}
+
+fn carrier(kind: &str, subject: &str, setting: String) -> Variable {
+    container::secret_variable(format!("{kind}={subject}"), keyed(kind, setting))
+}
+
+fn keyed(name: &str, key: String) -> Secret {
+    let (name, key) = (name.to_owned(), Some(key));
     Secret {
         r#type: Some(secret::Type::Reference as i32),
         reference: Some(secret::Reference { name, key }),

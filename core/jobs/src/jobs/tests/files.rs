@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use caprock_model::secrets::HasSecrets;
 use caprock_proto::mesos::v1::{Secret, TaskInfo};
-use caprock_template::REFERENCE;
+use caprock_template::{ARGUMENT, FILE_MODE, REFERENCE};
 use serde_json::{Value, json};
 
 use super::world::World;
@@ -76,6 +76,49 @@ fn runner_fills_in_ports_and_leaves_the_rest_to_the_agent() {
     assert_eq!(Vec::from_iter(task.secret_names()), [REFERENCE, "key@shop"]);
     assert_eq!(world.jobs.users_of_secret("key@shop"), [id]);
     assert!(caprock_model::secrets::check_name(REFERENCE).is_err());
+}
+
+#[test]
+fn modes_filters_and_arguments_are_stored_and_reach_the_agent() {
+    let args = json!(["{{ index }}", {"template": "{{ port.0 }}"}, {"template": "{{ address }}"}]);
+    for fields in [
+        json!({"args": args}),
+        json!({"files": {"run": {"text": "a", "mode": "755"}}}),
+        json!({"env": {"A": {"template": "{{ secret.key | url }}"}}}),
+    ] {
+        let mut sidecar = fields.clone();
+        sidecar["name"] = "a".into();
+        for spec in [
+            service_of(&fields),
+            service_of(&json!({"sidecars": sidecar})),
+        ] {
+            assert_eq!(crate::revision::needed_by(&spec).0, 8, "{fields}");
+            let spec = Arc::new(spec);
+            assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
+        }
+    }
+    let mut spec = service_of(&json!({"image": "i", "ports": 1, "args": args,
+        "files": {"run": {"secret": "key", "mode": "755"}}}));
+    spec.command.clear();
+    let mut jobs = crate::Jobs::default();
+    let submission = |spec| crate::Submission {
+        specs: vec![spec],
+        ..crate::Submission::default()
+    };
+    let id = jobs
+        .submit(caprock_model::Millis(0), submission(spec.clone()))
+        .unwrap()[0];
+    let place = jobs.jobs.place(&format!("web.{id}.0.1")).unwrap();
+    let ports = caprock_model::Resources::parse("ports:[80-80]", "*").unwrap();
+    let task = crate::task::info(&jobs.jobs[&id], &place, &"a".into(), &ports);
+    let arguments = &task.command.as_ref().unwrap().arguments;
+    assert_eq!(arguments[..2], ["{{ index }}", "80"]);
+    assert_eq!(variable(&task, &format!("{ARGUMENT}=2")), "<{{address}}>");
+    assert_eq!(variable(&task, &format!("{FILE_MODE}=run")), "<0755>");
+
+    spec.args = serde_json::from_value(json!([{"template": "{{ secret.key }}"}])).unwrap();
+    let problem = crate::check(&spec).unwrap_err().to_string();
+    assert!(problem.contains("can read the arguments"), "{problem}");
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
         (
             |spec, n| {
                 (spec.command, spec.image) = (String::new(), Some("busybox".to_owned()));
-                spec.args = vec!["x".repeat(n)];
+                spec.args = vec!["x".repeat(n).into()];
             },
             131_071,
             "args",
