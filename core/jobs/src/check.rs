@@ -1,8 +1,11 @@
 //! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
 mod container;
+mod dns_names;
+mod effects;
 mod fetch;
 mod paths;
+mod placeholders;
 mod routes;
 mod sidecars;
 mod sizes;
@@ -12,9 +15,10 @@ use std::collections::BTreeSet;
 
 use caprock_leader::STOP_DELAY_MAX;
 use caprock_model::DurationMs;
+use jiff::tz::TimeZone;
 
 use crate::constraint::Constraint;
-use crate::cron::{InvalidTimetable, Timetable};
+use crate::cron::Timetable;
 use crate::spec::{Health, Service, Span, Spec};
 use crate::task::{port_position, port_variable, signal_name};
 
@@ -44,6 +48,12 @@ fn problem(field: &'static str, text: impl Into<String>) -> Result<(), Problem> 
 /// # Errors
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
+    check_fields(spec)?;
+    dns_names::check(spec)
+}
+
+/// Makes the checks that also apply to a sidecar, as if it were a job.
+fn check_fields(spec: &Spec) -> Result<(), Problem> {
     check_name(&spec.name)?;
     if let Some(Err(error)) = spec.team.as_deref().map(caprock_model::team::check_name) {
         return problem("team", error.0);
@@ -84,6 +94,11 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_schedule(spec)?;
     check_service(spec)?;
     sizes::check(spec)
+}
+
+/// Returns what a valid job says without meaning it.
+pub fn warnings(spec: &Spec) -> Vec<Problem> {
+    [effects::warnings(spec), placeholders::warnings(spec)].concat()
 }
 
 /// Checks the time limit and its warning. The limit may still be missing, because it can come from
@@ -304,7 +319,7 @@ fn check_schedule(spec: &Spec) -> Result<(), Problem> {
                 "there is no 'schedule': add one, or remove this",
             );
         }
-        if spec.overlap {
+        if spec.overlap == Some(true) {
             return problem("overlap", "there is no 'schedule': add one, or remove this");
         }
         return Ok(());
@@ -315,15 +330,11 @@ fn check_schedule(spec: &Spec) -> Result<(), Problem> {
             "a service cannot have a schedule: remove 'service' or 'schedule'",
         );
     }
-    if !spec.after.is_empty() {
-        return problem(
-            "after",
-            "a schedule cannot have dependencies: remove 'after' or 'schedule'",
-        );
+    if let Some(Err(error)) = spec.time_zone.as_deref().map(crate::zones::check_name) {
+        return problem("time_zone", error.to_string());
     }
-    match Timetable::parse(schedule, spec.time_zone.as_deref()) {
+    match Timetable::parse(schedule, TimeZone::UTC) {
         Ok(_) => Ok(()),
-        Err(error @ InvalidTimetable::Zone(_)) => problem("time_zone", error.to_string()),
         Err(error) => problem("schedule", error.to_string()),
     }
 }
