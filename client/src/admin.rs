@@ -182,7 +182,8 @@ impl Admin {
     /// # Errors
     /// Fails if no member knows a leader.
     pub async fn leader_address(&self) -> Result<String, ClientError> {
-        let (mut last, mut doubtful) = ("no member knows a leader".to_owned(), None);
+        let (mut last, mut doubtful) = ("no master address is known".to_owned(), None);
+        let mut leaderless = Vec::new();
         for address in self.masters.addresses() {
             match self.status(address).await {
                 Ok(status) => {
@@ -190,16 +191,20 @@ impl Admin {
                     match status.leader {
                         Some(leader) if is_doubtful => doubtful = Some(leader.address),
                         Some(leader) => return Ok(leader.address),
-                        None => {}
+                        None => leaderless.push(address.as_str()),
                     }
                 }
                 Err(e) if is_denial(&e) => return Err(e),
                 Err(e) => last = e.to_string(),
             }
         }
-        doubtful.ok_or_else(|| ClientError::Unreachable {
-            tried: self.masters.addresses().join(", "),
-            last,
+        let all = self.masters.addresses();
+        doubtful.ok_or_else(|| match leaderless.is_empty() {
+            true => ClientError::Unreachable {
+                tried: all.join(", "),
+                last,
+            },
+            false => ClientError::without_leader(all, &leaderless),
         })
     }
 }

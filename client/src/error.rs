@@ -1,5 +1,18 @@
 //! Errors between a client and the cluster.
 
+/// The text of a master's 503 response while there is no leader, which Mesos defines.
+const NO_LEADER_RESPONSE: &str = "No leader elected";
+/// The start of `last` in [`ClientError::Unreachable`] if masters respond but have no leader. A
+/// variant of its own would break the programs that match on all of them.
+const NO_LEADER: &str = "the cluster has no leader";
+
+fn describe_unreachable(tried: &str, last: &str) -> String {
+    match last.starts_with(NO_LEADER) {
+        true => last.to_owned(),
+        false => format!("no master is available (tried {tried}): {last}"),
+    }
+}
+
 /// An error from a call.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -7,7 +20,7 @@ pub enum ClientError {
     #[error("'{0}' is not a list of masters such as 10.0.0.1:5050,10.0.0.2:5050")]
     BadAddress(String),
     /// No master responded, or none could handle the request.
-    #[error("no master is available (tried {tried}): {last}")]
+    #[error("{}", describe_unreachable(.tried, .last))]
     Unreachable { tried: String, last: String },
     /// The connection broke before the response was complete.
     #[error("the connection to {address} broke: {reason}")]
@@ -41,6 +54,28 @@ pub enum AccessProblem {
 }
 
 impl ClientError {
+    /// Creates the error for a cluster in which only the `leaderless` masters have responded.
+    pub(crate) fn without_leader(all: &[String], leaderless: &[&str]) -> Self {
+        let others = all.iter().map(String::as_str);
+        let others: Vec<&str> = others.filter(|it| !leaderless.contains(it)).collect();
+        let others = match others.is_empty() {
+            true => String::new(),
+            false => format!("; unavailable: {}", others.join(", ")),
+        };
+        let last = format!(
+            "{NO_LEADER} (responding: {}{others}). It needs a quorum, which is a majority of \
+             masters that reach each other. Running tasks continue; see 'caprock quorum status'",
+            leaderless.join(", ")
+        );
+        let tried = all.join(", ");
+        Self::Unreachable { tried, last }
+    }
+
+    /// Returns whether a master has responded that there is no leader.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        matches!(self, Self::Status { status: 503, text, .. } if text.contains(NO_LEADER_RESPONSE))
+    }
+
     /// Returns the authentication, authorization or TLS problem behind this error, if any.
     pub fn access_problem(&self) -> Option<AccessProblem> {
         match self {

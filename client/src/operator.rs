@@ -264,7 +264,7 @@ impl Operator {
         request: &Request<'_>,
     ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
         let (started, retry_after) = (Instant::now(), RetryAfter::default());
-        let mut last = String::new();
+        let (mut last, mut leaderless) = (String::new(), Vec::new());
         loop {
             // Waiting does not help if every master rejects the certificate, or is not trusted.
             let mut may_recover = false;
@@ -278,13 +278,19 @@ impl Operator {
                     Err(e) if e.is_retryable() => {
                         may_recover |= e.access_problem().is_none();
                         last = e.to_string();
+                        leaderless.retain(|it| *it != address);
+                        leaderless.extend(e.is_leaderless().then_some(address));
                     }
                     Err(e) => return Err(e),
                 }
             }
             let wait = retry_after.earliest(self.masters.addresses());
             if !may_recover || started.elapsed() + wait >= self.timeout {
-                let tried = self.masters.addresses().join(", ");
+                let all = self.masters.addresses();
+                if !leaderless.is_empty() {
+                    return Err(ClientError::without_leader(all, &leaderless));
+                }
+                let tried = all.join(", ");
                 return Err(ClientError::Unreachable { tried, last });
             }
             tokio::time::sleep(wait.max(PAUSE)).await;

@@ -217,6 +217,8 @@ impl Scheduler {
                     self.masters.prefer(at);
                     return Ok(stream);
                 }
+                // That there is no leader says more than that another master is down.
+                Err(e) if e.is_retryable() && last.is_leaderless() => {}
                 Err(e) if e.is_retryable() => last = e,
                 Err(e) => return Err(e),
             }

@@ -17,6 +17,8 @@ use crate::{IdentityError, JoinToken, LocalCertificate, Request, sha256};
 
 /// The metadata key in which a follower returns the leader's address.
 pub const LEADER: &str = "caprock-leader";
+/// The message of a master that knows no leader.
+pub const NO_LEADER: &str = "there is no leader at the moment";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts to join.
@@ -96,7 +98,7 @@ impl Masters {
     {
         let mut next: VecDeque<String> = self.addresses.iter().cloned().collect();
         let mut asked = BTreeSet::new();
-        let mut last = "no master address is known".to_owned();
+        let (mut last, mut leaderless) = ("no master address is known".to_owned(), None);
         while let Some(address) = next.pop_front() {
             if !asked.insert(address.clone()) {
                 continue;
@@ -117,8 +119,12 @@ impl Masters {
             if is_final(&status) {
                 return Err(IdentityError::Refused(status.message().to_owned()));
             }
+            // This says more than that a later master is down.
+            if status.message() == NO_LEADER {
+                leaderless = Some(last.clone());
+            }
         }
-        Err(IdentityError::Unreachable(last))
+        Err(IdentityError::Unreachable(leaderless.unwrap_or(last)))
     }
 
     /// Requests a first certificate for the key in the request.

@@ -74,6 +74,6 @@ pub enum IdentityError {
     /// The request was rejected. The message says what to do.
     #[error("{0}")]
     Refused(String),
-    #[error("no master answered: {0}")]
+    #[error("no master can handle the request: {0}")]
     Unreachable(String),
 }

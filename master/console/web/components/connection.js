@@ -30,6 +30,13 @@ function problemOf({ data, error }) {
       ? ["The connection to caprock ui is lost.", "Run the command again if it has exited."]
       : [`${location.host} is not responding.`, "The console keeps trying."];
   }
+  // A gateway has no view of the members, and passes on Mesos' text.
+  if (error?.message === "No leader elected") {
+    return [
+      "The cluster has no leader.",
+      "Tasks keep running, but nothing can be changed until a quorum of the masters is back.",
+    ];
+  }
   if (error) return ["The cluster is unavailable.", `${error.message.replace(/\.$/, "")}.`];
   if (!data?.problem) return undefined;
   const voters = data.members.filter((member) => member.voter);
