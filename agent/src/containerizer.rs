@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
+//!                 disk_report
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► container_config
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
@@ -25,6 +26,7 @@ mod container_config;
 mod counts;
 mod deletions;
 mod disk;
+mod disk_report;
 mod disk_survey;
 pub mod enclosures;
 mod ended;

@@ -9,6 +9,7 @@ mod clusterd;
 mod container_io;
 mod container_metrics;
 mod containers;
+mod disk;
 mod executor;
 mod files;
 mod legacy;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use caprock_agent_core::Input;
 use caprock_agent_core::collection::Space;
@@ -14,6 +14,7 @@ use rustix::fs::{StatVfs, statvfs};
 
 use super::disk;
 use super::state::Containerizer;
+use crate::container::run_dir::RunDir;
 use crate::processes::{self, Process};
 
 impl Containerizer {
@@ -41,7 +42,12 @@ impl Containerizer {
         let Some(disk) = statvfs(&settings.work_dir).ok().filter(|_| !lack.is_zero()) else {
             return Vec::new();
         };
-        let used = self.used_by_executors(&disk);
+        let volumes_dir = settings.work_dir.join("volumes");
+        let used = self.used_by_executors(&disk, |run| {
+            let mut volumes = disk::volumes_of(run);
+            volumes.retain(|volume| volume.starts_with(&volumes_dir));
+            volumes
+        });
         let space = |blocks: u64, inodes| Space {
             bytes: blocks.saturating_mul(disk.f_frsize),
             inodes,
@@ -76,14 +82,18 @@ impl Containerizer {
     }
 
     /// Measures all containers, also those without a `disk` resource and those that still download.
-    fn used_by_executors(&self, work_disk: &StatVfs) -> BTreeMap<ContainerId, Space> {
-        let (all, volumes_dir) = (processes::all(), self.settings().work_dir.join("volumes"));
+    /// `more` returns further directories that count for a container.
+    pub(super) fn used_by_executors(
+        &self,
+        work_disk: &StatVfs,
+        more: impl Fn(&RunDir) -> Vec<PathBuf>,
+    ) -> BTreeMap<ContainerId, Space> {
+        let all = processes::all();
         let mut used = BTreeMap::new();
         for (owner, members) in self.by_sandbox(|_| true) {
             let run = self.run_dir(&owner);
             let runs: Vec<_> = members.iter().map(|one| self.run_dir(one)).collect();
-            let mut roots = disk::volumes_of(&run);
-            roots.retain(|volume| volume.starts_with(&volumes_dir));
+            let mut roots = more(&run);
             roots.extend(runs.iter().chain([&run]).map(|it| it.path().to_owned()));
             roots.extend(run.sandbox());
             // What cannot be read is left out, so a task is never charged for more than it has.

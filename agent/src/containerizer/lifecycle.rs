@@ -47,6 +47,7 @@ impl Containerizer {
                 making_pod: Mutex::default(),
                 joining_pod: tokio::sync::Mutex::default(),
                 disk_usage: Mutex::default(),
+                disk_report: Arc::default(),
                 exits: Exits::default(),
                 collector,
                 fork_server: ForkServer::default(),

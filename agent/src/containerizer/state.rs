@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use caprock_agent_core::Input;
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, disk_usage};
 use caprock_process::open_files;
 use caprock_runtime::Root;
 use rustix::process::Signal;
@@ -49,11 +50,15 @@ pub(super) struct Shared {
     /// Held while a pod joins its networks.
     pub joining_pod: tokio::sync::Mutex<()>,
     pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
+    pub disk_report: Arc<tokio::sync::Mutex<Option<DiskReport>>>,
     pub exits: Exits,
     pub collector: Collector,
     pub fork_server: ForkServer,
     pub counts: Arc<Counts>,
 }
+
+/// The last measurement of the whole disk, and until when it is reused.
+type DiskReport = (Arc<disk_usage::DiskUsage>, Instant);
 
 /// A container's state from the launch request until its launcher exits.
 #[derive(Debug)]
@@ -139,8 +144,8 @@ impl Containerizer {
         let run = self.run_dir(container);
         // This scans /proc, which blocks.
         tokio::task::spawn_blocking(move || {
-            if let Some(signal) = signal::chosen_to_warn(&run).filter(|_| launcher.exists()) {
-                signal::send_warning(processes, signal);
+            if launcher.exists() {
+                signal::send_warning(&run, processes);
             }
         });
     }

@@ -18,7 +18,9 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
 use super::table::{Endpoint, ROUTES, WITH_JSON_SUFFIX};
-use super::{Context, Refusal, access, containers, executor, files, legacy, metrics, operator};
+use super::{
+    Context, Refusal, access, containers, disk, executor, files, legacy, metrics, operator,
+};
 use crate::auth::Caller;
 
 /// Name of the agent's actor in Mesos' paths.
@@ -116,6 +118,7 @@ async fn handle(
         Endpoint::MetricsSnapshot => metrics::snapshot(context, headers, query).await,
         Endpoint::Containers => containers::containers(context, headers, query).await,
         Endpoint::Statistics => containers::statistics(context, headers, query).await,
+        Endpoint::Disk => disk::usage(context, headers).await,
         Endpoint::State => legacy::state(context, headers, query).await,
         Endpoint::Networks => Ok(legacy::networks(context, headers, query)),
         Endpoint::Flags => Ok(legacy::flags(context, headers, query)),

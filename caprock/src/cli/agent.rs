@@ -39,6 +39,16 @@ pub struct AgentFlags {
 pub enum AgentVerb {
     /// List the agents
     List(QueryFlags),
+    /// Show what fills the disks of agents: tasks, volumes, images and other files
+    ///
+    /// Each agent measures the file system of its work directory. The sandboxes and volumes that
+    /// you may not see appear as one sum.
+    Disk {
+        /// Host name, address, ID or unique ID prefix of the agent [default: all, each in brief]
+        agent: Option<String>,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
     #[command(flatten)]
     Manage(AgentCommand),
     /// Explain which framework would be offered an agent's resources, and why not the others

@@ -11,6 +11,7 @@ use crate::memory::release_after_start;
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         Some(AgentVerb::List(query)) => super::agents::run(query),
+        Some(AgentVerb::Disk { agent, query }) => super::agent_disk::run(agent.as_deref(), query),
         Some(AgentVerb::Manage(command)) => super::manage_agent::run(command),
         Some(AgentVerb::Explain(flags)) => super::explain::run(Kind::Agent, flags),
         None => serve(flags),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use caprock_http::{Reply, reply};
+use caprock_model::disk_usage::Entry;
 use caprock_model::owner::RunOwner;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
@@ -115,6 +116,16 @@ impl Holder {
 pub fn owner_of(owner: &RunOwner) -> Owner<'_> {
     let (team, user) = (owner.team.as_deref(), owner.user.as_str());
     Owner { team, user }
+}
+
+/// Returns whether a principal may see the name and the owner of a sandbox or a volume on a disk.
+pub fn sees_disk_entry(acls: &Common, principal: Option<&str>, entry: &Entry) -> bool {
+    match &entry.role {
+        Some(role) => acls.may_view_role(principal, role),
+        None => Holder::from_iter(entry.owner())
+            .check(acls, Action::ViewContainers, principal)
+            .is_ok(),
+    }
 }
 
 /// Returns the IDs of a container and its ancestors, from the outermost to the innermost.

@@ -70,6 +70,8 @@ pub const ROUTES: &[Route] = &[
         "Proxied: containers and their usage, filtered by `view_containers`"),
     local(GET, "/agents/{agent_id}/monitor/statistics", E::AgentProxy, ReadOnly, STATISTICS,
         "Proxied: usage of executors, filtered by `view_containers`"),
+    local(GET, "/agents/{agent_id}/disk", E::AgentProxy, ReadOnly, STATISTICS,
+        "Proxied: what occupies the disk, filtered by `view_containers` and `view_roles`"),
     local(POST, "/agents/{agent_id}/api/v1", E::AgentProxy, Jobs, SESSION,
         "Proxied: run a command in a container, attach to it, wait for it or kill it"),
 

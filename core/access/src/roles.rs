@@ -6,11 +6,12 @@ use super::action::{Action, Grant};
 use super::groups::Subject;
 
 /// The paths of `get_endpoints` that every role may read.
-pub(super) const MONITORING_PATHS: [&str; 4] = [
+pub(super) const MONITORING_PATHS: [&str; 5] = [
     "/metrics",
     "/metrics/snapshot",
     "/containers",
     "/monitor/statistics",
+    "/disk",
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -24,6 +24,7 @@ pub mod attribute;
 pub mod capabilities;
 pub mod confinement;
 pub mod constraints;
+pub mod disk_usage;
 pub mod exit;
 pub mod faults;
 pub mod framework;

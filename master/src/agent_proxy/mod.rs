@@ -25,6 +25,7 @@ use caprock_gateway::relay::{self, FORWARDED, MESSAGE_CONTENT_TYPE, NoResponse, 
 use caprock_http::{Reply, accept, call, path, query, reply};
 use caprock_master_api::headers;
 use caprock_model::AgentId;
+use caprock_model::disk_usage::DiskUsage;
 use caprock_process::clock;
 use caprock_proto::caprock::access::SessionRecord;
 use caprock_proto::mesos::v1::agent::Call;
@@ -39,7 +40,8 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
 use permission::Permission;
 
@@ -65,13 +67,14 @@ type Refusal = Box<Reply>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The endpoints of an agent that masters proxy.
-const ENDPOINTS: [(&str, Kind); 7] = [
+const ENDPOINTS: [(&str, Kind); 8] = [
     ("/health", Kind::Health),
     ("/files/browse", Kind::Files),
     ("/files/read", Kind::Files),
     ("/files/download", Kind::Files),
     ("/containers", Kind::Statistics),
     ("/monitor/statistics", Kind::Statistics),
+    ("/disk", Kind::Disk),
     ("/api/v1", Kind::Calls),
 ];
 
@@ -80,6 +83,7 @@ enum Kind {
     Health,
     Files,
     Statistics,
+    Disk,
     Calls,
 }
 
@@ -131,6 +135,7 @@ where
         Kind::Health => request.send(reply::full(""), Some(HEALTH_TIMEOUT)).await,
         Kind::Files => request.files().await,
         Kind::Statistics => request.statistics().await,
+        Kind::Disk => request.disk().await,
         Kind::Calls if accept::content_type(&parts.headers) == Some(accept::RECORDIO) => {
             request.input(body).await
         }
@@ -243,14 +248,7 @@ impl Proxied<'_> {
         if !has_rows || self.permission.sees_all_containers() {
             return Ok(response);
         }
-        let body = http_body_util::Limited::new(response.into_body(), STATISTICS_BYTES_MAX);
-        let body = tokio::time::timeout(TIMEOUT, body.collect()).await;
-        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
-        let rows = body.and_then(|body| serde_json::from_slice::<Vec<Value>>(&body).ok());
-        let mut rows = rows.ok_or_else(|| {
-            let text = format!("agent {} did not send a JSON list", self.agent);
-            error(StatusCode::BAD_GATEWAY, text)
-        })?;
+        let mut rows: Vec<Value> = self.json_of(response).await?;
         rows.retain(|row| {
             let text = |name: &str| row[name].as_str().unwrap_or_default();
             self.permission
@@ -258,6 +256,34 @@ impl Proxied<'_> {
         });
         let rows = Value::Array(rows).to_string();
         Ok(reply::json(&self.parts.headers, None, rows))
+    }
+
+    /// Hides the sandboxes and volumes that the caller may not see. The agent may have no ACLs.
+    async fn disk(&self) -> Result<Reply, Refusal> {
+        self.permission.check_endpoint(self.endpoint)?;
+        let response = self.send(reply::full(""), Some(TIMEOUT)).await?;
+        if response.status() != StatusCode::OK || self.parts.method != Method::GET {
+            return Ok(response);
+        }
+        let usage: DiskUsage = self.json_of(response).await?;
+        let (rules, principal) = (self.caller.rules(), self.caller.principal());
+        let seen = usage.seen_by(|entry| containers::sees_disk_entry(rules, principal, entry));
+        Ok(reply::json(
+            &self.parts.headers,
+            None,
+            json!(seen).to_string(),
+        ))
+    }
+
+    async fn json_of<T: DeserializeOwned>(&self, response: Reply) -> Result<T, Refusal> {
+        let body = http_body_util::Limited::new(response.into_body(), STATISTICS_BYTES_MAX);
+        let body = tokio::time::timeout(TIMEOUT, body.collect()).await;
+        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
+        let parsed = body.and_then(|body| serde_json::from_slice(&body).ok());
+        parsed.ok_or_else(|| {
+            let text = format!("agent {} did not send the expected JSON", self.agent);
+            error(StatusCode::BAD_GATEWAY, text)
+        })
     }
 
     /// Forwards a call of the agent's operator API.
