@@ -1,7 +1,9 @@
 //! The implementations of the commands, one file per command.
 
 pub mod agent;
+pub mod agent_disk;
 pub mod agents;
+pub mod allocation;
 pub mod audit;
 pub mod bench;
 pub mod cert;

@@ -29,6 +29,8 @@ pub trait Row: Serialize {
     const TEAM_COLUMN: usize = 1;
     /// The cell in that column of a row without a team.
     const NO_TEAM: &'static str = caprock_model::team::DEFAULT;
+    /// This many columns at the end are each left out if all of their cells are empty.
+    const OPTIONAL_COLUMNS: usize = 0;
     /// Returns one cell per title.
     fn cells(&self) -> Vec<String>;
     /// Returns the team that owns the item, unless that is the default team.
@@ -160,17 +162,24 @@ pub fn empty_table() -> Table {
 fn table<R: Row>(rows: &[R]) -> Table {
     let mut table = empty_table();
     let has_teams = rows.iter().any(|row| row.team().is_some());
-    let mut titles = R::TITLES.to_vec();
+    let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
+    let is_shown = |column: usize| {
+        let is_required = column + R::OPTIONAL_COLUMNS < R::TITLES.len();
+        is_required || cells.iter().any(|row| !row[column].is_empty())
+    };
+    let shown: Vec<usize> = (0..R::TITLES.len()).filter(|it| is_shown(*it)).collect();
+    let mut titles: Vec<&str> = shown.iter().map(|it| R::TITLES[*it]).collect();
     if has_teams {
         titles.insert(R::TEAM_COLUMN, "TEAM");
     }
     table.set_header(titles);
-    for row in rows {
-        let mut cells = row.cells();
+    for (row, cells) in rows.iter().zip(&cells) {
+        let cells = shown.iter().filter_map(|it| cells.get(*it));
+        let mut cells: Vec<&str> = cells.map(String::as_str).collect();
         if has_teams {
-            cells.insert(R::TEAM_COLUMN, row.team().unwrap_or(R::NO_TEAM).to_owned());
+            cells.insert(R::TEAM_COLUMN, row.team().unwrap_or(R::NO_TEAM));
         }
-        table.add_row(cells.iter().map(|cell| visible(cell)));
+        table.add_row(cells.into_iter().map(visible));
     }
     table
 }
@@ -260,6 +269,23 @@ mod tests {
         assert_eq!(places(lines[2]) + 2, places(lines[1]), "{text}");
         assert_eq!(places(lines[4]) - 1, places(lines[1]), "{text}");
         assert_eq!(visible_lines("a\tb\nc\r\n"), "a\\tb\nc\\r\n");
+    }
+
+    #[derive(Serialize)]
+    struct Sparse([&'static str; 3]);
+
+    impl Row for Sparse {
+        const TITLES: &'static [&'static str] = &["A", "B", "C"];
+        const OPTIONAL_COLUMNS: usize = 2;
+        fn cells(&self) -> Vec<String> {
+            self.0.map(str::to_owned).into()
+        }
+    }
+
+    #[test]
+    fn optional_column_is_shown_only_if_a_row_has_a_value() {
+        let text = table(&[Sparse(["", "", ""]), Sparse(["", "", "x"])]).to_string();
+        assert_eq!(Vec::from_iter(text.split_whitespace()), ["A", "C", "x"]);
     }
 
     #[test]

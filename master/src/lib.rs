@@ -34,6 +34,7 @@ pub mod agent_problems;
 mod agent_proxy;
 mod agent_versions;
 mod alarm_checks;
+pub mod allocation;
 mod api;
 pub mod audit;
 mod backups;

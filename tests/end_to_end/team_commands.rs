@@ -53,6 +53,64 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
     Ok(())
 }
 
+/// The agent has no ACLs here, so only the masters hide the other team.
+#[tokio::test]
+async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> {
+    let mut cluster = cluster_with_admins(&["admin"], &[]).await?;
+    let resources = "--resources=cpus:4;mem:4096;gpus:8";
+    cluster.start_agent("node-a", &[resources, "--attributes=rack:north"])?;
+    let script = r#"set -e
+        caprock team create shop --users $ME && caprock team create blog --users $ME
+        caprock team add shop ann
+        caprock quota set shop --limits gpus:4
+        fill() { echo "head -c ${1}M /dev/urandom > data"; }
+        caprock job submit $ANN --name old --wait --command "$(fill 2)"
+        caprock job submit $ANN --name train --cpus 1 --gpus 2 \
+            --command "$(fill 4); exec sleep 999"
+        caprock job submit --team blog --name rank --cpus 1 --gpus 5 \
+            --command "$(fill 8); exec sleep 999"
+        caprock job submit $ANN --name huge --cpus 99 --command true"#;
+    cluster.output(script).await?;
+    let squeezed = |command: &str| format!("caprock {command} | tr -s ' '");
+    let sizes = "caprock agent disk $ANN | awk '{ $2 = int($2 / 2) * 2; $3 = \"MB\"; print }'";
+    for expected in [
+        "node-a 8 MB tasks and volumes of others",
+        "node-a 4 MB task train.2.0.1 team shop",
+        "node-a 2 MB finished task old.1.0.1 team shop",
+    ] {
+        cluster.until(sizes, expected).await;
+    }
+    #[rustfmt::skip]
+    let steps = [
+        ("usage --now $ANN", "train (job 2) shop ann 1 1 128 0 2"),
+        ("usage --now $ANN", "(work of others) 1 128 0 5"),
+        ("usage --now", "rank (job 3) blog admin 1 1 128 0 5"),
+        ("agent disk node-a", "task rank.3.0.1 team blog"),
+        ("team show shop $ANN", "quota gpus 2 of 4"),
+        ("team list", "cpus 1, mem 128, gpus 5"),
+        ("status $ANN", "gpus 7 of 8"),
+        ("job status train $ANN", "2 GPUs"),
+        ("agent status node-a $ANN", "attributes rack:north"),
+        ("agent list $ANN", "rack:north"),
+        ("job list --state queued,succeeded $ANN | awk '{ printf $2 \",\" }'", "NAME,old,huge,"),
+        ("job list --user stranger -o json", "[]"),
+    ];
+    for (command, expected) in steps {
+        cluster.prints(&squeezed(command), expected).await?;
+    }
+    for command in ["usage --now", "agent disk", "team list"] {
+        let text = cluster
+            .output(&format!("caprock {command} -o json $ANN"))
+            .await?;
+        ensure!(!text.contains("blog") && !text.contains("rank"), "{text}");
+    }
+    // Only the first master remains, so the last one that a command tries is down.
+    cluster.masters.truncate(1);
+    let script = "! caprock job list --timeout 1s";
+    cluster.until(script, "the cluster has no leader").await;
+    Ok(())
+}
+
 #[tokio::test]
 async fn only_an_administrator_decides_the_confinement() -> Result<()> {
     let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;

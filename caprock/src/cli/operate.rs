@@ -32,10 +32,13 @@ pub enum AgentCommand {
     /// Show the state, resources and tasks of an agent
     Status(OneAgent),
     /// Move services off an agent, kill its other tasks, and stop offering its resources
+    ///
+    /// The drain never takes a service below its minimum of ready instances, unless you pass
+    /// --force-after. It waits instead, and 'caprock agent status' shows what it is waiting for.
     Drain(DrainFlags),
     /// Stop offering the resources of an agent. Its tasks keep running
     Deactivate(OneAgent),
-    /// Offer the resources of a deactivated or drained agent again
+    /// Offer the resources of an agent again, and cancel a drain that is waiting for services
     Reactivate(OneAgent),
     /// Remove an agent permanently, and report its tasks as gone
     Gone {
@@ -53,13 +56,17 @@ pub struct DrainFlags {
     /// Maximum time that tasks get to exit [default: their own kill policy]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub max_grace_period: Option<Duration>,
+    /// Stop the agent's instances after this time, even if their services then have too few
+    /// [default: wait until the services can spare them]
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    pub force_after: Option<Duration>,
     /// Remove the agent permanently once it is drained
     #[arg(long)]
     pub mark_gone: bool,
     /// Show progress until the agent is drained
     #[arg(long)]
     pub wait: bool,
-    /// Stop waiting after this time, with exit status 124. The drain continues
+    /// Stop waiting after this time, with exit status 124. The drain continues; see --force-after
     #[arg(long, value_parser = duration, value_name = "DURATION", requires = "wait")]
     pub deadline: Option<Duration>,
     #[command(flatten)]
@@ -104,7 +111,9 @@ pub enum TaskCommand {
     ///
     /// For example: caprock task exec -it web /bin/sh
     Exec(ExecFlags),
-    /// Show the CPU and memory that running tasks actually use
+    /// Show the CPU and memory that running tasks actually use, and their GPUs
+    ///
+    /// `caprock agent disk` shows the disk space that they use.
     Top(TopFlags),
     /// Explain the state of a task, and what it waits for
     Explain(ExplainFlags),

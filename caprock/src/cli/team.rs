@@ -67,7 +67,7 @@ pub enum TeamCommand {
     },
     /// List the teams that you may see, and mark the one in which your commands act
     List(QueryFlags),
-    /// Show the settings and members of a team
+    /// Show the settings, quota, usage and members of a team
     Show {
         /// Name of the team
         #[arg(value_parser = team_name)]

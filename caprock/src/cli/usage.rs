@@ -7,6 +7,9 @@ use super::Target;
 
 #[derive(Debug, Args)]
 pub struct UsageFlags {
+    /// Show instead which jobs and frameworks have the CPUs, memory, disk and GPUs now
+    #[arg(long, conflicts_with_all = ["from", "to", "by"])]
+    pub now: bool,
     /// First day, in UTC [default: 29 days before --to]
     #[arg(long, value_name = "YYYY-MM-DD")]
     pub from: Option<Day>,

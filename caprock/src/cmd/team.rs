@@ -1,10 +1,12 @@
 //! `caprock team`: creates teams, and manages their members.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use caprock_client::ClientError;
 use caprock_jobs::spec::Span;
+use caprock_master::allocation::{Amounts, RoleQuota};
 use caprock_model::format_duration;
 use caprock_model::team::DEFAULT;
 use http::Method;
@@ -12,6 +14,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::allocation::{self, describe, describe_quota};
 use super::interaction::confirm_on_terminal;
 use super::job::Client;
 use super::lookup;
@@ -221,6 +224,46 @@ struct TeamRow {
     current: bool,
     #[serde(flatten)]
     team: Team,
+    #[serde(flatten)]
+    share: Option<Share>,
+}
+
+/// What a team has, and its quotas.
+#[derive(Default, Serialize)]
+struct Share {
+    allocated: Amounts,
+    quotas: Vec<RoleQuota>,
+}
+
+impl Share {
+    fn quotas(&self, team: &str) -> String {
+        let quotas = self.quotas.iter().map(|quota| match quota.role == team {
+            true => describe_quota(quota),
+            false => format!("{}: {}", quota.role, describe_quota(quota)),
+        });
+        Vec::from_iter(quotas).join("; ")
+    }
+}
+
+/// Returns the teams that the caller may see. Older masters do not report their shares.
+async fn rows(query: &QueryFlags) -> anyhow::Result<Vec<TeamRow>> {
+    let Listing { current, teams, .. } = listing(query).await?;
+    let current = teams::named().unwrap_or(&current);
+    let operator = lookup::operator(&query.target);
+    let allocation = allocation::fetch(&operator, "/allocation?limit=0").await?;
+    let mut shares = allocation.map(|allocation| {
+        let shares = allocation.teams.into_iter().map(|team| {
+            let (allocated, quotas) = (team.allocated, team.quotas);
+            (team.name, Share { allocated, quotas })
+        });
+        shares.collect::<BTreeMap<_, _>>()
+    });
+    let row = |team: Team| TeamRow {
+        current: team.name == current,
+        share: (shares.as_mut()).map(|all| all.remove(&team.name).unwrap_or_default()),
+        team,
+    };
+    Ok(teams.into_iter().map(row).collect())
 }
 
 impl Row for TeamRow {
@@ -231,10 +274,13 @@ impl Row for TeamRow {
         "USERS",
         "MEMBERS",
         "YOUR PERMISSIONS",
+        "ALLOCATED",
+        "QUOTA",
     ];
+    const OPTIONAL_COLUMNS: usize = 2;
 
     fn cells(&self) -> Vec<String> {
-        let team = &self.team;
+        let (team, share) = (&self.team, self.share.as_ref());
         vec![
             if self.current { "*" } else { "" }.to_owned(),
             team.name.clone(),
@@ -242,6 +288,8 @@ impl Row for TeamRow {
             users(team),
             team.members.len().to_string(),
             team.permissions.as_deref().unwrap_or("-").to_owned(),
+            share.map(|it| describe(it.allocated)).unwrap_or_default(),
+            share.map(|it| it.quotas(&team.name)).unwrap_or_default(),
         ]
     }
 }
@@ -269,29 +317,31 @@ fn users(team: &Team) -> String {
 }
 
 async fn list(query: &QueryFlags) -> anyhow::Result<()> {
-    let Listing { current, teams, .. } = listing(query).await?;
-    let current = teams::named().unwrap_or(&current);
-    let row = |team: Team| TeamRow {
-        current: team.name == current,
-        team,
-    };
-    let rows: Vec<TeamRow> = teams.into_iter().map(row).collect();
-    output::print(query.output, &rows, "teams that you may see")
+    output::print(query.output, &rows(query).await?, "teams that you may see")
 }
 
 async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
-    let listing = listing(query).await?;
-    let team = listing.team(name).with_context(|| {
+    let row = rows(query)
+        .await?
+        .into_iter()
+        .find(|it| it.team.name == name);
+    let row = row.with_context(|| {
         format!("there is no team '{name}' that you may see: see 'caprock team list'")
     })?;
     if query.output == Format::Json {
-        return output::print_one(team);
+        return output::print_one(&row);
     }
+    let team = &row.team;
     let mut facts = vec![
         Fact::new("team", name),
         Fact::new("roles", &roles(team)),
         Fact::new("users", &users(team)),
     ];
+    if let Some(share) = &row.share {
+        let or_none = |text: String| if text.is_empty() { "none".into() } else { text };
+        facts.push(Fact::new("allocated", &or_none(describe(share.allocated))));
+        facts.push(Fact::new("quota", &or_none(share.quotas(name))));
+    }
     let policy = &team.policy;
     let limit = |limit: Option<Span>| limit.map(|it| format_duration(it.0)).unwrap_or_default();
     let submits = if policy.jobs_submit_jobs { "yes" } else { "" };

@@ -56,6 +56,7 @@ struct UsageRow {
     cpus_allocated: f64,
     mem_used_mb: f64,
     mem_limit_mb: f64,
+    gpus_allocated: f64,
 }
 
 impl Row for UsageRow {
@@ -67,7 +68,9 @@ impl Row for UsageRow {
         "ALLOCATED",
         "MEMORY (MB)",
         "LIMIT (MB)",
+        "GPUS",
     ];
+    const OPTIONAL_COLUMNS: usize = 1;
 
     fn team(&self) -> Option<&str> {
         self.team.as_deref()
@@ -75,6 +78,7 @@ impl Row for UsageRow {
 
     fn cells(&self) -> Vec<String> {
         let cpus = self.cpus_used.map(|cpus| format!("{cpus:.2}"));
+        let gpus = (self.gpus_allocated > 0.0).then(|| number(self.gpus_allocated));
         vec![
             self.id.clone(),
             self.framework_name.clone(),
@@ -83,6 +87,7 @@ impl Row for UsageRow {
             number(self.cpus_allocated),
             format!("{:.1}", self.mem_used_mb),
             number(self.mem_limit_mb),
+            gpus.unwrap_or_default(),
         ]
     }
 }
@@ -134,10 +139,12 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
             }
         }
     }
-    let teams = teams_of_executors(&cluster);
+    let (teams, gpus) = (teams_of_executors(&cluster), gpus_of_executors(&cluster));
     for row in &mut rows {
-        let team = teams.get(&(row.framework_id.as_str(), row.id.as_str()));
-        row.team = team.map(|team| (*team).to_owned());
+        let key = (row.framework_id.as_str(), row.id.as_str());
+        row.team = teams.get(&key).map(|team| (*team).to_owned());
+        let key = (row.agent_id.as_str(), key.0, key.1);
+        row.gpus_allocated = gpus.get(&key).copied().unwrap_or_default();
     }
     rows.retain(|row| selection.lists(row.team()));
     let key = |row: &UsageRow| match flags.sort {
@@ -166,6 +173,19 @@ fn teams_of_executors(cluster: &State) -> BTreeMap<(&str, &str), &str> {
         ))
     });
     teams.collect()
+}
+
+/// Returns the GPUs of the tasks by agent id, framework id and executor id.
+fn gpus_of_executors(cluster: &State) -> BTreeMap<(&str, &str, &str), f64> {
+    let mut all = BTreeMap::new();
+    for task in cluster.live_tasks() {
+        let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
+        let key = (&*task.agent_id.value, &*task.framework_id.value, executor);
+        for gpus in task.resources.iter().filter(|it| it.name == "gpus") {
+            *all.entry(key).or_default() += gpus.scalar.map_or(0.0, |it| it.value);
+        }
+    }
+    all
 }
 
 /// CPUs by framework id and task id.
@@ -209,5 +229,6 @@ fn row(
         cpus_allocated: *of_task.unwrap_or(&used.cpus_soft_limit),
         mem_used_mb: used.mem_rss_bytes / BYTES_PER_MB,
         mem_limit_mb: used.mem_limit_bytes / BYTES_PER_MB,
+        gpus_allocated: 0.0,
     })
 }

@@ -8,7 +8,7 @@ use comfy_table::CellAlignment;
 use super::job::Client;
 use crate::block_on;
 use crate::cli::usage::{UsageFlags, UsageFormat};
-use crate::output::{self, visible};
+use crate::output::{self, Format, visible};
 
 const COLUMNS: [&str; 3] = ["day", "team", "user"];
 /// The name in CSV and the title in a table of each number that [`hours`] returns.
@@ -22,9 +22,18 @@ const HOURS: [(&str, &str); 7] = [
     ("gpu_hours_allocated", "GPU HOURS"),
 ];
 const NOTE: &str = "Hours are allocated hours. UNMEASURED is the part whose use is unknown, such \
-                    as that of\nrunning tasks. The use of GPUs is not measured.";
+                    as that of\nrunning tasks. The use of GPUs is not measured. --now shows who has the \
+                    resources now.";
 
 pub fn run(flags: &UsageFlags) -> anyhow::Result<ExitCode> {
+    if flags.now {
+        let format = match flags.output {
+            UsageFormat::Table => Format::Table,
+            UsageFormat::Json => Format::Json,
+            UsageFormat::Csv => anyhow::bail!("--now has no CSV format: use -o json"),
+        };
+        return block_on(super::allocation::show(&flags.target, format))?;
+    }
     let mut path = format!("/usage?by={}", flags.by.join(","));
     for (name, day) in [("from", flags.from), ("to", flags.to)] {
         path.extend(day.map(|day| format!("&{name}={day}")));

@@ -2,7 +2,7 @@
 
 use caprock_proto::mesos::v1::{Attribute, value};
 
-use crate::resources::{ResourceError, parse_value};
+use crate::resources::{Ranges, ResourceError, parse_value};
 
 /// Parses the text form of attributes. A value is a scalar, ranges, a set, or otherwise text.
 pub fn parse(text: &str) -> Result<Vec<Attribute>, ResourceError> {
@@ -48,6 +48,22 @@ pub fn text_of(attribute: &Attribute) -> Option<&str> {
     attribute.text.as_ref().map(|text| text.value.as_str())
 }
 
+/// Formats the value of an attribute as [`parse`] reads it.
+pub fn format_value(attribute: &Attribute) -> String {
+    let value = match attribute.r#type() {
+        value::Type::Scalar => attribute.scalar.map(|it| it.value.to_string()),
+        value::Type::Text => attribute.text.as_ref().map(|it| it.value.clone()),
+        value::Type::Ranges => (attribute.ranges.as_ref()).map(|it| Ranges::from(it).to_string()),
+        value::Type::Set => (attribute.set.as_ref()).map(|it| format!("{{{}}}", it.item.join(","))),
+    };
+    value.unwrap_or_default()
+}
+
+/// Formats an attribute as [`parse`] reads it.
+pub fn format(attribute: &Attribute) -> String {
+    format!("{}:{}", attribute.name, format_value(attribute))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +81,8 @@ mod tests {
         assert_eq!(text_of(&attributes[1]), None);
         assert_eq!(attributes[1].scalar.unwrap().value, 7.0);
         assert_eq!(text_of(&attributes[4]), Some("http://x"));
+        let text = Vec::from_iter(attributes.iter().map(format)).join(";");
+        assert_eq!(parse(&text), Ok(attributes));
     }
 
     #[test]

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_auth::acl::Action;
-use caprock_model::{AgentId, Millis, Ranges};
-use caprock_proto::mesos::v1::{Attribute, value};
+use caprock_model::{AgentId, Millis, attribute};
 use caprock_registry::Agent;
 use serde_json::{Value, json};
 
@@ -62,14 +61,17 @@ struct AgentRow<'a> {
 impl AgentRow<'_> {
     fn attributes(&self) -> Vec<String> {
         let attributes = self.agent.info.attributes.iter();
-        attributes.map(attribute_text).collect()
+        attributes.map(attribute::format).collect()
     }
 
     fn mapped_tasks(&self) -> Value {
         let tasks = tasks::live_on(self.snapshot, self.agent);
         let tasks = tasks.filter(|row| tasks::is_listed(self.reader, row.framework, row.task));
         let mut tasks: Vec<_> = tasks.filter(|row| !row.task.has_ended()).collect();
-        tasks.sort_by_key(|row| std::cmp::Reverse(row.task.resources.cpus()));
+        tasks.sort_by_key(|row| {
+            let resources = &row.task.resources;
+            std::cmp::Reverse((resources.gpus(), resources.cpus()))
+        });
         let shown = tasks.iter().take(MAPPED_TASKS_MAX);
         shown.map(Row::to_json).collect()
     }
@@ -83,6 +85,7 @@ impl Row for AgentRow<'_> {
         "cpus",
         "mem",
         "disk",
+        "gpus",
         "registered",
     ];
 
@@ -136,15 +139,4 @@ impl Row for AgentRow<'_> {
             "tasks": self.is_mapped.then(|| self.mapped_tasks()),
         })
     }
-}
-
-/// Formats an attribute in the syntax of `--attributes`.
-fn attribute_text(attribute: &Attribute) -> String {
-    let value = match attribute.r#type() {
-        value::Type::Scalar => attribute.scalar.map(|it| it.value.to_string()),
-        value::Type::Text => attribute.text.as_ref().map(|it| it.value.clone()),
-        value::Type::Ranges => (attribute.ranges.as_ref()).map(|it| Ranges::from(it).to_string()),
-        value::Type::Set => (attribute.set.as_ref()).map(|it| format!("{{{}}}", it.item.join(","))),
-    };
-    format!("{}:{}", attribute.name, value.unwrap_or_default())
 }

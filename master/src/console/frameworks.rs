@@ -87,8 +87,15 @@ impl<'a> FrameworkRow<'a> {
 }
 
 impl Row for FrameworkRow<'_> {
-    const COLUMNS: &'static [&'static str] =
-        &["state", "name", "tasks", "cpus", "mem", "registered"];
+    const COLUMNS: &'static [&'static str] = &[
+        "state",
+        "name",
+        "tasks",
+        "cpus",
+        "mem",
+        "gpus",
+        "registered",
+    ];
 
     fn state(&self) -> &str {
         state(self.snapshot, self.framework)
@@ -109,6 +116,7 @@ impl Row for FrameworkRow<'_> {
             "tasks" => Key::Number(self.task_count as f64),
             "registered" => Key::Number(framework.registered_at.0 as f64),
             "cpus" => Key::Number(self.allocated.cpus),
+            "gpus" => Key::Number(self.allocated.gpus),
             _ => Key::Number(self.allocated.mem),
         }
     }

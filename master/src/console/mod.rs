@@ -11,6 +11,7 @@
 //! sorting and paging), then one file for each kind of object.
 
 mod agents;
+mod allocation;
 mod effects;
 mod frameworks;
 mod job_file;
@@ -36,7 +37,6 @@ use std::sync::Arc;
 use caprock_auth::acl::Action;
 use caprock_http::{Reply, query, reply};
 use caprock_master_api::route;
-use caprock_model::Resources;
 use caprock_process::clock;
 use caprock_tls::Tls;
 use http::request::Parts;
@@ -48,6 +48,7 @@ use serde_json::{Value, json};
 use crate::access::{Acls, Authenticator, Caller, Selection};
 use crate::admission::{Admission, Kind};
 use crate::agent_versions::AgentVersions;
+use crate::allocation::Amounts;
 use crate::api::{self, FromRef, Input, Json, Operation};
 use crate::config::MasterConfig;
 use crate::grpc::AdminService;
@@ -190,33 +191,6 @@ impl Reader {
 fn not_found(kind: &str, id: &str) -> Box<Reply> {
     let text = format!("There is no {kind} '{id}', or you may not see it");
     Box::new(reply::text(StatusCode::NOT_FOUND, text))
-}
-
-/// The scalar resources that the console shows.
-#[derive(Debug, Default, Clone, Copy, Serialize)]
-struct Amounts {
-    cpus: f64,
-    mem: f64,
-    disk: f64,
-    gpus: f64,
-}
-
-impl Amounts {
-    fn of(resources: &Resources) -> Self {
-        Self {
-            cpus: resources.cpus().to_f64(),
-            mem: resources.mem().to_f64(),
-            disk: resources.disk().to_f64(),
-            gpus: resources.gpus().to_f64(),
-        }
-    }
-
-    fn add(&mut self, other: Self) {
-        self.cpus += other.cpus;
-        self.mem += other.mem;
-        self.disk += other.disk;
-        self.gpus += other.gpus;
-    }
 }
 
 /// Counts how often each state occurs.

@@ -1,20 +1,29 @@
-//! The handlers of the console's pages, of `/status` and of the transfer of leadership.
+//! The handlers of the console's pages, of `/status`, `/allocation` and leadership transfers.
 
 use std::sync::Arc;
 
 use caprock_health::Verdict;
 use serde_json::Value;
 
+use super::allocation::Extent;
 use super::job_file::File;
 use super::members::{Transfer, Transferred};
 use super::{Built, Console, Reader, Timed, respond};
 use crate::access::Caller;
-use crate::api::{Body, Head, Json, State};
+use crate::allocation::Allocation;
+use crate::api::{Body, Head, Json, LooseQuery, State};
 
 type Page<T = Value> = Built<Json<Timed<T>>>;
 
 pub(crate) async fn status(reader: Reader) -> Page<Verdict> {
     Ok(respond(super::status::show(reader).await?))
+}
+
+pub(crate) async fn allocation(
+    reader: Reader,
+    LooseQuery(extent): LooseQuery<Extent>,
+) -> Page<Allocation> {
+    Ok(respond(super::allocation::show(reader, extent).await?))
 }
 
 pub(crate) async fn transfer_leadership(

@@ -1,11 +1,10 @@
 //! `/console/roles`: roles with their weights, quotas and allocations.
 
-use std::collections::BTreeMap;
-
-use caprock_model::{Name, Role, Scalar};
+use caprock_model::Role;
 use caprock_registry::Quota;
 use serde_json::{Value, json};
 
+use super::allocation::by_name;
 use super::listing::{self, Key, Row};
 use super::{Amounts, Built, Reader, not_found};
 use crate::reads::{RoleUse, Snapshot, role_uses};
@@ -46,13 +45,9 @@ struct RoleRow<'a> {
     quota: Option<&'a Quota>,
 }
 
-fn by_name<'a>(amounts: impl Iterator<Item = (&'a Name, Scalar)>) -> BTreeMap<&'a str, f64> {
-    let named = amounts.map(|(name, amount)| (name.as_str(), amount.to_f64()));
-    named.collect()
-}
-
 impl Row for RoleRow<'_> {
-    const COLUMNS: &'static [&'static str] = &["name", "weight", "frameworks", "cpus", "mem"];
+    const COLUMNS: &'static [&'static str] =
+        &["name", "weight", "frameworks", "cpus", "mem", "gpus"];
 
     fn state(&self) -> &str {
         let Some(quota) = self.quota else {

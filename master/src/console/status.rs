@@ -1,7 +1,5 @@
 //! `/status`: the verdict on the cluster's health, from the facts that the caller may see.
 
-use std::time::Duration;
-
 use caprock_auth::acl::Action;
 use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
 use caprock_jobs::view::Summary;
@@ -9,8 +7,6 @@ use caprock_jobs::view::Summary;
 use super::{Built, Reader, frameworks, jobs, tasks};
 use crate::health_facts;
 
-/// A job runner that hangs must not delay the other checks for longer than this.
-const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller sees the largest owners that it may see among this many.
 const OWNERS_CONSIDERED: usize = 20;
 
@@ -19,8 +15,7 @@ pub(super) async fn show(reader: Reader) -> Built<Verdict> {
     if !facts.quorum.own.serving {
         return Ok(caprock_health::evaluate(&facts));
     }
-    let jobs = tokio::time::timeout(JOBS_TIMEOUT, jobs::listed(&reader)).await;
-    let jobs = jobs.ok().and_then(Result::ok);
+    let jobs = jobs::listed_in_time(&reader).await;
     let build = move |reader: &Reader| {
         add_costly_facts(reader, jobs, &mut facts);
         Ok(caprock_health::evaluate(&facts))

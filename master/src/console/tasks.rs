@@ -213,6 +213,7 @@ impl Row for TaskRow<'_> {
         "agent",
         "cpus",
         "mem",
+        "gpus",
     ];
 
     fn state(&self) -> &str {

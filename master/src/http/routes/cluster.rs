@@ -10,7 +10,7 @@ use crate::admission::Kind;
 use crate::api::{Confirmation, Retry, leader, local};
 use crate::console::pages;
 use crate::http::{explain, kill_task, migration, monitoring};
-use crate::jobs::held;
+use crate::jobs::{drains, held};
 use crate::{agent_problems, audit, events, own_log};
 
 const VIEW_ALL: Acl = Filter(&[ViewRoles, ViewFrameworks, ViewTasks]);
@@ -36,6 +36,9 @@ pub(super) fn routes() -> Vec<Route> {
              `?leader`")
             .named("getStatus").confirmed_by(Confirmation::QuorumIfAvailable).without_slot()
             .to(pages::status),
+        leader(GET, "/allocation", Query, Filter(&[ViewFrameworks, ViewTasks, GetQuotas]),
+            "Resources that jobs, frameworks and teams have now, with the quotas of teams")
+            .named("getAllocation").without_slot().to(pages::allocation),
         leader(GET, "/audit", ReadOnly, PerObject(&[GetEndpoints]),
             "Audit trail. The caller must also see every role, framework and task, or be an admin \
              of the team that it names")
@@ -50,6 +53,9 @@ pub(super) fn routes() -> Vec<Route> {
         leader(GET, "/agent-problems", ReadOnly, Filter(&[ViewRoles]),
             "Conditions of agents, and volumes that are unclaimed or on unreachable agents")
             .named("listAgentProblems").to(agent_problems::list),
+        leader(GET, "/drains", Query, Filter(&[ViewTasks]),
+            "Drains in progress, and the instances of services that each is waiting for")
+            .named("listDrains").to(drains::list),
         leader(GET, "/agent-versions", ReadOnly, Open,
             "Kind (Caprock or Mesos), version and memory enforcement of each agent")
             .named("listAgentVersions").to(migration::agent_versions),

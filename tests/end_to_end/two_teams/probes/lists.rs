@@ -42,7 +42,9 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
             | "ANY /slaves"
             | "ANY /frameworks"
             | "ANY /tasks"
+            | "GET /allocation"
             | "GET /agents/{agent_id}/containers"
+            | "GET /agents/{agent_id}/disk"
             | "GET /agents/{agent_id}/monitor/statistics"),
         ) => Probe::list(Request::get(path(route).replace("{agent_id}", agent))),
         Key::Route(route @ ("ANY /roles" | "GET /weights" | "GET /quota" | "GET /teams")) => {
@@ -53,6 +55,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
             | "ANY /metrics/snapshot"
             | "GET /status"
             | "GET /agent-problems"
+            | "GET /drains"
             | "GET /job-queue"),
         ) => Probe::summary(Request::get(path(route))),
         Key::Route("POST /simulate") => Probe::summary(Request::post("/simulate", "{}")),
@@ -68,9 +71,9 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         Key::Call(kind @ ("GET_METRICS" | "GET_OPERATIONS")) => {
             Probe::summary(Request::call(kind, &json!({})))
         }
-        Key::AgentRoute(route @ ("GET /state" | "GET /containers" | "GET /monitor/statistics")) => {
-            Probe::list(Request::get(path(route)).to(To::Agent))
-        }
+        Key::AgentRoute(
+            route @ ("GET /state" | "GET /containers" | "GET /monitor/statistics" | "GET /disk"),
+        ) => Probe::list(Request::get(path(route)).to(To::Agent)),
         Key::AgentRoute(route @ ("GET /metrics" | "GET /metrics/snapshot")) => {
             Probe::summary(Request::get(path(route)).to(To::Agent))
         }

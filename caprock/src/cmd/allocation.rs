@@ -1,0 +1,114 @@
+//! `caprock usage --now`: which jobs and frameworks have the cluster's resources. The commands for
+//! teams show their part of it.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use caprock_client::{ClientError, Operator};
+use caprock_master::allocation::{Allocation, Amounts, Holder, RoleQuota};
+use caprock_model::team::DEFAULT;
+use serde::Serialize;
+
+use super::lookup;
+use crate::cli::Target;
+use crate::output::{self, Format, Row, number};
+use crate::teams::Selection;
+
+/// Returns `None` if the masters run a release without this route.
+pub async fn fetch(operator: &Operator, path: &str) -> anyhow::Result<Option<Allocation>> {
+    match operator.get_path(path).await {
+        Ok(body) => serde_json::from_slice(&body).context("cannot parse the allocation"),
+        Err(ClientError::Status { status: 404, .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[derive(Serialize)]
+enum HolderRow<'a> {
+    Holder(&'a Holder),
+    Sum(&'static str, Amounts),
+}
+
+impl Row for HolderRow<'_> {
+    const TITLES: &'static [&'static str] = &[
+        "NAME",
+        "TEAM",
+        "USER",
+        "TASKS",
+        "CPUS",
+        "MEMORY (MB)",
+        "DISK (MB)",
+        "GPUS",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let (names, amounts) = match self {
+            Self::Holder(holder) => {
+                let name = match holder.job {
+                    Some(id) => format!("{} (job {id})", holder.name),
+                    None => format!("{} (framework)", holder.name),
+                };
+                let user = holder.principal.as_ref().unwrap_or(&holder.user).clone();
+                let team = holder.team.as_deref().unwrap_or(DEFAULT).to_owned();
+                (
+                    [name, team, user, holder.tasks.to_string()],
+                    holder.allocated,
+                )
+            }
+            Self::Sum(name, amounts) => ([*name, "", "", ""].map(str::to_owned), *amounts),
+        };
+        let numbers = named(amounts).map(|(_, amount)| number(amount));
+        names.into_iter().chain(numbers).collect()
+    }
+}
+
+pub async fn show(target: &Target, format: Format) -> anyhow::Result<ExitCode> {
+    let operator = lookup::operator(target);
+    let path = Selection::if_named(&operator).await?.add_to("/allocation");
+    let allocation = fetch(&operator, &path).await?;
+    let allocation = allocation.context("--now needs a newer release on the masters")?;
+    if format == Format::Json {
+        return output::print_one(&allocation).map(|()| ExitCode::SUCCESS);
+    }
+    let mut rows: Vec<_> = allocation.holders.iter().map(HolderRow::Holder).collect();
+    if allocation.hidden != Amounts::default() {
+        rows.push(HolderRow::Sum("(work of others)", allocation.hidden));
+    }
+    rows.push(HolderRow::Sum("(unallocated)", allocation.unallocated));
+    rows.push(HolderRow::Sum("(total)", allocation.total));
+    output::print(Format::Table, &rows, "resources")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn named(amounts: Amounts) -> [(&'static str, f64); 4] {
+    [
+        ("cpus", amounts.cpus),
+        ("mem", amounts.mem),
+        ("disk", amounts.disk),
+        ("gpus", amounts.gpus),
+    ]
+}
+
+/// Formats amounts like `cpus 4, mem 1024`. The result is empty if all are zero.
+pub fn describe(amounts: Amounts) -> String {
+    let some = named(amounts).into_iter().filter(|(_, it)| *it > 0.0);
+    let parts = some.map(|(name, amount)| format!("{name} {}", number(amount)));
+    Vec::from_iter(parts).join(", ")
+}
+
+/// Formats a quota like `cpus 3 of 16, gpus 0 of 8 (2 guaranteed)`.
+pub fn describe_quota(quota: &RoleQuota) -> String {
+    let mut names: Vec<&String> = quota.limits.keys().chain(quota.guarantees.keys()).collect();
+    names.sort();
+    names.dedup();
+    let parts = names.into_iter().map(|name| {
+        let consumed = number(quota.consumed.get(name).copied().unwrap_or_default());
+        let limit = quota.limits.get(name);
+        let limit = limit.map(|it| format!(" of {}", number(*it)));
+        let guarantee = quota.guarantees.get(name);
+        let guarantee = guarantee.map(|it| format!(" ({} guaranteed)", number(*it)));
+        let bounds: String = limit.into_iter().chain(guarantee).collect();
+        format!("{name} {consumed}{bounds}")
+    });
+    Vec::from_iter(parts).join(", ")
+}
