@@ -25,7 +25,7 @@ const PROCESSES: [&str; 3] = ["master", "agent", "gateway"];
 /// repeats the whole command.
 #[rustfmt::skip]
 const ALWAYS: &[(&str, &str)] = &[
-    ("agent drain", "max-grace-period mark-gone wait"),
+    ("agent drain", "max-grace-period force-after mark-gone wait"),
     ("bench failover", "agents agents-per-connection tasks frameworks gateways kills faults \
         launches away settle tls master-flag data-dir json svg"),
     ("bench scale", "agents agents-per-connection kills jobs baseline json"),
@@ -42,7 +42,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("job convert", "strict"),
     ("job detach", "if-revision"),
     ("job hold", "if-revision"),
-    ("job list", "all submitter"),
+    ("job list", "all submitter state user"),
     ("job logs", "follow sidecar index tail stderr"),
     ("job move", "wait if-revision"),
     ("job pause", "if-revision"),
@@ -131,6 +131,7 @@ const RULES: &[(&str, &str, &str, Rule)] = &[
     ("login", "", "device", Excludes("join-token join-token-file data-dir name")),
     ("quorum add", "a", "deadline", Excludes("learner")),
     ("snapshot save", "a", "key-file", Excludes("no-key")),
+    ("usage", "", "now", Excludes("from to by")),
     ("token create", "", "new-cluster", Excludes("role name uses")),
 ];
 

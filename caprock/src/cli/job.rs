@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use caprock_jobs::Order;
 use caprock_jobs::spec::{IndexSet, Span};
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
 use http::HeaderValue;
 
@@ -61,6 +61,8 @@ pub enum JobCommand {
         #[arg(long, value_name = "PRINCIPAL")]
         submitter: Option<String>,
         #[command(flatten)]
+        filter: Sourced<ListFilter>,
+        #[command(flatten)]
         query: QueryFlags,
     },
     /// Show a job, its tasks, and why it is waiting or has failed
@@ -113,7 +115,7 @@ pub enum JobCommand {
         #[command(flatten)]
         fields: Sourced<UpdateFlags>,
     },
-    /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
+    /// Wait for batch jobs to finish and for this change to be deployed; exit with 0 if all succeed
     Wait {
         /// Job IDs or names
         #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
@@ -128,8 +130,10 @@ pub enum JobCommand {
     Scale {
         #[command(flatten)]
         target: ActionTarget,
-        /// Number of instances; 0 stops the service and keeps its definition
-        count: u32,
+        /// Number of instances, or a change such as +1 or -2; 0 stops the service and keeps its
+        /// definition
+        #[arg(value_parser = Scaling::parse, allow_negative_numbers = true)]
+        count: Scaling,
         #[command(flatten)]
         wait: Wait,
     },
@@ -146,8 +150,8 @@ pub enum JobCommand {
     Rollback {
         #[command(flatten)]
         target: ActionTarget,
-        /// Version to return to; defaults to the last one that was fully deployed
-        #[arg(long, value_name = "VERSION")]
+        /// Version to return to; by default the last update is undone
+        #[arg(long, value_parser = unsigned, value_name = "VERSION")]
         to: Option<u32>,
         #[command(flatten)]
         wait: Wait,
@@ -210,6 +214,28 @@ pub enum JobCommand {
     },
 }
 
+#[derive(Debug, Default, Args)]
+pub struct ListFilter {
+    /// List only the jobs in these states, including finished ones
+    #[arg(long = "state", value_delimiter = ',', value_name = "STATE,...")]
+    #[arg(value_parser = PossibleValuesParser::new(STATES))]
+    pub states: Vec<String>,
+    /// List only the jobs that run as this user; see also --submitter
+    #[arg(long)]
+    pub user: Option<String>,
+}
+
+const STATES: [&str; 8] = [
+    "blocked",
+    "queued",
+    "running",
+    "scheduled",
+    "cancelling",
+    "succeeded",
+    "failed",
+    "cancelled",
+];
+
 #[derive(Debug, Args)]
 pub struct JobTarget {
     /// Job ID or name
@@ -253,6 +279,32 @@ The job keeps its ID and the jobs that depend on it. A shorter limit may let it 
 A job that has failed at its limit can run again with a longer one:
   caprock job update 17 --time-limit 8h && caprock job retry 17
 To change a service or a schedule, submit it again.";
+
+/// The argument of `job scale`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scaling {
+    To(u32),
+    By(i32),
+}
+
+impl Scaling {
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let parsed = match text.starts_with(['+', '-']) {
+            true => text.parse().map(Self::By),
+            false => text.parse().map(Self::To),
+        };
+        parsed.map_err(|_| anyhow::anyhow!("expected a number such as 3, or a change such as +1"))
+    }
+}
+
+/// Parses a number that is not a change. Rust would read `+1` as 1.
+fn unsigned(text: &str) -> anyhow::Result<u32> {
+    anyhow::ensure!(
+        !text.starts_with('+'),
+        "the value is absolute: write it without a sign"
+    );
+    Ok(text.parse()?)
+}
 
 pub type Wait = Sourced<WaitFlags>;
 

@@ -40,9 +40,9 @@ pub struct RunFlags {
     /// Framework name, also used as the prefix of task IDs
     #[arg(long, default_value = "run")]
     pub name: String,
-    /// Shell command to run
-    #[arg(long)]
-    pub command: String,
+    /// Shell command to run [default: the entrypoint of --image]
+    #[arg(long, required_unless_present = "image")]
+    pub command: Option<String>,
     /// Container image to run the command in, such as debian:13
     #[arg(long)]
     pub image: Option<String>,

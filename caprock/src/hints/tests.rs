@@ -31,7 +31,7 @@ const MISTAKES: &[(&str, &str)] = &[
     // Docker
     ("ps", "'caprock job list'"),
     ("run nginx", "--image debian:13"),
-    ("run --image nginx", "--command 'echo hi'"),
+    ("run --name hello", "--command 'echo hi'"),
     ("run -it debian bash", "'caprock task exec -it TASK'"),
     ("run -d --command true", "'caprock job submit"),
     ("run --rm --command true", "always removed"),

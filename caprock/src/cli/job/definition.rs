@@ -9,7 +9,8 @@ use clap::{ArgGroup, Args};
 use super::Sourced;
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("jobs").required(true).args(["files", "command"]))]
+#[command(group = ArgGroup::new("jobs").required(true).multiple(true)
+    .args(["files", "command", "image"]))]
 pub struct DefinitionFlags {
     /// Files with jobs in YAML or JSON (- is standard input), or one script and its arguments
     // The default parser rejects empty words, which a script may take.
@@ -21,8 +22,8 @@ pub struct DefinitionFlags {
     /// YAML or JSON file with values for variables; repeatable. Later files and --var override it
     #[arg(long = "var-file", value_name = "FILE", conflicts_with = "command")]
     pub variable_files: Vec<PathBuf>,
-    /// Shell command to run
-    #[arg(long)]
+    /// Shell command to run [default: the entrypoint of --image]
+    #[arg(long, conflicts_with = "files")]
     pub command: Option<String>,
     #[command(flatten)]
     pub owner: Sourced<OwnerFlags>,
@@ -40,7 +41,7 @@ pub struct OwnerFlags {
 // These describe the job of --command or of a script, or change the only job of a file.
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct FieldFlags {
-    /// Job name; defaults to the first word of the command
+    /// Job name; defaults to the first word of the command, or the name of the image
     #[arg(long)]
     pub name: Option<String>,
     /// Container image to run it in, such as debian:13
@@ -68,7 +69,7 @@ pub struct FieldFlags {
     #[arg(long)]
     pub ports: Option<u32>,
     /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
-    #[arg(long)]
+    #[arg(long, value_parser = super::unsigned)]
     pub count: Option<u32>,
     /// Indexes of the tasks instead of --count, such as 1-10 or 1,3,7-20:2
     #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES", conflicts_with = "count")]
@@ -88,7 +89,8 @@ pub struct FieldFlags {
     /// Expected run time of a task, used to order the queue
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub duration: Option<Span>,
-    /// Job that must succeed first; JOB:any must finish, and JOB:failed must fail; repeatable
+    /// Job that must succeed first, or service that must be ready; JOB:any must finish, and
+    /// JOB:failed must fail; repeatable
     #[arg(long, value_name = "JOB")]
     pub after: Vec<String>,
     /// Cron schedule: '0 3 * * *' is 03:00 every day

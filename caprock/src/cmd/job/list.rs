@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use caprock_jobs::view::{Counts, State, Summary};
 use caprock_model::Millis;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
-use super::Client;
+use super::{Client, encoded};
 use crate::block_on;
 use crate::cli::QueryFlags;
+use crate::cli::job::ListFilter;
 use crate::output::{self, Row, first_paragraph};
 
 #[derive(Serialize)]
@@ -72,22 +72,32 @@ pub fn time_until(at: Millis) -> String {
     }
 }
 
-pub fn run(all: bool, submitter: Option<&str>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&flags.target);
-    let submitter = submitter.map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
-    let submitter = submitter.map(|it| format!("submitter={it}"));
-    let query: Vec<String> = all
-        .then(|| "all".to_owned())
-        .into_iter()
-        .chain(submitter)
-        .collect();
-    let path = format!("/jobs?{}", query.join("&"));
-    let jobs: Vec<Summary> = block_on(client.get(path.trim_end_matches('?')))??;
-    let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
-    let what = match all {
-        true => "jobs",
-        false => "unfinished jobs; --all also shows finished ones",
+pub fn run(
+    all: bool,
+    submitter: Option<&str>,
+    ListFilter { states, user }: &ListFilter,
+    flags: &QueryFlags,
+) -> anyhow::Result<ExitCode> {
+    let all = all || !states.is_empty();
+    let conditions = [("submitter", submitter), ("user", user.as_deref())];
+    let conditions = conditions.into_iter();
+    let conditions = conditions.filter_map(|(name, it)| Some(format!("{name}={}", encoded(it?))));
+    let conditions = conditions.chain(states.iter().map(|it| format!("state={it}")));
+    let mut query: Vec<String> = conditions.collect();
+    let what = match (all, query.is_empty()) {
+        (true, true) => "jobs",
+        (true, false) => "matching jobs",
+        (false, true) => "unfinished jobs; --all also shows finished ones",
+        (false, false) => "matching unfinished jobs; --all also shows finished ones",
     };
+    query.extend(all.then(|| "all".to_owned()));
+    let path = format!("/jobs?{}", query.join("&"));
+    let client = Client::new(&flags.target);
+    let mut jobs: Vec<Summary> = block_on(client.get(path.trim_end_matches('?')))??;
+    // Older masters ignore these conditions.
+    jobs.retain(|job| user.as_ref().is_none_or(|user| *user == job.user));
+    jobs.retain(|job| states.is_empty() || states.iter().any(|it| it == word(job.state)));
+    let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
     output::print(flags.output, &rows, what)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -480,7 +480,8 @@ fn command(flags: &RunFlags) -> CommandInfo {
         ..Default::default()
     };
     CommandInfo {
-        value: Some(flags.command.clone()),
+        value: flags.command.clone(),
+        shell: flags.command.is_none().then_some(false),
         environment: (!variables.is_empty()).then_some(Environment { variables }),
         uris: flags.uris.iter().map(uri).collect(),
         ..Default::default()

@@ -138,6 +138,8 @@ fn ambiguous_flags_are_refused_with_a_remedy() {
             "--overlap: there is no 'schedule'",
         ),
         ("submit --command x --var v=1", "cannot be used with"),
+        ("submit batch --command x", "cannot be used with"),
+        ("submit --image a --var v=1", "only to job files"),
         ("submit - --var-file -", "only once"),
     ] {
         let error = files.jobs(line).unwrap_err().to_string();
@@ -159,6 +161,13 @@ fn environment_describes_a_command_but_does_not_change_a_file() {
     };
     assert_eq!(job("job --command x"), ("caprock".to_owned(), 1));
     assert_eq!(job("job batch --count 2"), ("a".to_owned(), 2));
+}
+
+#[test]
+fn image_needs_no_command_and_names_the_job() {
+    let jobs = Files::new().jobs("submit --image example.com:5000/shop/web:1.2 --service");
+    let job = jobs.unwrap().remove(0);
+    assert_eq!((&*job.name, &*job.command), ("web", ""));
 }
 
 #[test]
