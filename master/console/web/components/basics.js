@@ -95,7 +95,7 @@ export const empty = (title, ...advice) =>
 export function facts(pairs) {
   const given = pairs.filter(([, value]) => value || value === 0);
   const fact = (/** @type {[string, Child]} */ [name, value]) =>
-    h("div", null, h("dt", null, name), h("dd", null, value));
+    h("div", { key: name }, h("dt", null, name), h("dd", null, value));
   return h("dl.facts", null, given.map(fact));
 }
 
@@ -130,7 +130,7 @@ export function tabs(contents, kept = []) {
   const common = Object.fromEntries(kept.map((name) => [name, query[name]]));
   const tab = (/** @type {string} */ label) => {
     const target = href(path, { ...common, tab: label.toLowerCase() });
-    return h("a", { href: target, "aria-current": label === current && "page" }, label);
+    return h("a", { key: label, href: target, "aria-current": label === current && "page" }, label);
   };
   const content = contents[current];
   return [

@@ -40,7 +40,7 @@ export function legend(counts, hrefOf) {
   const entries = ordered(counts).map(([state, count]) =>
     h(
       hrefOf ? "a" : "span",
-      { href: hrefOf?.(state) },
+      { key: state, href: hrefOf?.(state) },
       h("i.dot", { class: toneOf(state) }),
       `${number(count)} ${state}`,
     ),

@@ -97,7 +97,12 @@ function sidebar(current, quorum) {
       "nav",
       { "aria-label": "Main" },
       shownSections().map(({ name, label, link: target }) =>
-        h("a", { href: target, "aria-current": name === current && "page" }, icon(name), label),
+        h(
+          "a",
+          { key: name, href: target, "aria-current": name === current && "page" },
+          icon(name),
+          label,
+        ),
       ),
     ),
     h(

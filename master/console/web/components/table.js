@@ -15,7 +15,7 @@ const TYPING_PAUSE_MS = 200;
  * @property {(row: Row) => Child} cell
  * @property {string} [sort] the server's name of the column, with `-` if it starts descending
  * @property {"number" | "label" | "team" | "fill" | "wrap"} [kind] a label or a team may be cut off
- * @property {() => boolean} [isShown]
+ * @property {(rows: Row[]) => boolean} [isShown]
  */
 
 /** The parameters of the URL that the server's lists take. */
@@ -26,13 +26,13 @@ export function listQuery() {
 
 /** @template Row @param {Column<Row>} column @param {string} [order] */
 function heading({ title, sort, kind }, order) {
-  if (!sort || !order) return h("th", { class: kind, scope: "col" }, title);
+  if (!sort || !order) return h("th", { key: title, class: kind, scope: "col" }, title);
   const name = sort.replace("-", "");
   const direction = { [name]: "ascending", [`-${name}`]: "descending" }[order];
   const next = direction ? (order === name ? `-${name}` : name) : sort;
   return h(
     "th",
-    { class: kind, scope: "col", "aria-sort": direction },
+    { key: title, class: kind, scope: "col", "aria-sort": direction },
     h("a", { href: hrefWith({ sort: next, offset: undefined }) }, title),
   );
 }
@@ -42,20 +42,31 @@ function showWhole({ currentTarget: cell }) {
   if (cell instanceof HTMLElement) cell.title = cell.textContent;
 }
 
+/**
+ * Identifies the object of a row, so that the focus stays on it when other rows come and go. A row
+ * without any of these fields is identified by its position.
+ * @param {unknown} row
+ */
+function keyOf(row) {
+  const { index, id, name, principal, version, team, framework_id, agent_id, launch } = Object(row);
+  const own = index ?? id ?? name ?? principal ?? version;
+  return own === undefined ? undefined : [own, id, team, framework_id, agent_id, launch].join("/");
+}
+
 /** @template Row @param {Column<Row>[]} all @param {Row[]} rows @param {string} [order] */
 export function table(all, rows, order) {
-  const columns = all.filter(({ isShown }) => isShown?.() ?? true);
+  const columns = all.filter(({ isShown }) => isShown?.(rows) ?? true);
   const isCut = (kind = "") => kind === "label" || kind === "team";
   const cellOf = (/** @type {Column<Row>} */ { title, cell, kind }, /** @type {Row} */ row) => {
     const onmouseenter = isCut(kind) ? showWhole : undefined;
-    const node = h("td", { class: kind, "data-title": title, onmouseenter }, cell(row));
+    const node = h("td", { key: title, class: kind, "data-title": title, onmouseenter }, cell(row));
     if (/^–?$/.test(textIn(node))) node.props.class = `${kind ?? ""} blank`;
     return node;
   };
   const line = (/** @type {Row} */ row) =>
     h(
       "tr",
-      null,
+      { key: keyOf(row) },
       columns.map((column) => cellOf(column, row)),
     );
   return h(
@@ -105,7 +116,11 @@ function stateFilter(states) {
     const isChosen = state ? chosen.includes(state) : chosen.length === 0;
     return h(
       "a.chip",
-      { href: hrefWith({ state, offset: undefined }), "aria-current": isChosen && "true" },
+      {
+        key: state,
+        href: hrefWith({ state, offset: undefined }),
+        "aria-current": isChosen && "true",
+      },
       state && h("i.dot", { class: toneOf(state) }),
       state ?? "all",
       muted(number(count)),

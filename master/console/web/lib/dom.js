@@ -5,11 +5,13 @@ const SVG = "http://www.w3.org/2000/svg";
 
 /** @type {WeakMap<Node, VNode>} */
 const rendered = new WeakMap();
+/** The identity of each node among its siblings. @type {WeakMap<Node, string>} */
+const identities = new WeakMap();
 
 /**
  * Describes an element. Props are attributes, except for `on...` handlers, a `style` object, and
- * `key`: an element whose key changes is replaced instead of updated. `content` is a node that
- * other code manages, and replaces the children.
+ * `key`: an element stays with its key when its siblings change, and is replaced when its key
+ * changes. `content` is a node that other code manages, and replaces the children.
  * @param {string} selector a tag name with optional classes, such as `div.card.wide`
  * @param {Record<string, unknown> | null} [props]
  * @param {...Child} children
@@ -22,19 +24,26 @@ export function h(selector, props, ...children) {
 }
 
 /**
- * Absent children become empty text, so that their siblings keep their positions.
+ * Gives each child an identity: its key, or else its position in the nested arrays. A child thus
+ * keeps its identity when a list before it grows.
  * @param {Child} child
- * @returns {(VNode | string)[]}
+ * @param {Children} [found]
  */
-function flatten(child) {
-  if (Array.isArray(child)) return child.flatMap(flatten);
-  if (child === null || child === undefined || child === false) return [""];
-  return [typeof child === "number" ? String(child) : child];
+function flatten(child, position = "", found = new Map()) {
+  if (Array.isArray(child)) {
+    for (const [index, inner] of child.entries()) flatten(inner, `${position}.${index}`, found);
+  } else if (typeof child === "object" && child !== null) {
+    const key = `key ${child.props.key}`;
+    found.set(child.props.key === undefined || found.has(key) ? position : key, child);
+  } else if (child || child === 0) {
+    found.set(position, String(child));
+  }
+  return found;
 }
 
 /** The text of a description. @param {VNode | string} node @returns {string} */
 export const textIn = (node) =>
-  typeof node === "string" ? node : node.children.map(textIn).join("");
+  typeof node === "string" ? node : [...node.children.values()].map(textIn).join("");
 
 /**
  * Makes the children of an element match a description.
@@ -42,16 +51,41 @@ export const textIn = (node) =>
  * @param {Child} content
  */
 export function patch(parent, content) {
-  const children = flatten(content);
-  for (const [index, child] of children.entries()) {
-    const old = parent.childNodes[index];
-    const node = old && fits(old, child) ? old : create(parent, child);
+  patchChildren(parent, flatten(content));
+}
+
+/** @param {Element} parent @param {Children} children */
+function patchChildren(parent, children) {
+  const kept = removeOutdated(parent, children);
+  let next = parent.firstChild;
+  for (const [identity, child] of children) {
+    const node = kept.get(identity) ?? create(parent, child);
+    identities.set(node, identity);
     if (typeof child !== "string") update(/** @type {HTMLElement} */ (node), child);
     else if (node.nodeValue !== child) setText(/** @type {Text} */ (node), child);
-    if (!old) parent.append(node);
-    else if (node !== old) old.replaceWith(node);
+    // An element that is moved loses the focus, so the others move around it.
+    if (node === next || node.contains(document.activeElement)) next = node.nextSibling;
+    else parent.insertBefore(node, next);
   }
-  while (parent.childNodes.length > children.length) parent.lastChild?.remove();
+}
+
+/** Returns the nodes that remain, by identity. @param {Element} parent @param {Children} children */
+function removeOutdated(parent, children) {
+  /** @type {Map<string | undefined, ChildNode>} */
+  const kept = new Map();
+  for (const node of [...parent.childNodes]) {
+    const identity = identities.get(node);
+    const child = identity === undefined ? undefined : children.get(identity);
+    if (child !== undefined && fits(node, child)) {
+      kept.set(identity, node);
+      continue;
+    }
+    // When its row disappears, the focus stays in the table.
+    const heir = node.contains(document.activeElement) && parent.closest("[tabindex]");
+    if (heir instanceof HTMLElement) heir.focus({ preventScroll: true });
+    node.remove();
+  }
+  return kept;
 }
 
 /** Replaces only the end that differs, which keeps a selection before it. @param {Text} node @param {string} text */
@@ -65,8 +99,7 @@ function setText(node, text) {
 /** @param {Node} node @param {VNode | string} child */
 function fits(node, child) {
   if (typeof child === "string") return node instanceof Text;
-  const old = rendered.get(node);
-  return old?.tag === child.tag && old.props.key === child.props.key;
+  return rendered.get(node)?.tag === child.tag;
 }
 
 /** @param {Element} parent @param {VNode | string} child */
@@ -82,7 +115,7 @@ function update(element, node) {
   const old = rendered.get(element)?.props ?? {};
   rendered.set(element, node);
   // A select needs its options before its value.
-  if (!node.props.content) patch(element, node.children);
+  if (!node.props.content) patchChildren(element, node.children);
   for (const name of Object.keys({ ...old, ...node.props })) {
     if (name !== "key" && old[name] !== node.props[name]) setProp(element, name, node.props[name]);
   }

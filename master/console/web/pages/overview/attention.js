@@ -43,7 +43,7 @@ function item(problem) {
   const tone = TONES[problem.status] ?? "warning";
   return h(
     "li",
-    null,
+    { key: `${problem.kind} ${problem.subject}` },
     h("span.severity", { class: tone }, icon(tone)),
     h("span.message", null, sentence(problem.message)),
     linkOf(problem),
