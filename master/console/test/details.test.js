@@ -126,6 +126,26 @@ test("details of daily work", async (context) => {
     problems.push(...(await accessibilityProblems(page)));
   });
 
+  await step("the focus stays on its job while the list gains a row", async () => {
+    await follow(page, "Jobs");
+    await page.getByRole("link", { name: "sick", exact: true }).focus();
+    await cluster.run("job submit --name newer --command true");
+    await see(page, "newer");
+    assert.equal(await page.evaluate(() => document.activeElement?.textContent), "sick");
+  });
+
+  await step("a job and its task say who killed the task", async () => {
+    const { runs } = JSON.parse(await cluster.run("job status sick -o json"));
+    await cluster.run(`task kill ${runs[0].id} --yes`);
+    await follow(page, "sick");
+    await see(page, "Task 0: killed by operator");
+    await follow(page, "Timeline");
+    await page.getByRole("row", { name: /node-. .*killed by operator/ }).waitFor();
+    problems.push(...(await accessibilityProblems(page)));
+    await page.getByRole("region", { name: "timeline" }).getByText(runs[0].id).click();
+    await page.locator(".notice").getByText("killed by operator").waitFor();
+  });
+
   await step("a secret is set, and its value is not shown", async () => {
     await follow(page, "Secrets");
     await page.getByRole("button", { name: "Set secret" }).click();

@@ -28,7 +28,7 @@ export async function act(page, name, value, effect) {
   await page.getByRole("button", { name, exact: true }).click();
   const dialog = page.getByRole("dialog");
   if (effect) await dialog.getByText(effect).waitFor();
-  if (value) await dialog.locator("input").fill(value);
+  if (value) await dialog.locator("input").first().fill(value);
   await dialog.getByRole("button").last().click();
 }
 

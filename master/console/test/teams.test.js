@@ -136,6 +136,19 @@ test("two teams share a cluster", async (context) => {
     assert.deepEqual([runner.task_count, runner.may_tear_down], [1, false]);
   });
 
+  await step("a member sees its quota, and the resources and files of others as sums", async () => {
+    await cluster.run("quota set shop --limits cpus:3");
+    await follow(sam, "Teams");
+    await sam.getByRole("row", { name: /^shop .* 0.1 \/ 3/ }).waitFor();
+    await follow(sam, "Usage");
+    await sam.getByRole("row", { name: /^web #\d+ shop sam 1 0.1/ }).waitFor();
+    await sam.getByRole("row", { name: /^Work of others 0.1/ }).waitFor();
+    const { runs } = await webOf("blog");
+    await sam.goto(`https://${cluster.gateway}/#/agents/${runs[0].agent.id}?disk=all`);
+    await see(sam, "Tasks and volumes of others");
+    assert.doesNotMatch(await sam.locator("main").innerText(), /blog/);
+  });
+
   await step("only a complete overview says that nothing needs attention", async () => {
     await switcher(ann).selectOption("All teams");
     await follow(ann, "Overview");

@@ -4,8 +4,10 @@ type Child = VNode | string | number | false | null | undefined | Child[];
 interface VNode {
   tag: string;
   props: Record<string, unknown>;
-  children: (VNode | string)[];
+  children: Children;
 }
+/** The children of an element by their identities, in order. */
+type Children = Map<string, VNode | string>;
 type Query = Record<string, string | number | undefined>;
 type Counts = Record<string, number>;
 type Tone = "ok" | "done" | "info" | "warning" | "error" | "neutral";
@@ -71,6 +73,49 @@ interface Amounts {
   mem: number;
   disk: number;
   gpus: number;
+}
+
+interface Allocation {
+  total: Amounts;
+  holders: Holder[];
+  hidden: Amounts;
+  omitted: Amounts;
+  unallocated: Amounts;
+  teams: { name: string; allocated: Amounts; quotas: RoleQuota[] }[];
+}
+interface Holder extends Owned {
+  name: string;
+  job?: number;
+  framework_id: string;
+  user: string;
+  principal?: string;
+  tasks: number;
+  allocated: Amounts;
+}
+interface RoleQuota {
+  role: string;
+  consumed: Counts;
+  guarantees: Counts;
+  limits: Counts;
+}
+
+interface DiskUsage {
+  total_bytes: number;
+  free_bytes: number;
+  entries: DiskEntry[];
+}
+interface DiskEntry extends Owned {
+  kind: string;
+  bytes: number;
+  name?: string;
+  user?: string;
+  role?: string;
+}
+
+interface Drain {
+  agent_id: string;
+  force_at_ms?: number;
+  waiting_for: { message: string }[];
 }
 
 interface Member {
@@ -294,6 +339,10 @@ interface JobVersion {
 interface JobDetail extends Job {
   may_change?: boolean;
   notes?: string[];
+  timeline?: Attempt[];
+  /** The host names of the agents in the timeline, by ID. */
+  hostnames?: Record<string, string>;
+  cancelled_by?: string;
   framework_id: string;
   principal?: string;
   after?: number[];
@@ -328,6 +377,16 @@ interface JobDetail extends Job {
   rollout?: { state: string; ready: number; desired: number };
   history?: JobVersion[];
   schedule?: { paused: boolean; next_starts: number[] };
+}
+interface Attempt {
+  id: string;
+  index: number;
+  version?: number;
+  agent: { id: string; address: string };
+  started_at?: number;
+  ended_at: number;
+  reason: string;
+  message: string;
 }
 interface ServiceRoute {
   host?: string;
@@ -442,7 +501,7 @@ interface Explanation {
 interface Plan extends Owned {
   name: string;
   action: "create" | "update" | "unchanged";
-  changes: { field: string; old: unknown; new: unknown }[];
+  changes: { field: string; old: unknown; new: unknown; diff?: string[] }[];
   starts: { tasks: number }[];
   stops: { tasks: number }[];
   evicts?: { job: number; tasks: number }[];

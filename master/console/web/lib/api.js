@@ -66,7 +66,11 @@ export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, 
   // The error pages of reverse proxies are HTML.
   const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
   const text = isText ? (await response.text()).trim() : "";
-  if (response.status === 404 && /^(console\/|status)/.test(path) && /^(404 |$)/.test(text)) {
+  if (
+    response.status === 404 &&
+    /^(console\/|status|allocation)/.test(path) &&
+    /^(404 |$)/.test(text)
+  ) {
     throw new ApiError(
       404,
       "This needs a newer version on the masters. Try again after the upgrade.",

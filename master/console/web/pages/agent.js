@@ -24,9 +24,13 @@ import { h } from "../lib/dom.js";
 import { dateTime, plural, ranges, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { selectedTeam } from "../lib/teams.js";
+import { diskCard } from "./agent/disk.js";
 import { taskList } from "./tasks.js";
 
-const GRACE_SECONDS_MAX = 7 * 24 * 3600;
+const SECONDS_MAX = 7 * 24 * 3600;
+
+/** @param {string} seconds is empty for none */
+const durationOf = (seconds) => (seconds ? { seconds: Number(seconds) } : undefined);
 
 /** @param {AgentDetail} agent */
 async function drain({ id, hostname }) {
@@ -36,29 +40,50 @@ async function drain({ id, hostname }) {
       "The agent receives no new tasks until you reactivate it.",
       await effectsOf({ drain: id }),
     ],
-    fields: field(
-      "Maximum grace period, in seconds",
-      h("input", { name: "grace", type: "number", min: 0, max: GRACE_SECONDS_MAX }),
-      "The time between SIGTERM and SIGKILL. If empty, each task's own period applies.",
-    ),
+    fields: [
+      field(
+        "Maximum grace period, in seconds",
+        h("input", { name: "grace", type: "number", min: 0, max: SECONDS_MAX }),
+        "The time between SIGTERM and SIGKILL. If empty, each task's own period applies.",
+      ),
+      field(
+        "Force after, in seconds",
+        h("input", { name: "force", type: "number", min: 0, max: SECONDS_MAX }),
+        "After this time, services may drop below their minimum. If empty, the drain waits for them.",
+      ),
+    ],
     verb: "Drain",
     isDestructive: true,
     done: `${hostname} is draining.`,
-    run: ({ grace }) =>
+    run: ({ grace, force }) =>
       operatorCall("DRAIN_AGENT", {
         agent_id: { value: id },
-        max_grace_period: grace ? { nanoseconds: Number(grace) * 1e9 } : undefined,
+        max_grace_period: durationOf(grace),
+        force_after: durationOf(force),
       }),
   });
 }
 
+/** Says what a drain is waiting for. @param {string} id */
+function drainWaits(id) {
+  /** @type {import("../lib/live.js").Live<{drains: Drain[]}>} */
+  const { data } = liveJson("drains", {}, { isOptional: true });
+  const found = data?.drains.find(({ agent_id }) => agent_id === id);
+  return [
+    found?.force_at_ms && [" It is forced ", ago(found.force_at_ms), "."],
+    found?.waiting_for.map(({ message }) =>
+      h("p", null, `${message[0].toUpperCase()}${message.slice(1)}.`),
+    ),
+  ];
+}
+
 /** @param {AgentDetail} agent */
-function toggleOffers({ id, hostname, deactivated }) {
+function toggleOffers({ id, hostname, deactivated, state }) {
   const verb = deactivated ? "Reactivate" : "Deactivate";
   confirm({
     title: `${verb} ${hostname}`,
     text: deactivated
-      ? "The agent receives new tasks again."
+      ? [state === "draining" && "The drain is cancelled. ", "The agent receives new tasks again."]
       : "The agent receives no new tasks. Its current tasks keep running.",
     verb,
     done: `${hostname} was ${verb.toLowerCase()}d.`,
@@ -87,6 +112,7 @@ function condition(agent) {
       "The drain started ",
       ago(drain_started_ms),
       `. ${plural(task_count, "task")} left.`,
+      drainWaits(agent.id),
     );
   if (state === "drained")
     return notice(
@@ -118,8 +144,7 @@ function details(agent) {
       parent: link("Agents", ["agents"]),
       status: badge(state),
       actions: [
-        state !== "draining" &&
-          (agent.deactivated ? may().reactivate : may().deactivate) &&
+        (agent.deactivated ? may().reactivate : may().deactivate) &&
           button(agent.deactivated ? "Reactivate" : "Deactivate", () => toggleOffers(agent)),
         may().drain && !agent.drain_started_ms && button("Drain", () => drain(agent), "danger"),
       ],
@@ -158,6 +183,7 @@ function details(agent) {
       ),
       isConnected && usageCard(id, total, "total"),
     ),
+    isConnected && diskCard(id),
     tabs({
       Tasks: () =>
         taskList({ agent: id, team: selectedTeam() }, "No task has run on this agent recently."),

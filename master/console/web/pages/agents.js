@@ -14,9 +14,11 @@ const MAPPED_AGENTS = 48;
 const COLOURS = 8;
 const ADVICE = ["Start one with ", code("caprock agent --masters HOST:PORT"), "."];
 
-/** @param {"cpus" | "mem" | "disk"} name */
+/** @param {keyof Amounts} name */
 const allocation = (name) => (/** @type {Agent} */ agent) =>
-  meter(name, agent.allocated[name], agent.total[name]);
+  name === "gpus" && agent.total.gpus === 0
+    ? muted("–")
+    : meter(name, agent.allocated[name], agent.total[name]);
 
 /** @type {import("../components/table.js").Column<Agent>[]} */
 export const AGENT_COLUMNS = [
@@ -31,6 +33,12 @@ export const AGENT_COLUMNS = [
   { title: "CPUs", sort: "-cpus", cell: allocation("cpus") },
   { title: "Memory", sort: "-mem", cell: allocation("mem") },
   { title: "Disk", sort: "-disk", cell: allocation("disk") },
+  {
+    title: "GPUs",
+    sort: "-gpus",
+    cell: allocation("gpus"),
+    isShown: (agents) => agents.some(({ total }) => total.gpus > 0),
+  },
   { title: "Attributes", kind: "wrap", cell: (agent) => tags(agent.attributes) },
   { title: "Registered", sort: "-registered", cell: (agent) => ago(agent.registered_ms) },
 ];
@@ -50,22 +58,26 @@ function chooseColours(agents) {
   return new Map(names.map((name, index) => [name, `series-${index}`]));
 }
 
-/** @param {Agent} agent @param {"cpus" | "mem"} name @param {Map<string, string>} colours */
+const LANES = { cpus: "CPU", mem: "Mem", gpus: "GPU" };
+
+/** @param {Agent} agent @param {keyof typeof LANES} name @param {Map<string, string>} colours */
 function lane({ tasks, total, allocated }, name, colours) {
-  const blocks = (tasks ?? []).map((task) =>
+  const users = (tasks ?? []).filter((task) => task.resources[name] > 0);
+  const blocks = users.map((task) =>
     h("a", {
+      key: taskHref(task),
       href: taskHref(task),
       class: colours.get(workloadOf(task)) ?? "neutral",
       style: width(share(task.resources[name], total[name])),
       title: `${task.id}: ${resources(task.resources)}`,
-      tabindex: name === "mem" && -1,
+      tabindex: name !== "cpus" && -1,
     }),
   );
-  const rest = allocated[name] - (tasks ?? []).reduce((sum, task) => sum + task.resources[name], 0);
+  const rest = allocated[name] - users.reduce((sum, task) => sum + task.resources[name], 0);
   return h(
     "div.lane",
     null,
-    h("small", null, name === "cpus" ? "CPU" : "Mem"),
+    h("small", null, LANES[name]),
     h(
       "div",
       null,
@@ -89,7 +101,7 @@ function map(agents) {
   const machines = agents.map((agent) =>
     h(
       "div.machine",
-      null,
+      { key: agent.id },
       h(
         "div.spread",
         null,
@@ -98,6 +110,7 @@ function map(agents) {
       ),
       lane(agent, "cpus", colours),
       lane(agent, "mem", colours),
+      agent.total.gpus > 0 && lane(agent, "gpus", colours),
     ),
   );
   return h("div.padded.stack", null, h("div.legend", null, key), h("div.map", null, machines));

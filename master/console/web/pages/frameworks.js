@@ -46,6 +46,13 @@ export const FRAMEWORK_COLUMNS = [
   { title: "Tasks", sort: "-tasks", kind: "number", cell: (it) => number(it.task_count) },
   { title: "CPUs", sort: "-cpus", kind: "number", cell: (it) => amount("cpus", it.allocated.cpus) },
   { title: "Memory", sort: "-mem", kind: "number", cell: (it) => amount("mem", it.allocated.mem) },
+  {
+    title: "GPUs",
+    sort: "-gpus",
+    kind: "number",
+    cell: (it) => amount("gpus", it.allocated.gpus),
+    isShown: (all) => all.some((it) => it.allocated.gpus > 0),
+  },
   { title: "Registered", sort: "-registered", cell: (it) => ago(it.registered_ms) },
   { title: "Roles", kind: "wrap", cell: roleLinks },
 ];

@@ -1,4 +1,4 @@
-// One job: its progress, why it waits, its tasks and its versions.
+// One job: its progress, why it waits, its tasks, its timeline and its versions.
 
 import {
   ago,
@@ -30,6 +30,7 @@ import { actionsOf, rollBack } from "./job/actions.js";
 import { expectedStart, obstacleOf } from "./job/queue.js";
 import { definitionOf } from "./job/review.js";
 import { routesCard } from "./job/routes.js";
+import { recentStops, timelineTab } from "./job/timeline.js";
 import { runList } from "./jobs.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
@@ -226,6 +227,7 @@ function details(job, source) {
         ["User", job.user],
         ["Submitted", [ago(job.submitted_at), job.principal && ` by ${job.principal}`]],
         ["Ended", job.ended_at && ago(job.ended_at)],
+        ["Cancelled by", job.cancelled_by],
         [
           "Schedule",
           job.kind === "scheduled" && [code(spec.schedule), ` ${spec.time_zone ?? "UTC"}`],
@@ -244,6 +246,7 @@ function details(job, source) {
         ["Command", spec.command && code(clipped(spec.command))],
       ]),
     ),
+    recentStops(job),
     progress(job),
     routesCard(job),
     tabs({
@@ -256,6 +259,7 @@ function details(job, source) {
             advice: "This job has no instances.",
             layout: runColumns(job),
           })),
+      Timeline: job.kind !== "scheduled" && (() => timelineTab(job)),
       Versions: job.kind === "service" && (() => versions(job)),
       Volumes: job.volumes ? () => volumes(job) : false,
       Events: () => eventCard({ job: job.id }),

@@ -1,20 +1,14 @@
 // Roles with their weights and quotas, and one role.
 
 import { badge, card, code, facts, link, loaded, muted, pageHeader } from "../components/basics.js";
-import { meter } from "../components/charts.js";
 import { explainCard } from "../components/explain.js";
-import { list, listQuery, table } from "../components/table.js";
+import { consumption, quotaTable } from "../components/quota.js";
+import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN, teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount, number, resourceName, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { selectedTeam } from "../lib/teams.js";
-
-/** What a role consumes of a resource, against its limit if it has one. @param {Role} role @param {string} name */
-function consumption({ consumed, limits }, name) {
-  const part = consumed[name] ?? 0;
-  return name in limits ? meter(name, part, limits[name]) : amount(name, part);
-}
 
 /** @param {Counts} amounts */
 const describe = (amounts) =>
@@ -41,6 +35,12 @@ const COLUMNS = [
   },
   { title: "CPUs", sort: "-cpus", cell: (role) => consumption(role, "cpus") },
   { title: "Memory", sort: "-mem", cell: (role) => consumption(role, "mem") },
+  {
+    title: "GPUs",
+    sort: "-gpus",
+    cell: (role) => consumption(role, "gpus"),
+    isShown: (roles) => roles.some(({ consumed, limits }) => consumed.gpus > 0 || "gpus" in limits),
+  },
   { title: "Guarantees", kind: "wrap", cell: (role) => describe(role.guarantees) },
 ];
 
@@ -61,10 +61,6 @@ export function rolesPage() {
 
 /** @param {Role} role */
 function details(role) {
-  const { guarantees, limits } = role;
-  const names = Object.keys({ cpus: 0, mem: 0, ...role.consumed, ...guarantees, ...limits });
-  const given = (/** @type {Counts} */ amounts) => (/** @type {string} */ name) =>
-    name in amounts ? amount(name, amounts[name]) : muted("none");
   return [
     pageHeader(role.name, { parent: link("Roles", ["roles"]), status: badge(role.state) }),
     h(
@@ -78,18 +74,7 @@ function details(role) {
         ["Reserved", resources(role.reserved)],
       ]),
     ),
-    card(
-      "Quota",
-      table(
-        [
-          { title: "Resource", cell: resourceName },
-          { title: "Consumed", cell: (name) => consumption(role, name) },
-          { title: "Guarantee", cell: given(guarantees) },
-          { title: "Limit", cell: given(limits) },
-        ],
-        names,
-      ),
-    ),
+    card("Quota", quotaTable(role)),
     explainCard({ role: role.name }),
   ];
 }

@@ -201,15 +201,34 @@ async function openFile({ currentTarget }, draft) {
   redraw();
 }
 
+/** @typedef {JobDetail["spec"] & Owned & {user?: string}} Definition */
+
+/**
+ * An update keeps the user of its service or schedule, because another user would replace the
+ * instances and be unable to read their data.
+ * @param {Definition} job
+ * @param {Target} target
+ */
+async function presentUser({ name, team, service, schedule }, target) {
+  if (!service && !schedule) return undefined;
+  /** @type {Job[]} */
+  const found = await getJson(withQuery("jobs", { name, team: team ?? target.team }));
+  return found.find((it) => it.name === name && it.kind !== "batch")?.user;
+}
+
 /** @param {string} definition @param {Draft} draft @param {Target} target @param {Target[]} choices */
 function fileForm(definition, draft, target, choices) {
   const value = draft.values.text ?? definition;
   const editor = h("textarea", { name: "text", rows: 20, spellcheck: "false", value });
   const onchange = (/** @type {Event} */ event) => openFile(event, draft);
   const user = defaultUser(target);
-  const read = async (/** @type {Record<string, string>} */ { text }) =>
-    /** @type {{jobs: object[]}} */ (await send("POST", "console/job-file", { text, user })).jobs;
-  const hint = `YAML or JSON, as for caprock job submit. Jobs without a user run as ${user}.`;
+  const read = async (/** @type {Record<string, string>} */ { text }) => {
+    /** @type {{jobs: Definition[]}} */
+    const { jobs } = await send("POST", "console/job-file", { text, user: "" });
+    for (const job of jobs) job.user ||= (await presentUser(job, target)) ?? user;
+    return jobs;
+  };
+  const hint = `YAML or JSON, as for caprock job submit. New jobs without a user run as ${user}.`;
   return form(
     target,
     draft,

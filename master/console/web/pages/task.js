@@ -26,6 +26,7 @@ import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, duration, ranges, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { endingOf } from "./job/timeline.js";
 import { filesTab } from "./task/files.js";
 import { logsTab } from "./task/logs.js";
 import { hasTerminal, terminalTab } from "./task/terminal.js";
@@ -84,9 +85,9 @@ function summaryTab(task) {
 /** @param {TaskDetail} task */
 function details(task) {
   const last = task.history.at(-1);
-  const cause = [last?.message, last?.reason && `(${words(last.reason)})`]
-    .filter(Boolean)
-    .join(" ");
+  // Agents append statistics to some messages, after an empty line.
+  const reported = [last?.message.split("\n\n")[0], last?.reason && `(${words(last.reason)})`];
+  const cause = endingOf(task)?.message ?? reported.filter(Boolean).join(" ");
   const labels = task.labels.filter((label) => !label.startsWith("caprock_"));
   const canBeKilled =
     task.may?.kill !== false && ["starting", "running", "killing"].includes(task.state);
@@ -97,6 +98,7 @@ function details(task) {
       actions: canBeKilled && button("Kill", () => kill(task), "danger"),
     }),
     toneOf(task.state) === "error" && cause && notice("error", cause),
+    task.state === "killed" && cause && notice("warning", cause),
     h(
       "section.card",
       null,

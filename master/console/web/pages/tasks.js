@@ -49,6 +49,13 @@ export const TASK_COLUMNS = [
     kind: "number",
     cell: (task) => amount("mem", task.resources.mem),
   },
+  {
+    title: "GPUs",
+    sort: "-gpus",
+    kind: "number",
+    cell: (task) => amount("gpus", task.resources.gpus),
+    isShown: (tasks) => tasks.some((task) => task.resources.gpus > 0),
+  },
   { title: "Launched", sort: "-launched", cell: (task) => ago(task.launched_ms) },
   { title: "Message", kind: "fill", cell: (task) => muted(clipped(task.message)) },
 ];

@@ -13,10 +13,11 @@ import {
   pageHeader,
 } from "../components/basics.js";
 import { confirm, field } from "../components/dialog.js";
+import { consumption, quotaTable } from "../components/quota.js";
 import { table } from "../components/table.js";
 import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
+import { amount, number, resourceName, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { session } from "../lib/session.js";
 import { DEFAULT_TEAM, teams } from "../lib/teams.js";
@@ -29,6 +30,13 @@ const PERMISSIONS = {
 
 /** @returns {import("../lib/live.js").Live<TeamList>} */
 const liveTeams = () => liveJson("teams");
+
+/** What each team has, and its quotas. Older masters do not report them. */
+function liveShares() {
+  /** @type {import("../lib/live.js").Live<Allocation>} */
+  const { data } = liveJson("allocation", { limit: 0 }, { isOptional: true, isResumable: true });
+  return data?.teams;
+}
 
 /** @param {TeamList} list */
 const enforcement = ({ enforced }) =>
@@ -53,13 +61,38 @@ function rolesOf({ name, roles }) {
 /** @param {Team} team */
 const usersOf = ({ users }) => (users.length > 0 ? users.join(", ") : muted("set by the ACLs"));
 
-/** @type {import("../components/table.js").Column<Team>[]} */
-const COLUMNS = [
+/**
+ * Shows what a team has of a resource. If one quota covers the whole team, it adds the limit.
+ * @param {Allocation["teams"] | undefined} shares
+ * @param {"cpus" | "mem" | "gpus"} name
+ * @returns {import("../components/table.js").Column<Team>}
+ */
+function resourceColumn(shares, name) {
+  const cell = (/** @type {Team} */ team) => {
+    const share = shares?.find((it) => it.name === team.name);
+    const quota = team.roles.length === 1 && share?.quotas.find((it) => it.role === team.roles[0]);
+    return quota ? consumption(quota, name) : amount(name, share?.allocated[name] ?? 0);
+  };
+  const isShown = () =>
+    Boolean(
+      shares?.some(
+        ({ allocated, quotas }) =>
+          name !== "gpus" || allocated.gpus > 0 || quotas.some(({ limits }) => name in limits),
+      ),
+    );
+  return { title: resourceName(name), cell, isShown };
+}
+
+/** @param {Allocation["teams"]} [shares] @returns {import("../components/table.js").Column<Team>[]} */
+const teamColumns = (shares) => [
   { title: "Team", kind: "label", cell: ({ name }) => link(name, ["teams", name]) },
   { title: "Members", kind: "number", cell: ({ members }) => number(members.length) },
   { title: "Your membership", cell: ({ permissions }) => permissions ?? muted("–") },
+  resourceColumn(shares, "cpus"),
+  resourceColumn(shares, "mem"),
+  resourceColumn(shares, "gpus"),
   { title: "Roles", kind: "wrap", cell: rolesOf },
-  { title: "Runs as", kind: "wrap", cell: usersOf },
+  { title: "Runs as", kind: "label", cell: usersOf },
 ];
 
 /** @returns {View} */
@@ -70,7 +103,7 @@ export function teamsPage() {
       "section.card",
       { "aria-label": "teams" },
       list.teams.length > 0
-        ? table(COLUMNS, list.teams)
+        ? table(teamColumns(liveShares()), list.teams)
         : empty("No teams", "Ask an administrator to add you to one."),
       h(
         "footer.pager",
@@ -162,6 +195,7 @@ export function teamPage({ path: [, name] }) {
   const body = loaded(liveTeams(), (list) => {
     const team = list.teams.find((it) => it.name === name);
     if (!team) return notice("error", `There is no team '${name}', or you may not see it`);
+    const share = liveShares()?.find((it) => it.name === name);
     return [
       pageHeader(name, { parent: link("Teams", ["teams"]) }),
       enforcement(list),
@@ -172,8 +206,11 @@ export function teamPage({ path: [, name] }) {
           ["Roles", rolesOf(team)],
           ["Runs as", usersOf(team)],
           ["Your membership", team.permissions],
+          ["Allocated", share && resources(share.allocated)],
+          ["Quota", share?.quotas.length === 0 && "none"],
         ]),
       ),
+      share?.quotas.map((quota) => card(`Quota of the role ${quota.role}`, quotaTable(quota))),
       membersCard(team),
     ];
   });

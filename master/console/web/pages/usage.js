@@ -1,4 +1,4 @@
-// The resource hours of jobs: a plot by day, and a table by team and user.
+// Who has resources now, and the resource hours of jobs by day and by user.
 
 import { card, code, empty, loaded, muted, pageHeader } from "../components/basics.js";
 import { table } from "../components/table.js";
@@ -8,6 +8,7 @@ import { number } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { currentRoute, hrefWith } from "../lib/router.js";
 import { hasTeams, selectedTeam } from "../lib/teams.js";
+import { nowCard } from "./usage/now.js";
 
 const DAY_MS = 86_400_000;
 const RANGES = [7, 30, 90, 365];
@@ -154,10 +155,10 @@ export function usagePage() {
   const byUser = report("team,user");
   const body = [
     pageHeader("Usage", {
-      subtitle: "What the tasks of jobs were allocated and have used. Days are in UTC.",
-      actions: h("div.chips", null, RANGES.map(chip)),
+      subtitle: "Who has resources now, and what the tasks of jobs have used. Days are in UTC.",
     }),
-    card("By day", loaded(report("day"), plots)),
+    nowCard(),
+    card("By day", loaded(report("day"), plots), h("div.chips", null, RANGES.map(chip))),
     byUser.data?.rows.length !== 0 && card("By user", loaded(byUser, users)),
   ];
   return { title: "Usage", body };

@@ -27,7 +27,15 @@ function scale(job) {
     ],
     fields: field(
       "Instances",
-      h("input", { name: "count", type: "number", min: 0, required: true, value: job.spec.count }),
+      // A field for numbers would take "+1" for 1.
+      h("input", {
+        name: "count",
+        inputmode: "numeric",
+        pattern: "[0-9]+",
+        title: "The total number of instances, without a sign",
+        required: true,
+        value: job.spec.count,
+      }),
     ),
     verb: "Scale",
     done: `${qualified(job)} was scaled.`,

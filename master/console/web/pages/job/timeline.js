@@ -1,0 +1,97 @@
+// The finished attempts of a job: when and where each ran, how it ended, and who asked for that.
+
+import { ago, card, empty, link, muted } from "../../components/basics.js";
+import { table } from "../../components/table.js";
+import { h } from "../../lib/dom.js";
+import { dateTime, duration } from "../../lib/format.js";
+import { liveJson } from "../../lib/live.js";
+import { hrefWith } from "../../lib/router.js";
+
+const RECENT = 3;
+/** The reasons for which an attempt counts as failed. */
+const FAILURES = [
+  "exit",
+  "signal",
+  "time_limit",
+  "memory",
+  "disk",
+  "process_limit",
+  "failed_check",
+  "sidecar",
+  "launch_failure",
+];
+
+/** @param {Attempt} attempt @returns {Tone} */
+function toneOfEnd({ reason }) {
+  if (reason === "completed") return "done";
+  if (FAILURES.includes(reason)) return "error";
+  return ["eviction", "kill", "lost_agent"].includes(reason) ? "warning" : "neutral";
+}
+
+/** @param {Attempt} attempt */
+const reasonBadge = (attempt) =>
+  h("span.badge", { class: toneOfEnd(attempt) }, attempt.reason.replaceAll("_", " "));
+
+/** @param {JobDetail} job @param {Attempt} attempt @param {Child} text @param {Query} [query] */
+const taskLink = ({ framework_id }, { id }, text, query) =>
+  link(text, ["tasks", framework_id, id], query);
+
+/** Shows the latest attempts that did not complete, so that a cause needs no click. @param {JobDetail} job */
+export function recentStops(job) {
+  const stops = (job.timeline ?? []).filter(({ reason }) => reason !== "completed");
+  const line = (/** @type {Attempt} */ attempt) =>
+    h(
+      "li",
+      { key: attempt.id },
+      reasonBadge(attempt),
+      h("span.message", null, `Task ${attempt.index}: ${attempt.message}`),
+      muted(ago(attempt.ended_at)),
+      taskLink(job, attempt, "Output", { tab: "logs" }),
+    );
+  return (
+    stops.length > 0 &&
+    card(
+      "Recent failures and stops",
+      h("ul.feed", null, stops.slice(-RECENT).toReversed().map(line)),
+      h("a", { href: hrefWith({ tab: "timeline" }) }, "All attempts"),
+    )
+  );
+}
+
+/** @param {JobDetail} job */
+export function timelineTab(job) {
+  const attempts = (job.timeline ?? []).toReversed();
+  /** @type {import("../../components/table.js").Column<Attempt>[]} */
+  const columns = [
+    { title: "Ended", cell: (it) => dateTime(it.ended_at) },
+    { title: "Task", kind: "label", cell: (it) => taskLink(job, it, it.id) },
+    { title: "Version", cell: (it) => it.version, isShown: () => job.kind === "service" },
+    {
+      title: "Agent",
+      kind: "label",
+      cell: ({ agent }) => link(job.hostnames?.[agent.id] ?? agent.address, ["agents", agent.id]),
+    },
+    {
+      title: "Ran for",
+      cell: (it) => (it.started_at ? duration(it.ended_at - it.started_at) : muted("–")),
+    },
+    { title: "Reason", cell: reasonBadge },
+    { title: "Message", kind: "wrap", cell: (it) => it.message },
+    { title: "Output", cell: (it) => taskLink(job, it, "Logs", { tab: "logs" }) },
+  ];
+  return h(
+    "section.card",
+    { "aria-label": "timeline" },
+    attempts.length > 0
+      ? table(columns, attempts)
+      : empty("No finished attempts", "A task appears here when it has exited or was stopped."),
+  );
+}
+
+/** Returns how a job has recorded the end of one of its tasks. @param {TaskDetail} task */
+export function endingOf({ id, job, ended_ms }) {
+  if (!job || !ended_ms) return undefined;
+  /** @type {import("../../lib/live.js").Live<{job: JobDetail}>} */
+  const { data } = liveJson("console/jobs", { id: job.id, limit: 1 }, { isOptional: true });
+  return data?.job.timeline?.find((attempt) => attempt.id === id);
+}
