@@ -21,8 +21,10 @@ use crate::jobs::need::{Form, Need};
 use crate::jobs::outlook::Obstacle;
 use crate::task;
 
-/// How often a booking is compared with all other agents.
+/// How often a booking is compared with all other agents. In a larger cluster the interval grows
+/// with each agent, so that the cost of a waiting queue does not.
 const SEARCH_INTERVAL: DurationMs = DurationMs::from_secs(1);
+const SEARCH_MS_PER_AGENT: i64 = 5;
 /// A round searches all agents for no further run once it has examined this many.
 const EXAMINATIONS_MAX: usize = 60_000;
 
@@ -293,7 +295,9 @@ impl<'a> Round<'a> {
             .booking
             .from
             .is_some_and(|from| before.at > from.max(now));
-        if is_exhausted || !(has_slipped || now >= memo.searched_at + SEARCH_INTERVAL) {
+        let interval = DurationMs(SEARCH_MS_PER_AGENT * hosts.supply.agents.size() as i64);
+        let is_due = now >= memo.searched_at + interval.max(SEARCH_INTERVAL);
+        if is_exhausted || !(has_slipped || is_due) {
             return Some((before, memo.searched_at));
         }
         // A move gives up the room that the run has collected. On estimates, it therefore has to

@@ -34,7 +34,7 @@ impl<'a> Round<'a> {
             return true;
         }
         let (demand, mut position) = (Amounts::of(&need.demand), 0);
-        while let Some(node) = self.nodes.next_for(&mut position, &need.demand) {
+        while let Some(node) = self.nodes.next_for(&mut position, need) {
             let node = &self.nodes[node];
             let vacant = Amounts::sum(&node.vacancy.unused);
             let mut offers = node.offers.iter().map(|(_, offer)| Amounts::sum(offer));

@@ -9,6 +9,7 @@ use caprock_model::{Name, Quantities, Resources, Role, Scalar};
 
 use crate::cluster::Host;
 use crate::jobs::Jobs;
+use crate::jobs::need::Need;
 
 /// An agent, with the decisions of the round so far. All resources are in unallocated form.
 #[derive(Clone, Debug)]
@@ -209,11 +210,21 @@ impl<'a> Nodes<'a> {
     /// Returns the first node from a position on that may have room for any run, and moves the
     /// position past it.
     pub fn next_roomy(&mut self, position: &mut usize) -> Option<usize> {
-        self.next_for(position, &Quantities::new())
+        self.next(position, |_| true)
     }
 
-    /// Does the same, but skips the agents that never had these amounts during the round.
-    pub fn next_for(&mut self, position: &mut usize, wanted: &Quantities) -> Option<usize> {
+    /// Does the same, but builds no node for an agent that a run cannot use or that lacks room.
+    pub fn next_for(&mut self, position: &mut usize, need: &Need<'_>) -> Option<usize> {
+        self.next(position, |host| {
+            may_have(host.stock, &need.demand) && need.suits(host)
+        })
+    }
+
+    fn next(
+        &mut self,
+        position: &mut usize,
+        is_useful: impl Fn(Host<'_>) -> bool,
+    ) -> Option<usize> {
         *position = self.filled.max(*position);
         loop {
             if *position == self.roomy.len() {
@@ -222,7 +233,7 @@ impl<'a> Nodes<'a> {
             }
             let (host, node) = self.roomy[*position];
             *position += 1;
-            if node.is_none() && !may_have(host.stock, wanted) {
+            if node.is_none() && !is_useful(host) {
                 continue;
             }
             let node = node.unwrap_or_else(|| self.add(host));

@@ -205,7 +205,7 @@ impl<'a> Round<'a> {
     fn may_fit_gang(&mut self, need: &Need<'a>) -> bool {
         let (mut position, mut slots) = (0, 0);
         while slots < need.tasks {
-            let Some(node) = self.nodes.next_for(&mut position, &need.demand) else {
+            let Some(node) = self.nodes.next_for(&mut position, need) else {
                 return false;
             };
             let node = &self.nodes[node];
@@ -293,7 +293,7 @@ impl<'a> Round<'a> {
                         self.nodes.find(only)
                     }
                     Some(_) => None,
-                    None => self.nodes.next_for(&mut candidates.position, &need.demand),
+                    None => self.nodes.next_for(&mut candidates.position, need),
                 };
                 let Some(node) = next else { break };
                 if !is_possible(self, node) || !need.suits(self.nodes[node].host) {
