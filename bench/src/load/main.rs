@@ -8,7 +8,7 @@
 //!
 //! Every measurement starts its own cluster, with fsync on. Reading order: [`mod@bench`],
 //! [`throughput`], [`latency`], [`reoffer`], [`elections`],
-//! [`memory`], [`observers`], [`overload`], [`queue`], [`containers`], [`figures`].
+//! [`memory`], [`observers`], [`overload`], [`queue`], [`placement`], [`containers`], [`figures`].
 //! [`failover`] has two aliases of `caprock bench failover`.
 
 mod bench;
@@ -21,6 +21,7 @@ mod latency;
 mod memory;
 mod observers;
 mod overload;
+mod placement;
 mod queue;
 mod reoffer;
 mod throughput;
@@ -117,6 +118,14 @@ enum Command {
         #[arg(long, default_value_t = 5000)]
         tasks: usize,
     },
+    /// CPU time of the job runner for placing a long queue on a large cluster
+    Placement {
+        #[arg(long, default_value_t = 10_000)]
+        jobs: u16,
+        #[arg(long, default_value_t = 5_000)]
+        #[arg(value_parser = clap::value_parser!(u16).range(100..))]
+        agents: u16,
+    },
     /// CPU time of the job runner with a long queue, and its effect on another framework
     Queue {
         #[arg(long, default_value_t = 10_000)]
@@ -185,6 +194,7 @@ async fn measure(command: Command) -> Result<Figures> {
         Command::Transfer(flags) => failover::measure(flags.options(binary())).await,
         Command::Elections(flags) => elections::measure(flags).await,
         Command::Memory { size, tasks } => memory::measure(size.masters, size.agents, tasks).await,
+        Command::Placement { jobs, agents } => placement::measure(jobs.into(), agents.into()),
         Command::Queue { jobs, tasks } => queue::measure(jobs.into(), tasks).await,
         Command::Containers { rounds } => containers::measure(rounds).await,
         Command::Overload(flags) => Box::pin(overload::measure(flags)).await,

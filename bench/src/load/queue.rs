@@ -71,7 +71,7 @@ fn one_cpu() -> Result<Resources> {
     Ok(Resources::parse("cpus:1;mem:1024", "*")?)
 }
 
-fn cpu_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
+pub fn cpu_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
     let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let started = now();
     let result = work();
