@@ -12,6 +12,8 @@ pub struct Booked {
     pub role: Role,
     /// The amounts, including the number of ports.
     pub amounts: Quantities,
+    /// The part of them that has to come from what the guarantees leave free, on any agent.
+    pub headroom: Quantities,
     /// The ports that it needs by number.
     pub ports: Ranges,
     /// Whether the job will use revocable resources.

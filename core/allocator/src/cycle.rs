@@ -6,7 +6,7 @@
 //! Jobs receive no offers. If waiting jobs come before the framework that would get an agent, the
 //! cycle leaves the agent free, and reports that it is their [`JobsTurn`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{Quantities, Resources, Role};
 
@@ -50,6 +50,8 @@ pub(crate) struct Cycle<'a> {
     portions: Portions,
     /// Whether the bookings of jobs have reduced the current portions.
     is_booked: bool,
+    /// The headroom that waiting jobs have booked, by the roles that are exempt from it.
+    booked_headroom: BTreeMap<&'a BTreeSet<Role>, Quantities>,
     /// The remaining resources of each candidate.
     rest: Vec<Resources>,
     prospects: Vec<Prospect>,
@@ -100,6 +102,7 @@ impl<'a> Cycle<'a> {
             walk: Walk::default(),
             portions: Portions::default(),
             is_booked: false,
+            booked_headroom: BTreeMap::new(),
             rest: candidates.iter().map(free).collect(),
             prospects: vec![Prospect::Refused; candidates.len()],
             grants: Vec::new(),
@@ -129,6 +132,10 @@ impl<'a> Cycle<'a> {
         let has_some = |rest: &&Resources| !rest.is_empty();
         book.agents = self.rest.iter().filter(has_some).count() as u32;
         if book.quotas.is_anything_missing() {
+            let all = self.restrictions.all_booked();
+            for booked in all.into_iter().filter(|it| !it.headroom.is_empty()) {
+                *self.booked_headroom.entry(&booked.exempt).or_default() += &booked.headroom;
+            }
             self.early = vec![(0, 0); self.candidates.len()];
             for at in self.order() {
                 let first = self.grants.len();
@@ -323,6 +330,13 @@ impl<'a> Cycle<'a> {
         self.book
             .quotas
             .allow(subject, &self.book.dimensions, allowance);
+        let binding = self.booked_headroom.iter();
+        let binding = binding.filter(|(exempt, _)| !exempt.contains(&state.role));
+        let kept = binding.fold(Quantities::new(), |sum, (_, it)| sum + it);
+        if !kept.is_empty() {
+            let kept = self.book.dimensions.known(&kept);
+            self.book.quotas.keep_free(&kept, allowance);
+        }
         true
     }
 

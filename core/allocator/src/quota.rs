@@ -290,6 +290,18 @@ impl Quotas {
         }
     }
 
+    /// Lowers an allowance so that these amounts stay free beyond the unmet guarantees.
+    pub(crate) fn keep_free(&self, kept: &[i64], allowance: &mut Allowance) {
+        for (at, allowed) in allowance.amounts.iter_mut().enumerate() {
+            let required = amount(&self.required, at);
+            if allowance.is_engaged && required > 0 {
+                let surplus = amount(&self.free, at).saturating_sub(required);
+                let left = surplus.saturating_sub(amount(kept, at)).max(0);
+                *allowed = left.saturating_add(allowance.missing[at]).min(*allowed);
+            }
+        }
+    }
+
     /// Returns a top-level role's consumption, unmet guarantee and remaining limit for one
     /// resource.
     pub(crate) fn balance(&self, top: u32, at: usize) -> (i64, i64, Option<i64>) {

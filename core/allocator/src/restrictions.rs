@@ -32,6 +32,11 @@ pub trait Restrictions {
         &[]
     }
 
+    /// Returns what waiting jobs have booked on all agents.
+    fn all_booked(&self) -> Vec<&Booked> {
+        Vec::new()
+    }
+
     /// Returns the roles whose waiting jobs have not had their turn on the agent, each with the
     /// amounts that its jobs use.
     fn waiting_jobs(&self, agent: &AgentId) -> &[(Role, Quantities)] {

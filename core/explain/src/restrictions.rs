@@ -56,6 +56,10 @@ impl Restrictions for Known<'_> {
         self.cluster.booked.get(agent).map_or(&[], Vec::as_slice)
     }
 
+    fn all_booked(&self) -> Vec<&Booked> {
+        self.cluster.booked.values().flatten().collect()
+    }
+
     fn has_refused(
         &self,
         framework: &FrameworkId,

@@ -718,6 +718,34 @@ fn large_job_starts_beside_a_framework_that_keeps_the_cluster_busy() {
     }
 }
 
+/// The agents have room for the job all the time, but an idle guarantee keeps that room free.
+#[test]
+fn large_job_behind_an_idle_guarantee_starts_beside_a_busy_framework() {
+    for agents in [&["cpus:8;mem:8192"][..], &[AGENT; 2]] {
+        for job in [firm("lab", 1, 3.0), gang("lab", 3, 1.0)] {
+            let mut rig = ClusterRig::new(agents, &Lending::default());
+            rig.guarantee("idle", "cpus:4");
+            let scheduler = subscribe(&mut rig, "busy");
+            keep_busy(&mut rig, &scheduler, 30, 60);
+            assert_eq!(cpus(&rig, "busy"), 4.0);
+            rig.submit(job);
+            keep_busy(&mut rig, &scheduler, 30, 40);
+            assert_eq!((cpus(&rig, "lab"), cpus(&rig, "busy")), (3.0, 1.0));
+        }
+    }
+}
+
+#[test]
+fn job_that_an_idle_guarantee_always_keeps_out_takes_nothing_from_a_framework() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:8192"], &Lending::default());
+    rig.guarantee("idle", "cpus:4");
+    let scheduler = subscribe(&mut rig, "busy");
+    keep_busy(&mut rig, &scheduler, 30, 60);
+    rig.submit(firm("lab", 1, 5.0));
+    keep_busy(&mut rig, &scheduler, 30, 50);
+    assert_eq!((cpus(&rig, "lab"), cpus(&rig, "busy")), (0.0, 4.0));
+}
+
 #[test]
 fn nothing_is_booked_beside_the_lasting_tasks_of_a_framework() {
     let mut rig = ClusterRig::new(&[AGENT], &Lending::default());

@@ -158,6 +158,10 @@ impl Restrictions for Known<'_> {
             .map_or(&[], Vec::as_slice)
     }
 
+    fn all_booked(&self) -> Vec<&Booked> {
+        self.jobs.demand.booked.values().flatten().collect()
+    }
+
     fn waiting_jobs(&self, agent: &AgentId) -> &[(Role, Quantities)] {
         match self.jobs.passed.contains(agent) {
             true => &[],

@@ -32,6 +32,11 @@ impl Amounts {
         sum
     }
 
+    pub fn quantities(self) -> Quantities {
+        let each = NAMES.into_iter().zip(self.0).filter(|(_, it)| *it > 0);
+        each.map(|(name, it)| (name.into(), Scalar(it))).collect()
+    }
+
     pub fn zip(self, other: Self, combine: impl Fn(i64, i64) -> i64) -> Self {
         Self(std::array::from_fn(|at| combine(self.0[at], other.0[at])))
     }

@@ -183,7 +183,13 @@ impl<'a> Round<'a> {
         if form == Form::Regular {
             self.charge_pools(party, from, total);
         }
+        let mut headroom = Amounts::default();
         for (pool, profile) in pools {
+            if matches!(pool, Pool::Headroom(_)) {
+                // The allocator keeps the unmet guarantee of the run's own role anyway.
+                let owed = Amounts::of(&self.accounts.missing(&need.role));
+                headroom = (total - owed - profile.released_until(from)).positive();
+            }
             if has_agents || matches!(pool, Pool::Limit(_)) {
                 let entries = self.timetable.pools.entry(pool).or_default();
                 entries.push(entry(total, &profile));
@@ -216,7 +222,7 @@ impl<'a> Round<'a> {
             is_current: true,
         };
         if form == Form::Regular && self.forecast.is_none() {
-            self.bind_frameworks(search, &mut memo, is_retry);
+            self.bind_frameworks(search, &mut memo, is_retry, headroom);
         }
         (self.decisions.notes.memos).insert((need.job.id, need.index), memo);
         true

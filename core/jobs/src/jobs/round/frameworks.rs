@@ -1,7 +1,5 @@
 //! What a round waits for from frameworks, and what it keeps from them.
 
-use std::collections::BTreeSet;
-
 use caprock_allocator::Booked;
 use caprock_model::{AgentId, DurationMs, Quantities, Role};
 
@@ -18,6 +16,20 @@ use crate::task;
 const OFFER_WAIT: DurationMs = DurationMs::from_secs(5);
 /// How long a run waits for several offers, before the leader rescinds those that are left.
 const GATHER_WAIT: DurationMs = DurationMs::from_secs(20);
+
+impl Need<'_> {
+    /// Describes amounts that the run needs on one agent before any framework.
+    pub(super) fn booked(&self, amounts: Quantities, form: Form) -> Booked {
+        Booked {
+            role: self.role.clone(),
+            amounts,
+            ports: self.fixed_ports.clone(),
+            is_borrowed: form == Form::Borrowed,
+            precedes_guarantees: true,
+            ..Booked::default()
+        }
+    }
+}
 
 impl<'a> Round<'a> {
     /// Records that a job waits for a framework's offer, and returns whether it should still wait.
@@ -65,13 +77,20 @@ impl<'a> Round<'a> {
         has_started
     }
 
-    /// Keeps the booked amounts from the frameworks that the run comes before.
+    /// Keeps the booked amounts from the frameworks that the run comes before, and the `headroom`
+    /// that it needs beside the guarantees of other roles.
     ///
     /// Roles with a lower share go first, or a long queue would take every freed resource from
     /// them. Once a framework has been behind a booking it stays behind, because its share falls
     /// while the run collects its room. So does one that appears after the run's start was
     /// predicted.
-    pub(super) fn bind_frameworks(&mut self, search: &Search<'a>, memo: &mut Memo, is_retry: bool) {
+    pub(super) fn bind_frameworks(
+        &mut self,
+        search: &Search<'a>,
+        memo: &mut Memo,
+        is_retry: bool,
+        mut headroom: Amounts,
+    ) {
         let need = &search.need;
         let is_new = self
             .jobs
@@ -91,29 +110,22 @@ impl<'a> Round<'a> {
         }
         for (agent, tasks) in &memo.booking.agents {
             let amounts = (0..*tasks).fold(Quantities::new(), |sum, _| sum + &need.demand);
-            let ranks = (memo.ahead.clone(), search.party.is_owed);
-            self.withhold(agent, need, amounts, ranks, Form::Regular);
+            let part = headroom.zip(Amounts::of(&amounts), i64::min);
+            headroom -= part;
+            let booked = Booked {
+                headroom: part.quantities(),
+                exempt: memo.ahead.clone(),
+                precedes_guarantees: search.party.is_owed,
+                ..need.booked(amounts, Form::Regular)
+            };
+            self.withhold(agent, booked);
         }
     }
 
-    /// Has the leader keep amounts on an agent from all frameworks, except those of `exempt` roles.
-    pub(super) fn withhold(
-        &mut self,
-        agent: &AgentId,
-        need: &Need<'_>,
-        amounts: Quantities,
-        (exempt, precedes_guarantees): (BTreeSet<Role>, bool),
-        form: Form,
-    ) {
-        let booked = self.decisions.booked.entry(agent.clone()).or_default();
-        booked.push(Booked {
-            role: need.role.clone(),
-            amounts,
-            ports: need.fixed_ports.clone(),
-            is_borrowed: form == Form::Borrowed,
-            exempt,
-            precedes_guarantees,
-        });
+    /// Has the leader keep amounts on an agent from frameworks.
+    pub(super) fn withhold(&mut self, agent: &AgentId, booked: Booked) {
+        let all = self.decisions.booked.entry(agent.clone()).or_default();
+        all.push(booked);
     }
 
     /// Returns whether the booking of a run would keep anything from a framework.

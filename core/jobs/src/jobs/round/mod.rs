@@ -35,6 +35,7 @@ use super::agenda::Notes;
 use super::need::{Allotment, Form, Need};
 use super::outlook::Obstacle;
 use crate::job::{Eviction, Index, Job, JobId};
+use amounts::Amounts;
 use booking::{Prospects, Purpose};
 use ends::Ends;
 use guarantees::Owed;
@@ -134,6 +135,7 @@ struct Round<'a> {
     services: OnceCell<BTreeMap<&'a str, Resources>>,
     /// Whether any agent lends its idle resources.
     lends: OnceCell<bool>,
+    ending_in_frameworks: OnceCell<Amounts>,
     started: usize,
     decisions: Decisions,
     /// Set if the round is only a forecast.
@@ -188,6 +190,7 @@ impl<'a> Round<'a> {
             searches: BTreeMap::new(),
             services: OnceCell::new(),
             lends: OnceCell::new(),
+            ending_in_frameworks: OnceCell::new(),
             started: 0,
             decisions: Decisions::default(),
             forecast: None,

@@ -85,6 +85,13 @@ impl Profile {
         steps.fold(self.free, |free, step| free + step.change)
     }
 
+    /// Returns what the tasks of jobs give back until a time.
+    pub fn released_until(&self, time: Millis) -> Amounts {
+        let steps = self.steps.iter().take_while(|step| step.at <= time);
+        let ends = steps.filter(|step| matches!(step.cause, Obstacle::Running(_)));
+        ends.fold(Amounts::default(), |sum, step| sum + step.change)
+    }
+
     /// Returns the first time at which the amounts suffice, however briefly.
     pub fn first_fit(&self, demand: Amounts) -> Option<Millis> {
         let (mut free, mut time) = (self.free, self.not_before.0);
@@ -375,7 +382,38 @@ impl<'a> Round<'a> {
                 false => profile.release(task, freed),
             }
         }
+        // The tasks of frameworks give headroom back too, at times that are unknown.
+        let mut used = Amounts::default();
+        for (role, usage) in &self.jobs.hosts.supply.roles {
+            let offered = usage.offered.as_ref().map(Amounts::of).unwrap_or_default();
+            let others = Amounts::of(&usage.charged) - Amounts::of(&usage.charged_to_jobs);
+            let mut freed = (others - offered).positive().among(kept);
+            if let Some(excess) = excess.get_mut(role.top_level()) {
+                freed = freed.zip(*excess, i64::min);
+                *excess -= freed;
+            }
+            used += freed;
+        }
+        if !used.is_zero() {
+            let freed = used.zip(self.ending_in_frameworks(), i64::min);
+            profile.step(guess(TURNOVER), freed, Obstacle::Frameworks);
+        }
         Some(profile)
+    }
+
+    /// Returns the unreserved amounts that frameworks use on the agents where their tasks end.
+    fn ending_in_frameworks(&self) -> Amounts {
+        let used = |host: Host<'_>| {
+            let stock = host.stock;
+            let offers = stock.offers.iter().map(|it| charged(&it.resources));
+            let unused = offers.fold(charged(&stock.vacancy.unused), |sum, it| sum + it);
+            (charged(&stock.total) - unused - charged(&stock.used_by_jobs)).positive()
+        };
+        *self.ending_in_frameworks.get_or_init(|| {
+            let hosts = self.jobs.hosts.iter();
+            let hosts = hosts.filter(|it| it.is_usable() && self.turnover(*it).is_some());
+            hosts.fold(Amounts::default(), |sum, host| sum + used(host))
+        })
     }
 
     fn top_of(&self, task: &Holding<'a>) -> &'a str {

@@ -185,8 +185,7 @@ impl<'a> Round<'a> {
             }
             self.note_start(&search.party, host, claimed);
             if self.decisions.claimants.contains(&need.job.id) {
-                let ranks = (BTreeSet::new(), true);
-                self.withhold(host.id, need, claimed.counts(), ranks, Form::of(claimed));
+                self.withhold(host.id, need.booked(claimed.counts(), Form::of(claimed)));
             }
         }
         self.foretell(search, Some(start), None);
