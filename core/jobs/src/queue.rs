@@ -31,6 +31,13 @@ pub struct Rules {
     pub backfill: bool,
 }
 
+impl Rules {
+    /// Returns whether jobs start strictly in the order of their submission.
+    pub(crate) fn is_strict(self) -> bool {
+        self.order == Order::Fcfs && !self.backfill
+    }
+}
+
 impl Default for Rules {
     fn default() -> Self {
         Self {

@@ -201,3 +201,27 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
             .is_err()
     );
 }
+
+#[test]
+fn only_the_default_policy_of_older_releases_gets_backfill() {
+    for (order, expected) in [("fcfs", true), ("sjf", false), ("fair", false)] {
+        let common = format!(r#"{{"rules":{{"order":"{order}","backfill":false}},"last_id":4}}"#);
+        let mut world = World::new(&[1]);
+        world.records.insert("common".to_owned(), common.into());
+        world.elect();
+        assert_eq!(world.jobs.rules().backfill, expected, "{order}");
+    }
+}
+
+#[test]
+fn strict_order_survives_a_failover_and_is_refused_while_a_master_would_lose_it() {
+    let (mut world, mut strict) = (World::new(&[1]), crate::Rules::default());
+    strict.backfill = false;
+    world.jobs.set_common_revision(7);
+    assert!(world.jobs.set_rules(strict).is_err());
+    world.jobs.set_common_revision(8);
+    world.jobs.set_rules(strict).unwrap();
+    world.apply_effects();
+    world.elect();
+    assert_eq!(world.jobs.rules(), strict);
+}
