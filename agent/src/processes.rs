@@ -120,6 +120,13 @@ fn open(pid: u32) -> Option<procfs::process::Process> {
     procfs::process::Process::new(pid.try_into().ok()?).ok()
 }
 
+/// Returns whether a process was started with an environment variable.
+pub fn has_variable(pid: u32, name: &str) -> bool {
+    let (bytes, prefix) = (read(pid, "environ"), format!("{name}="));
+    let mut entries = bytes.split(|byte| *byte == 0);
+    entries.any(|entry| entry.starts_with(prefix.as_bytes()))
+}
+
 /// Returns the arguments of a process, or nothing if it has exited.
 pub fn command_line(pid: u32) -> Vec<String> {
     let bytes = read(pid, "cmdline");

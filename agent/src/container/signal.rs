@@ -17,21 +17,23 @@ const END_POLL: Duration = Duration::from_millis(5);
 const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
 /// A task's variable that names the signal that announces its time limit.
 const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
+/// A task's variable that names another one, which marks the processes that get that signal.
+const WARN_MARK: &str = "CAPROCK_WARN_MARK";
 
 /// Returns the signal that a container's environment chooses for a graceful stop, if any.
 pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
     chosen(run, STOP_SIGNAL)
 }
 
-/// Returns the signal that a container's environment chooses for a warning, if any.
-pub fn chosen_to_warn(run: &RunDir) -> Option<Signal> {
-    chosen(run, WARN_SIGNAL)
+fn variable(run: &RunDir, wanted: &str) -> Option<String> {
+    let environment = run.read_spec().ok()?.environment;
+    let (_, value) = environment.iter().rfind(|(name, _)| name == wanted)?;
+    Some(value.clone())
 }
 
-fn chosen(run: &RunDir, variable: &str) -> Option<Signal> {
-    let environment = run.read_spec().ok()?.environment;
-    let (_, name) = environment.iter().rfind(|(name, _)| name == variable)?;
-    match name.strip_prefix("SIG").unwrap_or(name) {
+fn chosen(run: &RunDir, wanted: &str) -> Option<Signal> {
+    let name = variable(run, wanted)?;
+    match name.strip_prefix("SIG").unwrap_or(&name) {
         "HUP" => Some(Signal::HUP),
         "INT" => Some(Signal::INT),
         "QUIT" => Some(Signal::QUIT),
@@ -40,6 +42,14 @@ fn chosen(run: &RunDir, variable: &str) -> Option<Signal> {
         "USR2" => Some(Signal::USR2),
         "WINCH" => Some(Signal::WINCH),
         "PWR" => Some(Signal::POWER),
+        // Batch scripts may also ask for these as a warning.
+        _ if wanted != WARN_SIGNAL => None,
+        "ABRT" => Some(Signal::ABORT),
+        "ALRM" => Some(Signal::ALARM),
+        "CONT" => Some(Signal::CONT),
+        "KILL" => Some(Signal::KILL),
+        "URG" => Some(Signal::URG),
+        "XCPU" => Some(Signal::XCPU),
         _ => None,
     }
 }
@@ -101,19 +111,36 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
     }
 }
 
-/// Signals the main program of a container, which is meant to keep running. A shell without a trap
-/// would exit, so the programs that it has started get the signal instead.
-pub fn send_warning(container: Processes, signal: Signal) {
+/// Sends the warning that a container's environment asks for to its main program, or to the marked
+/// ones. They are meant to keep running. A shell without a trap would exit, so the programs that it
+/// has started get the signal instead.
+pub fn send_warning(run: &RunDir, container: Processes) {
+    let Some(signal) = chosen(run, WARN_SIGNAL) else {
+        return;
+    };
     let below = processes::descendants(&processes::all(), container.launcher);
     // The PID may have been reused if the process is no longer below the launcher.
     if !below.iter().any(|process| process.pid == container.command) {
         return;
     }
     let is_wrapper = |pid| processes::is_shell_without_trap(pid, signal.as_raw());
-    let all = recipients(&below, container.command, is_wrapper);
-    for pid in all.into_iter().filter(|pid| !is_wrapper(*pid)) {
+    let mains = match variable(run, WARN_MARK) {
+        Some(mark) => topmost(&below, |pid| processes::has_variable(pid, &mark)),
+        None => vec![container.command],
+    };
+    let all = mains
+        .into_iter()
+        .flat_map(|main| recipients(&below, main, is_wrapper));
+    for pid in all.filter(|pid| !is_wrapper(*pid)) {
         with_pid(pid, |pid| kill_process(pid, signal));
     }
+}
+
+/// Returns the marked processes that have not inherited the mark from their parent.
+fn topmost(all: &[Process], is_marked: impl Fn(u32) -> bool) -> Vec<u32> {
+    let marked: Vec<&Process> = all.iter().filter(|one| is_marked(one.pid)).collect();
+    let is_top = |one: &&&Process| marked.iter().all(|other| other.pid != one.parent);
+    marked.iter().filter(is_top).map(|one| one.pid).collect()
 }
 
 /// Returns the main process, and the first process that is not a wrapper below each chain of

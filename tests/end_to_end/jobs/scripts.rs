@@ -34,17 +34,27 @@ trap 'echo saved; exit 0' TERM
 while :; do sleep 900 & wait; done
 ";
 
+/// Without `B:`, only steps are warned. The signal would end the script and its `sleep`.
+const WARNED_STEP: &str = r#"#!/bin/bash
+#SBATCH --time=0:06 --signal=USR2@3 --mem=100
+sleep 900 &
+srun sh -c 'trap "echo step; exit" USR2; while :; do sleep 0.1; done'
+kill $! && echo script
+"#;
+
 #[tokio::test]
 async fn script_means_what_it_means_under_slurm() -> Result<()> {
     let (cluster, project) = (Cluster::start(1, 1).await?, tempfile::tempdir_in("/tmp")?);
     fs::set_permissions(&project, Permissions::from_mode(0o777))?;
     fs::write(project.path().join("steps.sh"), STEPS)?;
     fs::write(project.path().join("save.sh"), CHECKPOINT)?;
+    fs::write(project.path().join("warned.sh"), WARNED_STEP)?;
     fs::write(project.path().join("fit.v2.err"), "stale\n")?;
     let stale = project.path().join("fit.v2.err");
     fs::set_permissions(stale, Permissions::from_mode(0o666))?;
     let submit = r#"umask 002; greet() { echo hello; }; export -f greet; export SEED="it's 7"
-        "$0" job submit steps.sh --count 5 && "$0" job submit save.sh"#;
+        "$0" job submit steps.sh --count 5 && "$0" job submit save.sh &&
+        "$0" job submit warned.sh"#;
     let mut shell = Command::new("bash");
     shell
         .args(["-c", submit])
@@ -72,6 +82,8 @@ async fn script_means_what_it_means_under_slurm() -> Result<()> {
         "{saved}"
     );
     assert_eq!(job(&cluster, &["status", "2"])["state"], "failed");
+    job(&cluster, &["wait", "3", "--deadline=60secs"]);
+    assert_eq!(read("caprock-3.out")?, "step\nscript\n");
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use caprock_model::Resources;
 use super::prologue::{self, BAD_INPUT, report};
 use crate::fields::shell_word;
 use crate::job::JobId;
-use crate::slurm::{Slurm, Warning};
+use crate::slurm::Slurm;
 use crate::spec::Spec;
 
 /// The text of `srun` and `scontrol`, and its file in the sandbox.
@@ -137,7 +137,6 @@ pub(super) fn shell_command((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String 
         let _ = write!(text, "umask {}; ", shell_word(umask));
     }
     text += &redirections((spec, slurm), ids);
-    text += &timer(spec, slurm).unwrap_or_default();
     let _ = write!(text, "PATH=$_path; set -- {}; ", shell_word(FALLBACK));
     if slurm.stored_environment.is_some() {
         let _ = write!(text, r#". "$MESOS_SANDBOX"/{ENVIRONMENT}; "#);
@@ -175,26 +174,6 @@ fn redirections((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String {
         (None, None) => return text,
     }
     text + &report(prologue::ERROR_NOTE, 2) + r#"exec 2>>"$1"; "#
-}
-
-/// Starts the process that announces the time limit. It is not a child of the script, which may
-/// wait for all of its children.
-fn timer(spec: &Spec, slurm: &Slurm) -> Option<String> {
-    let warning = Warning::parse(slurm.signal.as_deref()?).ok()?;
-    let limit = spec.time_limit?.0.0 / 1000;
-    // A script that is warned immediately has not set its trap yet.
-    let delay = match limit - i64::from(warning.seconds_before) {
-        ..=0 => (limit / 2).min(30),
-        delay => delay,
-    };
-    let receivers = match warning.is_for_script {
-        true => "$$".to_owned(),
-        false => format!("$(cat {DIRECTORY}/tasks.*)"),
-    };
-    let signal = warning.signal;
-    Some(format!(
-        "( (sleep {delay} && kill -s {signal} {receivers}) & ) >/dev/null 2>&1; "
-    ))
 }
 
 /// Fills in a file name pattern of Slurm, and returns one word of the shell. As in Slurm, an

@@ -142,7 +142,7 @@ if [ $((_needed + _step_gpus)) -gt 0 ] && [ -z "$_overlap$SLURM_OVERLAP$SLURM_ST
   } 9>"$_dir/lock"
 fi
 [ -z "$_devices" ] || export CUDA_VISIBLE_DEVICES="$_devices" SLURM_STEP_GPUS="$_devices"
-trap 'command -p rm -f "$_dir/held.$$" "$_dir/tasks.$$"' EXIT
+trap 'command -p rm -f "$_dir/held.$$"' EXIT
 
 export SLURM_STEP_ID="$_number" SLURM_STEPID="$_number" SLURM_STEP_NUM_NODES=1 \
   SLURM_NTASKS="$_tasks" SLURM_NPROCS="$_tasks" SLURM_STEP_NUM_TASKS="$_tasks" \
@@ -247,7 +247,6 @@ while [ "$_rank" -lt "$_tasks" ]; do
   ) & } 8<&0
   _pids="$_pids $!" _rank=$((_rank + 1))
 done
-echo "$_pids" >"$_dir/tasks.$$"
 # Bash would print the source of the subshell above when a signal kills a task.
 exec 8>&2 2>/dev/null
 for _signal in TERM HUP INT USR1 USR2; do
