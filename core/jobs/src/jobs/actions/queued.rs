@@ -62,7 +62,15 @@ impl Jobs {
             return Err(job.conflict("has succeeded: submit it again"));
         }
         let spec = amendment.apply(&job.spec);
-        if amendment.time_limit.is_some() {
+        if let Some(limit) = amendment.time_limit {
+            if let Some(before) = spec.warn_before.filter(|before| *before >= limit) {
+                let text = format!(
+                    "{} is not longer than the job's 'warn_before' of {}, which an update cannot \
+                     change: choose a longer limit, or submit the job again",
+                    limit.0, before.0
+                );
+                return Err(invalid(&spec, "time_limit", text));
+            }
             check_time_limit(&spec).map_err(|it| invalid(&spec, it.field, it.text))?;
             spec.check_team_maximum(&self.teams)?;
             // The next review of the tasks applies a shorter limit to them.

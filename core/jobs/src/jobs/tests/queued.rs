@@ -231,6 +231,19 @@ fn late_retry_of_an_action_changes_nothing() {
 }
 
 #[test]
+fn shorter_limit_says_that_running_tasks_get_no_warning() {
+    let mut world = World::new(&[1]);
+    let id = world.submit("a", "ok 900", |spec| {
+        (spec.time_limit, spec.warn_before) = (Some(Span::secs(600)), Some(Span::secs(30)));
+    });
+    world.run(3);
+    assert_eq!(world.jobs.jobs[&id].note_on_earlier_limits(), None);
+    world.act(id, time_limit(60)).unwrap();
+    let note = world.jobs.jobs[&id].note_on_earlier_limits().unwrap();
+    assert!(note.contains("without a warning signal"), "{note}");
+}
+
+#[test]
 fn invalid_changes_are_refused() {
     let mut world = World::new(&[1]);
     let service = world.submit("web", "ok 9", |it| it.service = Some(Service::default()));
@@ -238,12 +251,13 @@ fn invalid_changes_are_refused() {
     let id = world.submit("a", "ok 9", |spec| {
         (spec.time_limit, spec.warn_before) = (Some(Span::secs(60)), Some(Span::secs(30)));
     });
+    let plain = world.submit("b", "ok 9", |_| {});
     for (id, action, expected) in [
         (service, priority(1), "is a service"),
         (schedule, Action::Hold, "pause it"),
         (id, Action::Update(Amendment::default()), "set one of them"),
-        (id, time_limit(0), "must be positive"),
-        (id, time_limit(30), "warn_before"),
+        (plain, time_limit(0), "must be positive"),
+        (id, time_limit(30), "choose a longer limit"),
     ] {
         let text = world.act(id, action).unwrap_err().to_string();
         assert!(text.contains(expected), "{text}");
