@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use caprock_access::Rights;
+use caprock_model::Ranges;
 
 use crate::job::JobId;
 use crate::jobs::Jobs;
@@ -50,6 +51,8 @@ pub(crate) enum Reason<'a> {
     BookedBy(JobId),
     /// The free resources are the only ones that the frameworks of this role can be offered.
     KeptFor(&'a str),
+    /// A service that runs on every agent keeps one of these ports.
+    PortsKeptFor(&'a Ranges, JobId),
     /// The numbers of tasks, by job, that were evicted and have not exited.
     Evicting(&'a BTreeMap<JobId, usize>),
     /// Tasks were evicted for a job.
@@ -97,6 +100,11 @@ impl Reason<'_> {
                     role(name)
                 )
             }
+            Self::PortsKeptFor(ports, id) => format!(
+                "no agent has the ports {ports} free; one is kept for {}, which runs on every \
+                 agent: choose other ports",
+                job(id)
+            ),
             Self::Evicting(victims) => {
                 let each = victims.iter();
                 let each = each.map(|(id, tasks)| format!("{tasks} of {}", job(*id)));

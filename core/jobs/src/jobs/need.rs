@@ -12,7 +12,7 @@ use super::services::Services;
 use super::{JobTable, Jobs};
 use crate::cluster::{Host, attribute};
 use crate::constraint::Constraints;
-use crate::job::{Index, Job};
+use crate::job::{Index, Job, JobId};
 use crate::spec::Spec;
 use crate::task::{self, volumes};
 
@@ -83,8 +83,8 @@ pub(super) struct Need<'a> {
     pub fixed_ports: Ranges,
     /// The ports that are assigned to other teams.
     foreign_ports: Ranges,
-    /// The agents on which a service of another team keeps one of the fixed ports.
-    pub without_its_ports: BTreeSet<&'a str>,
+    /// The agents on which a service of another team keeps one of the fixed ports, and its ID.
+    pub without_its_ports: BTreeMap<&'a str, JobId>,
     /// Whether its volumes have yet to be renamed, after a move to another team.
     awaits_volumes: bool,
     pub constraints: Constraints,
@@ -118,7 +118,7 @@ impl<'a> Need<'a> {
             only: None,
             fixed_ports: task::fixed_ports(spec),
             foreign_ports: jobs.teams.ports_of_others(spec.team()),
-            without_its_ports: BTreeSet::new(),
+            without_its_ports: BTreeMap::new(),
             awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),
             siblings: Siblings::default(),
@@ -253,7 +253,7 @@ impl<'a> Need<'a> {
             && self.siblings.awaited.contains(host.id.as_str());
         self.only.is_none_or(|only| only == host.id.as_str())
             && !would_displace
-            && !self.without_its_ports.contains(host.id.as_str())
+            && !self.without_its_ports.contains_key(host.id.as_str())
             && (self.whole.as_ref())
                 .is_none_or(|size| *size == self.whole_part(&self.capacity_of(host)))
             && self.constraints.matches(&host.stock.info)
