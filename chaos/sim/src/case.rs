@@ -57,6 +57,8 @@ pub struct Cut {
 impl Case {
     pub fn of(seed: u64) -> Self {
         let mut case = Self::without_lending(seed);
+        // This stream selects none of the seeds that had failed before the workload was added.
+        jobs::plan_time_limits(&mut case, &mut Rng::new(seed, 400));
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
         jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
         jobs::plan_arrays(&mut case, &mut Rng::new(seed, 24));

@@ -93,6 +93,8 @@ pub fn all() -> Vec<Mutant> {
         ("EvictInVain", "without benefit"),
         ("ReclaimBeyondGuarantee", "without precedence"),
         ("GrowUnchecked", "beyond its sender's rights"),
+        ("IgnoreHolds", "is on hold"),
+        ("IgnoreConstraints", "against its constraint"),
     ];
     let eviction_faults = [
         ("EvictOwners", "without consent"),
@@ -123,6 +125,7 @@ fn may_expose(fault: &str, case: &Case) -> bool {
         | Request::CancelTasks(..)
         | Request::Retry(..)
         | Request::Promote(_)
+        | Request::Act(..)
         | Request::SetPolicy(_)
         | Request::Trespass(_)
         | Request::CancelAll => None,
@@ -141,6 +144,11 @@ fn may_expose(fault: &str, case: &Case) -> bool {
             new.is_stateful() && is_limited && new.command != old.command
         }),
         "GrowUnchecked" => specs.iter().any(|spec| spec.team.is_some()),
+        "IgnoreHolds" => case
+            .job_requests
+            .iter()
+            .any(|it| matches!(it.what, Request::Act(..))),
+        "IgnoreConstraints" => specs.iter().any(|spec| !spec.constraints.is_empty()),
         "ForgetUsage" | "IgnoreUsage" => is_contended,
         "EvictAnyone" => specs.iter().any(|spec| spec.priority > 0),
         "EvictInVain" => specs.iter().any(|spec| spec.ports == TOO_MANY_PORTS),

@@ -15,6 +15,10 @@ caprock_model::declare_faults! {
     SubmitAgain,
     /// A job starts without waiting for its dependencies.
     IgnoreDependencies,
+    /// A job starts tasks although its user holds it.
+    IgnoreHolds,
+    /// A task starts on an agent that its constraints exclude.
+    IgnoreConstraints,
     /// The first attempt of a batch task is retried although it has succeeded.
     RepeatSuccesses,
     /// A failed batch task counts as successful.

@@ -20,6 +20,10 @@ pub(super) fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     if !rng.chance(PERCENT) {
         return Vec::new();
     }
+    requests(case, rng)
+}
+
+pub(super) fn requests(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     let rules = Rules {
         order: *rng
             .pick(&[Order::Fair, Order::Fair, Order::Fcfs])

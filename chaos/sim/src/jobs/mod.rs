@@ -4,6 +4,7 @@
 mod arrays;
 mod contention;
 mod gangs;
+mod planning;
 mod receipts;
 mod runner;
 mod teams;
@@ -13,6 +14,7 @@ mod user;
 pub use arrays::plan_arrays;
 pub use contention::TOO_MANY_PORTS;
 pub use gangs::{GPU_ROLE, plan_gangs};
+pub use planning::plan_time_limits;
 pub use runner::Runner;
 pub use teams::{TEAMS, as_principal, plan_teams};
 pub use updates::UNREADY;

@@ -31,6 +31,8 @@ pub enum Request {
     CancelTasks(String, IndexSet),
     Retry(String, Option<IndexSet>),
     Promote(String),
+    /// Holds, releases or updates a batch job.
+    Act(String, Action),
     SetPolicy(Rules),
     Trespass(Trespass),
     /// Cancels every job. It is the last request of a run.
@@ -215,6 +217,10 @@ impl Planned<Request> {
             Request::Promote(name) => {
                 let id = jobs.find_to_change(name)?;
                 Ok(vec![jobs.act(now, id, Action::Promote, edit)?.id])
+            }
+            Request::Act(name, action) => {
+                let id = jobs.find_to_change(name)?;
+                Ok(vec![jobs.act(now, id, *action, edit)?.id])
             }
             Request::SetPolicy(rules) => jobs.set_rules(*rules).map(|()| Vec::new()),
             Request::Trespass(trespass) => trespass.apply(jobs, now, edit),

@@ -4,9 +4,11 @@
 //! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
 //! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back, and
 //! `arrays` checks the requests for single tasks, and `teams` that two teams stay apart.
+//! `planning` has the promises about holds, constraints and time limits.
 
 mod arrays;
 mod gangs;
+mod planning;
 mod rollbacks;
 mod services;
 mod sharing;
@@ -36,6 +38,8 @@ pub struct JobHistory {
     /// The last accepted definition of each job.
     accepted: BTreeMap<JobId, Spec>,
     cancelled: BTreeSet<JobId>,
+    /// The names of the jobs that the user has held, and not released.
+    held: BTreeSet<String>,
     /// The finished jobs that a low quota of the state may evict from the history.
     evictable: BTreeSet<JobId>,
     /// The names of the jobs that have launched a task on revocable resources.
@@ -118,6 +122,7 @@ impl World {
             | Request::CancelTasks(..)
             | Request::Retry(..)
             | Request::Promote(_)
+            | Request::Act(..)
             | Request::SetPolicy(_)
             | Request::Trespass(_)
             | Request::CancelAll => &[],
@@ -140,6 +145,7 @@ impl World {
                 );
             }
             (Request::Promote(_), _) => {}
+            (Request::Act(name, action), Ok(_)) => history.note_action(name, *action),
             (Request::Trespass(it), Ok(_)) => {
                 self.fail(
                     JOBS,
@@ -230,6 +236,7 @@ impl World {
     pub fn observe_claim(&mut self, member: usize, call: &JobCall) {
         self.judge_launched_versions(call);
         self.judge_fairness(member, call);
+        self.judge_holds_and_constraints(member, call);
         self.judge_teams_of_tasks(call);
         if let JobCall::Demand(demand) = call
             && let Some(agent) = demand
@@ -428,9 +435,12 @@ impl World {
             if history.cancelled.contains(id) || spec.service.is_none() {
                 let at_once = spec.gpus * if spec.gang { spec.count } else { 1 };
                 history.tasks.check(&job)?;
-                let never_ends = |job: &Spec| Program::of(&job.command) == Some(Program::Serves);
+                let never_ends = |job: &Spec| {
+                    Program::of(&job.command) == Some(Program::Serves) && job.time_limit.is_none()
+                };
+                let mut agents = usable.iter().filter_map(|id| view.supply.agents.get(*id));
                 let mut awaited = spec.after.iter().filter_map(|name| self.planned_job(name));
-                let can_run = has_capacity
+                let can_run = agents.any(|agent| history.may_start(&job.spec, agent))
                     && !never_ends(spec)
                     && !awaited.any(never_ends)
                     && spec.ports < TOO_MANY_PORTS

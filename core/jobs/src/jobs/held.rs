@@ -10,6 +10,7 @@ use caprock_model::{DurationMs, Millis};
 use caprock_registry::Registry;
 
 use super::{Changed, Jobs, Refusal};
+use crate::faults::{self, Fault};
 use crate::hold::{self, Item};
 use crate::job::{Index, Job, JobId};
 use crate::record::Key;
@@ -64,7 +65,7 @@ impl Hold {
 
     /// Returns whether a batch job may start no task, because of a user or a restore.
     pub(super) fn holds(&self, job: &Job) -> bool {
-        job.is_on_hold || self.is_held_after_restore(job.id)
+        (job.is_on_hold && !faults::is(Fault::IgnoreHolds)) || self.is_held_after_restore(job.id)
     }
 
     pub(super) fn is_held_after_restore(&self, id: JobId) -> bool {

@@ -12,6 +12,7 @@ use super::services::Services;
 use super::{JobTable, Jobs};
 use crate::cluster::{Host, attribute};
 use crate::constraint::Constraints;
+use crate::faults::{self, Fault};
 use crate::job::{Index, Job, JobId};
 use crate::spec::Spec;
 use crate::task::{self, volumes};
@@ -256,7 +257,7 @@ impl<'a> Need<'a> {
             && !self.without_its_ports.contains_key(host.id.as_str())
             && (self.whole.as_ref())
                 .is_none_or(|size| *size == self.whole_part(&self.capacity_of(host)))
-            && self.constraints.matches(&host.stock.info)
+            && (self.constraints.matches(&host.stock.info) || faults::is(Fault::IgnoreConstraints))
     }
 
     /// Returns whether the job's other tasks allow one more on an agent.
