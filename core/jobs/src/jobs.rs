@@ -171,7 +171,7 @@ pub struct Jobs {
     /// Records that changed since the last [`Effects`].
     changed: Changed,
     outbox: Outbox,
-    /// Whether this is a copy in which [`Jobs::plan`] simulates a submission.
+    /// Whether this is a copy in which a `plan::Simulation` runs.
     planning: bool,
 }
 
@@ -234,7 +234,9 @@ impl Jobs {
     pub fn tick(&mut self, now: Millis) {
         self.tick_without_launches(now);
         if self.mode.is_enabled() {
-            self.move_volumes();
+            let volumes = &mut self.services.volumes;
+            let has_moved = volumes.rename_moved(&self.hosts, &mut self.outbox, &mut self.changed);
+            self.queue.wake_if(has_moved);
             self.place_queue(now);
             self.hold
                 .replace_strays(&self.jobs, &self.queue, &mut self.changed);

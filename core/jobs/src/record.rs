@@ -163,10 +163,6 @@ struct RulesRecord {
     /// store as their default.
     #[serde(skip_serializing_if = "is_default")]
     strict: bool,
-    /// Whether an operator has chosen FCFS without backfill, which leaders before log revision 8
-    /// store as their default.
-    #[serde(skip_serializing_if = "is_default")]
-    strict: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]

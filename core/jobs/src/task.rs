@@ -28,7 +28,6 @@ pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
 pub(crate) use slurm::node_name;
 pub(crate) use templates::placeholder_port;
 pub(crate) use warning::Warning;
-pub(crate) use warning::Warning;
 
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.

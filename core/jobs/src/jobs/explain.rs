@@ -95,7 +95,11 @@ impl<'a> Explainer<'a> {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
-        if let Some(reason) = self.jobs.why_instance_is_held(job, *index) {
+        if let Some(reason) = self.jobs.hold.why_instance_is_held(
+            (job, *index),
+            &self.jobs.services,
+            &self.jobs.hosts,
+        ) {
             return Some(reason);
         }
         if let Some((index, _)) = job.uncounted_failure() {
@@ -124,7 +128,7 @@ impl<'a> Explainer<'a> {
         if self.jobs.live.free_slots(job) == 0 {
             return Some(format!("max_running allows {} at a time", spec.max_running));
         }
-        if self.jobs.waits_for_exits(job) || job.waits_for_exit(*index) {
+        if self.jobs.jobs.waits_for_exits(job) || job.waits_for_exit(*index) {
             return Some("waiting for an earlier instance to exit (stop_first)".to_owned());
         }
         if let Some(problem) = self.jobs.roles.problem(spec) {
@@ -153,7 +157,11 @@ impl<'a> Explainer<'a> {
     /// Explains why an instance does not start on the agent that has its volumes, if any has.
     fn why_waiting_at_volumes(&self, job: &Job, index: Index, need: &Need<'_>) -> Option<String> {
         let spec = job.target(index).0;
-        let claim = self.jobs.binding_claim(spec, index)?;
+        let claim = self
+            .jobs
+            .services
+            .volumes
+            .binding(&self.jobs.hosts, spec, index)?;
         let cause = match self.jobs.hosts.get(&claim.agent) {
             Some(host) if host.accepts_tasks() => self.describe(job, self.examine(need)),
             Some(host) if host.silent_since.is_none() => why_unavailable(host),

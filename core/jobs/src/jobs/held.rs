@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::Registry;
 
+use super::services::Services;
 use super::{Changed, Jobs, Refusal};
+use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
 use crate::hold::{self, Item};
 use crate::job::{Index, Job, JobId};
@@ -137,6 +139,33 @@ impl Hold {
             self.set(subject, id, None, changed);
         }
     }
+
+    /// Returns why a run of a service may not start, if the hold is the reason.
+    pub(super) fn why_instance_is_held(
+        &self,
+        (job, index): (&Job, Index),
+        services: &Services,
+        hosts: &Hosts,
+    ) -> Option<String> {
+        if !job.is_service() {
+            return None;
+        }
+        if let Some(task) = self.stray_in_the_way(job, index) {
+            return Some(format!(
+                "task {task} from before the restore runs in the place of instance {index}: \
+                 submit the service again to replace it, or {ADVICE}"
+            ));
+        }
+        let (spec, host) = (job.target(index).0, self.awaited_agent.as_ref()?);
+        let may_have_moved = !self.is_late && !self.is_confirmed(job.id);
+        let is_unsure = may_have_moved || services.volumes.binding(hosts, spec, index).is_none();
+        (spec.is_stateful() && is_unsure).then(|| {
+            format!(
+                "instance {index} may have volumes on {host}, which has not reported since the \
+                 restore: start that agent, or {ADVICE}"
+            )
+        })
+    }
 }
 
 impl Jobs {
@@ -231,27 +260,5 @@ impl Jobs {
         self.schedules.plan(job);
         self.hold
             .set(Subject::Schedule, id, Some(held), &mut self.changed);
-    }
-
-    /// Returns why a run of a service may not start, if the hold is the reason.
-    pub(super) fn why_instance_is_held(&self, job: &Job, index: Index) -> Option<String> {
-        if !job.is_service() {
-            return None;
-        }
-        if let Some(task) = self.hold.stray_in_the_way(job, index) {
-            return Some(format!(
-                "task {task} from before the restore runs in the place of instance {index}: \
-                 submit the service again to replace it, or {ADVICE}"
-            ));
-        }
-        let (spec, host) = (job.target(index).0, self.hold.awaited_agent.as_ref()?);
-        let may_have_moved = !self.hold.is_late && !self.hold.is_confirmed(job.id);
-        let is_unsure = may_have_moved || self.binding_claim(spec, index).is_none();
-        (spec.is_stateful() && is_unsure).then(|| {
-            format!(
-                "instance {index} may have volumes on {host}, which has not reported since the \
-                 restore: start that agent, or {ADVICE}"
-            )
-        })
     }
 }

@@ -153,6 +153,7 @@ impl Jobs {
         } = allotment;
         let mut info = task::info(job, &place, agent, &resources);
         task::add_variables(&mut info, variables);
+        self.secrets.stamp(&spec, &mut info);
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[task::node_name(host.hostname())]);
         }
@@ -179,7 +180,8 @@ impl Jobs {
         share.operations.extend(volumes.operations);
         share.operations.push(operation);
         if spec.is_stateful() {
-            self.claim_agent(&spec, index, agent.as_str());
+            let instance = (&*spec, index, self.roles.role_of(&spec));
+            (self.services.volumes).claim_agent(&self.hosts, instance, agent, &mut self.changed);
         }
         self.dequeue(id, index);
         self.live.insert((id, index));

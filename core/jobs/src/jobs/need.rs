@@ -133,7 +133,10 @@ impl<'a> Need<'a> {
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
             for (index, run) in job.used_runs() {
-                let agent = match (&run.live, jobs.binding_claim(spec, index)) {
+                let agent = match (
+                    &run.live,
+                    jobs.services.volumes.binding(&jobs.hosts, spec, index),
+                ) {
                     (Some(live), _) => &live.agent.id,
                     (None, Some(claim)) => {
                         need.siblings.awaited.insert(&claim.agent);
@@ -191,8 +194,8 @@ impl<'a> Need<'a> {
         self.index = index;
         self.only = jobs.pin(job, index).map(String::as_str);
         if self.spec.is_stateful() {
-            self.demand = jobs.demand(self.spec, index);
-            let claim = jobs.binding_claim(self.spec, index);
+            self.demand = jobs.services.volumes.demand(&jobs.hosts, self.spec, index);
+            let claim = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
             self.awaits_volumes = claim.is_some_and(|it| it.former.is_some());
         }
         // A single crash does not justify violating the spread of a service.
@@ -418,7 +421,10 @@ impl Services {
 impl Jobs {
     /// Returns the only agent on which a run can start, if it is tied to one.
     pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
-        let claim = self.binding_claim(job.target(index).0, index);
+        let claim = self
+            .services
+            .volumes
+            .binding(&self.hosts, job.target(index).0, index);
         job.pins.get(index.position()).or(claim.map(|it| &it.agent))
     }
 }

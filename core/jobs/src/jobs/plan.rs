@@ -33,7 +33,38 @@ impl Jobs {
     /// # Errors
     /// The submission would be rejected.
     pub fn plan(self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
-        self.plan_as(now, &Rights::default(), specs)
+        Simulation::new(self, now).plan(now, &Rights::default(), specs)
+    }
+}
+
+/// A copy of the runner whose effects are carried out only on itself.
+pub(super) struct Simulation {
+    pub runner: Jobs,
+}
+
+impl Simulation {
+    pub(super) fn new(mut runner: Jobs, now: Millis) -> Self {
+        (runner.planning, runner.hosts.are_known) = (true, true);
+        runner.queue.open();
+        runner.evictions.since.get_or_insert(now);
+        runner.outbox = Outbox::default();
+        // A framework's turn on an agent lasts only a moment.
+        let supply = Arc::make_mut(&mut runner.hosts.supply);
+        for (id, stock) in supply
+            .agents
+            .clone()
+            .iter()
+            .filter(|it| it.1.turn.is_some())
+        {
+            supply.set_stock(
+                id,
+                Some(Stock {
+                    turn: None,
+                    ..stock.clone()
+                }),
+            );
+        }
+        Self { runner }
     }
 
     /// Works like [`Jobs::plan`] for the submission of a caller, whose share then applies. The
@@ -41,54 +72,56 @@ impl Jobs {
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub(super) fn plan_as(
+    pub(super) fn plan(
         mut self,
         now: Millis,
         rights: &Rights,
         specs: Vec<Spec>,
     ) -> Result<Vec<Plan>, Refusal> {
-        self.begin_planning(now);
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
+        for (plan, warnings) in plans.iter_mut().zip(self.runner.jobs.warnings(&specs)) {
+            plan.notes.extend(warnings.iter().map(ToString::to_string));
+        }
         let submission = Submission {
             specs,
             principal: rights.principal().map(str::to_owned),
             ..Submission::default()
         };
-        let ids = self.submit(now, submission)?;
+        let ids = self.runner.submit(now, submission)?;
         for (id, plan) in ids.iter().zip(&mut plans) {
             plan.notes.extend(self.skip_waiting(now, *id));
         }
         // Only the evictions of this simulation belong in the plan.
-        let runs = self.jobs.values_mut().flat_map(|job| &mut job.runs);
+        let runs = self.runner.jobs.values_mut().flat_map(|job| &mut job.runs);
         for eviction in runs.filter_map(|run| run.eviction.as_mut()) {
             eviction.for_job = None;
         }
         let (mut starts, mut stops) = (Tally::new(), Tally::new());
-        let size = self.hosts.supply.agents.size() + self.occupancy.runs() + 1;
+        let size = self.runner.hosts.supply.agents.size() + self.runner.occupancy.runs() + 1;
         let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
         let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
         let mut evicted = self.evicted_by_job();
         let reader = Reader::Caller(rights);
-        let explainer = Explainer::new(&self).for_reader(reader);
+        let explainer = Explainer::new(&self.runner).for_reader(reader);
         for (id, plan) in ids.iter().zip(&mut plans) {
             plan.starts = self.by_agent(starts.remove(id));
             plan.stops = self.by_agent(stops.remove(id));
             plan.evicts = evicted.remove(id).unwrap_or_default();
             let hidden = plan
                 .evicts
-                .extract_if(.., |it| !reader.sees_job(&self, it.job));
+                .extract_if(.., |it| !reader.sees_job(&self.runner, it.job));
             if let tasks @ 1.. = hidden.map(|it| it.tasks).sum::<usize>() {
                 plan.notes
                     .push(format!("it would evict tasks of other owners ({tasks})"));
             }
-            let Some(job) = self.jobs.get(id) else {
+            let Some(job) = self.runner.jobs.get(id) else {
                 continue;
             };
             if !is_complete && job.fallback.is_some() {
                 plan.notes
                     .push("only the first steps of the update were simulated".to_owned());
-            } else if self.live.free_slots(job) > 0 {
-                plan.unplaced = self.queue.ready.range(runs_of(*id)).count();
+            } else if self.runner.live.free_slots(job) > 0 {
+                plan.unplaced = self.runner.queue.ready.range(runs_of(*id)).count();
                 plan.reason = explainer.why_waiting(job).unwrap_or_default();
                 if plan.unplaced == 0 && job.fallback.is_some() {
                     plan.notes
@@ -105,44 +138,21 @@ impl Jobs {
                 let mut volumes = job.spec.persistent_volumes();
                 index.0 < job.spec.count && volumes.any(|it| name == "*" || it.1 == name)
             };
-            let volumes = self.volumes_of_service(*id).into_iter();
+            let volumes = self.runner.volumes_of_service(*id).into_iter();
             let unused = volumes.filter(|it| !is_used(it.index, &it.name));
             let note =
                 unused.map(|it| format!("the volume {} on {} is kept unused", it.id, it.hostname));
             plan.notes.extend(note);
-            plan.notes.extend(self.route_notes(&job.spec));
+            plan.notes
+                .extend(self.runner.secrets.notes(job, &self.runner.clock));
         }
         Ok(plans)
-    }
-
-    /// Turns this runner into one that only simulates.
-    pub(super) fn begin_planning(&mut self, now: Millis) {
-        (self.planning, self.hosts.are_known) = (true, true);
-        self.queue.open();
-        self.evictions.since.get_or_insert(now);
-        self.outbox = Outbox::default();
-        // A framework's turn on an agent lasts only a moment.
-        let supply = Arc::make_mut(&mut self.hosts.supply);
-        for (id, stock) in supply
-            .agents
-            .clone()
-            .iter()
-            .filter(|it| it.1.turn.is_some())
-        {
-            supply.set_stock(
-                id,
-                Some(Stock {
-                    turn: None,
-                    ..stock.clone()
-                }),
-            );
-        }
     }
 
     /// Counts the runs that were evicted for each job.
     fn evicted_by_job(&self) -> BTreeMap<JobId, Vec<JobTasks>> {
         let mut evicted: BTreeMap<JobId, Vec<JobTasks>> = BTreeMap::new();
-        for job in self.jobs.values() {
+        for job in self.runner.jobs.values() {
             for for_job in job
                 .runs
                 .iter()
@@ -162,8 +172,8 @@ impl Jobs {
     }
 
     fn compare(&self, spec: &Spec) -> Plan {
-        let job = self.jobs.updatable_named(&spec.qualified_name());
-        let update = self.as_update(spec.clone());
+        let job = self.runner.jobs.updatable_named(&spec.qualified_name());
+        let update = self.runner.jobs.as_update(spec.clone());
         let changes = job.map(|job| diff(&job.spec, &update));
         let kept_order = (update.named_ports != spec.named_ports).then(|| {
             let names: Vec<&str> = update.named_ports.keys().map(String::as_str).collect();
@@ -183,7 +193,11 @@ impl Jobs {
                 Some(_) => PlannedAction::Update,
             },
             changes: changes.unwrap_or_default(),
-            previous_count: self.count_change(spec).map(|it| it.previous_count),
+            previous_count: self
+                .runner
+                .jobs
+                .count_change(spec)
+                .map(|it| it.previous_count),
             starts: Vec::new(),
             stops: Vec::new(),
             evicts: Vec::new(),
@@ -197,21 +211,19 @@ impl Jobs {
     /// these assumptions in the plan.
     fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
         let mut notes = Vec::new();
-        self.dependents.unlink(&mut self.jobs, id);
-        let Some(job) = self.jobs.get_mut(&id) else {
+        self.runner.dependents.unlink(&mut self.runner.jobs, id);
+        let Some(job) = self.runner.jobs.get(&id) else {
             return notes;
         };
         if job.phase == Phase::Blocked || job.pending.is_some() {
             let spec = job.pending.as_ref().unwrap_or(&job.spec);
-            notes.push(format!("it first waits for {}", spec.after.join(", ")));
-            job.phase = Phase::Active;
-            match job.pending.take() {
-                Some(spec) => self.update_service(now, id, spec),
-                None => self.enqueue(id),
-            }
-            self.wake_service(id);
+            notes.push(match spec.after.is_empty() {
+                true => "it first waits for the earlier jobs of its name".to_owned(),
+                false => format!("it first waits for {}", spec.after.join(", ")),
+            });
+            self.runner.start_if_unblocked(now, id);
         }
-        let job = self.jobs.get(&id);
+        let job = self.runner.jobs.get(&id);
         let service = job.and_then(|job| job.spec.service.as_ref());
         let canaries = job.map_or(0, |job| job.canaries());
         if canaries > 0 && service.is_some_and(|it| !it.auto_promote) {
@@ -233,6 +245,7 @@ impl Jobs {
         let mut changed = false;
         for id in ids {
             let runs = self
+                .runner
                 .jobs
                 .get_mut(id)
                 .into_iter()
@@ -240,25 +253,26 @@ impl Jobs {
             for task in runs.flat_map(Run::tasks_mut).filter(|it| it.is_healthy()) {
                 changed |= !std::mem::replace(&mut task.stable, true);
             }
-            self.wake_service(*id);
-            if self.jobs[id].check_promotion().is_ok() {
-                self.change_service(*id, |versions| versions.skip_canaries());
+            self.runner.wake_service(*id);
+            if self.runner.jobs[id].check_promotion().is_ok() {
+                self.runner
+                    .change_service(*id, |versions| versions.skip_canaries());
                 changed = true;
             }
         }
-        self.queue.wake();
-        self.tick(now);
+        self.runner.queue.wake();
+        self.runner.tick(now);
         let mut updates = self.grant_claims();
-        let kills = std::mem::take(&mut self.outbox.calls)
+        let kills = std::mem::take(&mut self.runner.outbox.calls)
             .into_iter()
             .filter_map(|call| call.kill);
         let killed: BTreeSet<String> = kills.map(|kill| kill.task_id.value).collect();
         updates.extend(killed.into_iter().map(|id| (id, TaskState::TaskKilled)));
         for (id, state) in updates {
-            let place = self.jobs.place(&id);
+            let place = self.runner.jobs.place(&id);
             let run = place
                 .as_ref()
-                .and_then(|it| self.jobs.run(it.job, it.index));
+                .and_then(|it| self.runner.jobs.run(it.job, it.index));
             let task = run
                 .and_then(|run| run.tasks().find(|it| it.task == id))
                 .cloned();
@@ -268,7 +282,7 @@ impl Jobs {
             let tally = match state {
                 TaskState::TaskRunning => &mut *starts,
                 _ => {
-                    let supply = Arc::make_mut(&mut self.hosts.supply);
+                    let supply = Arc::make_mut(&mut self.runner.hosts.supply);
                     supply.change(&task.agent.id, &task.resources, Holder::Jobs, false);
                     &mut *stops
                 }
@@ -284,7 +298,7 @@ impl Jobs {
                 healthy: Some(true),
                 ..TaskStatus::default()
             };
-            self.update(now, &status);
+            self.runner.update(now, &status);
             changed = true;
         }
         changed
@@ -293,13 +307,13 @@ impl Jobs {
     /// Judges the pending claims as the leader would, and returns the tasks that then run.
     fn grant_claims(&mut self) -> Vec<(String, TaskState)> {
         let mut running = Vec::new();
-        for call in std::mem::take(&mut self.outbox.claims) {
+        for call in std::mem::take(&mut self.runner.outbox.claims) {
             let JobCall::Claim(claim) = &call else {
                 continue;
             };
-            match Arc::make_mut(&mut self.hosts.supply).grant(claim) {
+            match Arc::make_mut(&mut self.runner.hosts.supply).grant(claim) {
                 Ok(()) => running.extend(task_ids(&call)),
-                Err(_) => self.claim_refused(&task_ids(&call)),
+                Err(_) => self.runner.claim_refused(&task_ids(&call)),
             }
         }
         running
@@ -311,6 +325,7 @@ impl Jobs {
     fn by_agent(&self, tally: Option<BTreeMap<String, usize>>) -> Vec<AgentTasks> {
         let row = |(agent_id, tasks): (String, usize)| AgentTasks {
             hostname: self
+                .runner
                 .hosts
                 .get(&agent_id)
                 .map_or("", Host::hostname)

@@ -277,9 +277,13 @@ impl Jobs {
     ) -> impl Iterator<Item = Index> + 'a {
         let ready = self.queue.ready.range(runs_of(job.id)).map(|it| it.1);
         let ready = ready.filter(move |index| self.roles.role_of(job.target(*index).0) == role);
-        let is_held = self.waits_for_exits(job);
+        let is_held = self.jobs.waits_for_exits(job);
         let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
-        let ready = ready.filter(move |index| self.why_instance_is_held(job, *index).is_none());
+        let why = move |index| {
+            self.hold
+                .why_instance_is_held((job, index), &self.services, &self.hosts)
+        };
+        let ready = ready.filter(move |index| why(*index).is_none());
         let lack = self.sizes.lack_of_space(job);
         let slots = match lack.stops_all() {
             true => 0,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::faults::{self, Fault};
 use crate::job::{Job, JobId, Phase};
-use crate::jobs::{Action, Jobs};
+use crate::jobs::{Action, JobTable};
 use crate::spec::Spec;
 
 /// A request that changes jobs.
@@ -78,12 +78,11 @@ impl<'a> Change<'a> {
     }
 }
 
-impl Jobs {
+impl JobTable {
     /// Returns every definition that a request would affect.
     pub(super) fn changes_of<'a>(&'a self, request: Request<'a>) -> Vec<Change<'a>> {
         let of_job = |id, changes: &dyn Fn(&'a Job) -> Vec<Change<'a>>| {
-            self.jobs
-                .get(&id)
+            self.get(&id)
                 .map_or_else(|| vec![of_unknown_job()], changes)
         };
         match request {
@@ -108,7 +107,7 @@ impl Jobs {
     /// Returns the earlier versions of a service that would run with the count of an update: the
     /// one that keeps its instances beside canaries, or that a failed update returns to.
     fn growth_by_update<'a>(&'a self, new: &Spec) -> Vec<Change<'a>> {
-        let job = self.jobs.updatable_named(&new.qualified_name());
+        let job = self.updatable_named(&new.qualified_name());
         let Some(job) = job.filter(|job| job.is_service() && job.phase == Phase::Active) else {
             return Vec::new();
         };

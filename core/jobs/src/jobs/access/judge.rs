@@ -29,7 +29,7 @@ impl Judge<'_> {
     /// - To start tasks of an unchanged definition, it must also be allowed to run as its user.
     /// - Any other definition, including a larger one, needs all rights of a submission.
     pub(super) fn authorize(&self, jobs: &Jobs, request: Request<'_>) -> Result<(), Rejection> {
-        for change in jobs.changes_of(request) {
+        for change in jobs.jobs.changes_of(request) {
             let before = change.before.as_deref();
             if let Some(before) = before {
                 self.check_change(before.owner())?;

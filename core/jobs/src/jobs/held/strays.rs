@@ -244,14 +244,6 @@ impl Jobs {
         (self.hold).judge(job, (place, task), &self.services, &mut self.outbox)
     }
 
-    /// Returns whether a task has volumes that are not those of its instance.
-    fn is_detached(&self, name: &str, place: &Place, task: &KnownTask) -> bool {
-        let resources = task::resources_of(&task.info);
-        let claim = self.services.volumes.get(name, place.index);
-        resources.iter().any(|it| it.persistence_id().is_some())
-            && claim.is_none_or(|claim| claim.agent != task.agent.id)
-    }
-
     /// Catches up with what the lost entries did before they launched this batch task: its
     /// dependencies had finished, and its earlier attempts were given up.
     fn make_way(&mut self, place: &Place) {

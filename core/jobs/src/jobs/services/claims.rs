@@ -206,30 +206,28 @@ impl VolumeClaims {
         }
         summaries
     }
-}
 
-impl Jobs {
     /// Returns the volume claim that determines the agent of a run.
-    pub(in crate::jobs) fn binding_claim(&self, spec: &Spec, index: Index) -> Option<&Claim> {
+    pub fn binding(&self, hosts: &Hosts, spec: &Spec, index: Index) -> Option<&Claim> {
         if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
             return None;
         }
-        let claim = self.services.volumes.get(&spec.qualified_name(), index)?;
+        let claim = self.get(&spec.qualified_name(), index)?;
         let key = (spec.qualified_name(), index);
         let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
         // If the agent was removed just after the launch, it may hold volumes that it never
         // reported.
-        (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
+        (claim.created || hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
     }
 
     /// Returns the resources that a run's task needs, including disk space for the volumes that it
     /// lacks.
-    pub(in crate::jobs) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
+    pub fn demand(&self, hosts: &Hosts, spec: &Spec, index: Index) -> Quantities {
         let mut demand = task::demand(spec);
         for (_, name, size) in spec.persistent_volumes() {
             let key = (spec.qualified_name(), index);
-            let exists = self.binding_claim(spec, index).is_some_and(|claim| {
-                let host = self.hosts.get(&claim.agent);
+            let exists = self.binding(hosts, spec, index).is_some_and(|claim| {
+                let host = hosts.get(&claim.agent);
                 host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
             });
             if !exists {
@@ -240,19 +238,27 @@ impl Jobs {
     }
 
     /// Records that an instance is about to be launched with its volumes on an agent.
-    pub(in crate::jobs) fn claim_agent(&mut self, spec: &Spec, index: Index, agent: &str) {
+    pub fn claim_agent(
+        &mut self,
+        hosts: &Hosts,
+        (spec, index, role): (&Spec, Index, &str),
+        agent: &str,
+        changed: &mut Changed,
+    ) {
         let claim = Claim {
             agent: agent.to_owned(),
-            hostname: self.hosts.get(agent).map_or("", Host::hostname).to_owned(),
+            hostname: hosts.get(agent).map_or("", Host::hostname).to_owned(),
             user: spec.user.clone(),
-            role: self.roles.role_of(spec).to_owned(),
-            created: self.binding_claim(spec, index).is_some(),
+            role: role.to_owned(),
+            created: self.binding(hosts, spec, index).is_some(),
             former: None,
         };
         let key = (spec.qualified_name(), index);
-        (self.services.volumes).set(key, Some(claim), &mut self.changed);
+        self.set(key, Some(claim), changed);
     }
+}
 
+impl Jobs {
     /// Returns the persistent volumes of a service, including those that no instance uses.
     pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
         let service = self.jobs.get(&id).filter(|job| job.is_service());

@@ -2,62 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::team::Teams;
+
 use super::Services;
 use crate::job::{Job, JobId};
-use crate::jobs::{Changed, JobTable, Jobs, Refusal};
+use crate::jobs::{Changed, JobTable, Refusal};
 use crate::record::Key;
 use crate::routes::Published;
 use crate::spec::{Route, Spec};
-
-impl Jobs {
-    /// Rejects a route that another service has, or that overlaps with a route of another owner:
-    /// another team, or in the default team another user. A service holds the routes of every
-    /// version that it may still run.
-    pub(in crate::jobs) fn check_routes(&self, specs: &[Spec]) -> Result<(), Refusal> {
-        specs
-            .iter()
-            .try_for_each(|it| it.check_assignments(&self.teams))?;
-        if specs.iter().all(|spec| spec.routes().is_empty()) {
-            return Ok(());
-        }
-        let submitted: BTreeMap<String, &Spec> =
-            specs.iter().map(|it| (it.qualified_name(), it)).collect();
-        // A change that replaces no instance releases the old routes immediately.
-        let is_released = |job: &Job| {
-            let new = submitted
-                .get(&job.spec.qualified_name())
-                .filter(|_| job.fallback.is_none());
-            new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
-        };
-        let services = self.services.all(&self.jobs);
-        let services = services.filter(|job| job.is_updatable() && !is_released(job));
-        let existing = services.flat_map(Job::specs).map(|spec| (&**spec, false));
-        let mut held: BTreeMap<_, Vec<(&Route, &Spec)>> = BTreeMap::new();
-        for (spec, is_new) in existing.chain(specs.iter().map(|spec| (spec, true))) {
-            for route in spec.routes() {
-                let others = held.entry((route.tcp, &route.host)).or_default();
-                if is_new {
-                    // Services that have moved to different teams keep the routes that they had.
-                    let before = self.jobs.spec_replaced_by(spec);
-                    let is_kept = before.is_some_and(|it| it.routes().contains(route));
-                    let mut rivals = others
-                        .iter()
-                        .filter(|it| !is_kept || it.1.team() == spec.team());
-                    rivals.try_for_each(|other| check_pair((route, spec), *other))?;
-                }
-                others.push((route, spec));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns notes on the routes of a job that no proxy serves.
-    pub(crate) fn route_notes(&self, spec: &Spec) -> Vec<String> {
-        let services = self.services.all(&self.jobs);
-        let services = services.filter(|job| job.is_updatable());
-        crate::routes::missing_entry_points(spec, services.map(|job| &*job.spec))
-    }
-}
 
 impl Services {
     /// Returns the routes of a service as they are stored.
@@ -86,6 +38,52 @@ impl Services {
                 changed.insert(Key::Routes(id));
             }
         }
+    }
+
+    /// Rejects a route that another service has, or that overlaps with a route of another owner:
+    /// another team, or in the default team another user. A service holds the routes of every
+    /// version that it may still run.
+    pub fn check_routes(
+        &self,
+        jobs: &JobTable,
+        teams: &Teams,
+        specs: &[Spec],
+    ) -> Result<(), Refusal> {
+        specs
+            .iter()
+            .try_for_each(|it| it.check_assignments(teams))?;
+        if specs.iter().all(|spec| spec.routes().is_empty()) {
+            return Ok(());
+        }
+        let submitted: BTreeMap<String, &Spec> =
+            specs.iter().map(|it| (it.qualified_name(), it)).collect();
+        // A change that replaces no instance releases the old routes immediately.
+        let is_released = |job: &Job| {
+            let new = submitted
+                .get(&job.spec.qualified_name())
+                .filter(|_| job.fallback.is_none());
+            new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
+        };
+        let services = self.all(jobs);
+        let services = services.filter(|job| job.is_updatable() && !is_released(job));
+        let existing = services.flat_map(Job::specs).map(|spec| (&**spec, false));
+        let mut held: BTreeMap<_, Vec<(&Route, &Spec)>> = BTreeMap::new();
+        for (spec, is_new) in existing.chain(specs.iter().map(|spec| (spec, true))) {
+            for route in spec.routes() {
+                let others = held.entry((route.tcp, &route.host)).or_default();
+                if is_new {
+                    // Services that have moved to different teams keep the routes that they had.
+                    let before = jobs.spec_replaced_by(spec);
+                    let is_kept = before.is_some_and(|it| it.routes().contains(route));
+                    let mut rivals = others
+                        .iter()
+                        .filter(|it| !is_kept || it.1.team() == spec.team());
+                    rivals.try_for_each(|other| check_pair((route, spec), *other))?;
+                }
+                others.push((route, spec));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -10,8 +10,25 @@ use crate::check::COUNT_MAX;
 use crate::faults::{self, Fault};
 use crate::job::{Counted, Index, Job, JobId, Killed, Live, Phase, Run};
 use crate::jobs::capacity::{Capacity, Room};
-use crate::jobs::{Jobs, runs_of};
+use crate::jobs::room::Occupancy;
+use crate::jobs::{Changed, JobTable, Jobs, runs_of};
 use crate::record::Key;
+
+impl JobTable {
+    /// Returns whether a service with `stop_first` has to wait for surplus instances, or for those
+    /// of a cancelled service with the same name.
+    pub(in crate::jobs) fn waits_for_exits(&self, job: &Job) -> bool {
+        if !job.stops_first() {
+            return false;
+        }
+        let namesakes = self.named(&job.spec.qualified_name());
+        let cancelled = namesakes.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
+        let surplus = job.surplus_runs().flat_map(|(_, run)| run.tasks());
+        surplus
+            .chain(cancelled.flat_map(Job::live))
+            .any(|task| !task.overdue)
+    }
+}
 
 impl Jobs {
     /// Makes sure that a service has a run with this index, even if it is beyond its count.
@@ -22,47 +39,12 @@ impl Jobs {
             .filter(|_| self.services.ids().contains(&id));
         // Earlier releases give the old instance beside a canary a run beyond the count.
         if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * COUNT_MAX {
-            self.extend_runs(id, index.position() + 1);
+            self.jobs[&id].extend_runs(
+                index.position() + 1,
+                &mut self.occupancy,
+                &mut self.changed,
+            );
         }
-    }
-
-    /// Adds runs to an unfinished job until it has at least this many.
-    pub(in crate::jobs) fn extend_runs(&mut self, id: JobId, length: usize) {
-        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.runs.len() < length) else {
-            return;
-        };
-        let before = job.runs.len();
-        let fresh = Run {
-            ended: job.number_floor,
-            counted: Some(Counted::all(job.number_floor)),
-            ..Run::default()
-        };
-        job.runs.resize(length, fresh);
-        self.occupancy.note(job);
-        let added = self.jobs.indexes(id).skip(before);
-        self.changed.extend(added.map(|index| Key::Run(id, index)));
-    }
-
-    /// Removes the last runs if they are surplus and have no task.
-    pub(in crate::jobs) fn trim_runs(&mut self, id: JobId) {
-        let job = &mut self.jobs[&id];
-        let extra = job.runs.iter().skip(job.width());
-        let highest = extra.map(|run| run.next_number() - 1).max();
-        if let Some(highest) = highest.filter(|highest| *highest > job.number_floor) {
-            job.number_floor = highest;
-            self.changed.insert(Key::Job(id));
-        }
-        for index in Index::first(job.runs.len()).rev() {
-            let is_surplus = job.is_surplus(index);
-            let Some(run) = job.runs.pop_if(|it| is_surplus && it.tasks().count() == 0) else {
-                break;
-            };
-            if job.timeline.keep(run.attempts) {
-                self.changed.insert(Key::Job(id));
-            }
-            self.changed.insert(Key::Run(id, index));
-        }
-        self.occupancy.note(job);
     }
 
     pub(in crate::jobs) fn stop_surplus(&mut self, id: JobId) {
@@ -99,21 +81,7 @@ impl Jobs {
         for (index, number) in kept {
             self.arrange(id, index, &[number], false);
         }
-        self.trim_runs(id);
-    }
-
-    /// Returns whether a service with `stop_first` has to wait for surplus instances, or for those
-    /// of a cancelled service with the same name.
-    pub(in crate::jobs) fn waits_for_exits(&self, job: &Job) -> bool {
-        if !job.stops_first() {
-            return false;
-        }
-        let namesakes = self.jobs.named(&job.spec.qualified_name());
-        let cancelled = namesakes.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
-        let surplus = job.surplus_runs().flat_map(|(_, run)| run.tasks());
-        surplus
-            .chain(cancelled.flat_map(Job::live))
-            .any(|task| !task.overdue)
+        self.jobs[&id].trim_runs(&mut self.occupancy, &mut self.changed);
     }
 }
 
@@ -125,6 +93,50 @@ impl Job {
             .get(index.position())
             .filter(|_| self.stops_first());
         run.is_some_and(|run| run.tasks().any(Live::is_exiting))
+    }
+
+    /// Adds runs to an unfinished job until it has at least this many.
+    pub(in crate::jobs) fn extend_runs(
+        &mut self,
+        length: usize,
+        occupancy: &mut Occupancy,
+        changed: &mut Changed,
+    ) {
+        let (id, before) = (self.id, self.runs.len());
+        if before >= length {
+            return;
+        }
+        let fresh = Run {
+            ended: self.number_floor,
+            counted: Some(Counted::all(self.number_floor)),
+            ..Run::default()
+        };
+        self.runs.resize(length, fresh);
+        occupancy.note(self);
+        let added = Index::first(length).skip(before);
+        changed.extend(added.map(|index| Key::Run(id, index)));
+    }
+
+    /// Removes the last runs if they are surplus and have no task.
+    pub(in crate::jobs) fn trim_runs(&mut self, occupancy: &mut Occupancy, changed: &mut Changed) {
+        let id = self.id;
+        let extra = self.runs.iter().skip(self.width());
+        let highest = extra.map(|run| run.next_number() - 1).max();
+        if let Some(highest) = highest.filter(|highest| *highest > self.number_floor) {
+            self.number_floor = highest;
+            changed.insert(Key::Job(id));
+        }
+        for index in Index::first(self.runs.len()).rev() {
+            let is_surplus = self.is_surplus(index);
+            let Some(run) = self.runs.pop_if(|it| is_surplus && it.tasks().count() == 0) else {
+                break;
+            };
+            if self.timeline.keep(run.attempts) {
+                changed.insert(Key::Job(id));
+            }
+            changed.insert(Key::Run(id, index));
+        }
+        occupancy.note(self);
     }
 }
 
