@@ -69,7 +69,8 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
             --command "$(fill 4); exec sleep 999"
         caprock job submit --team blog --name rank --cpus 1 --gpus 5 \
             --command "$(fill 8); exec sleep 999"
-        caprock job submit $ANN --name huge --cpus 99 --command true"#;
+        caprock job submit $ANN --name huge --cpus 99 --command true
+        caprock job submit $ANN --name shaky --service --backoff 5m --command 'seq 41 42; exit 1'"#;
     cluster.output(script).await?;
     let squeezed = |command: &str| format!("caprock {command} | tr -s ' '");
     let sizes = "caprock agent disk $ANN | awk '{ $2 = int($2 / 2) * 2; $3 = \"MB\"; print }'";
@@ -80,6 +81,9 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
     ] {
         cluster.until(sizes, expected).await;
     }
+    cluster
+        .until("caprock job status shaky $ANN", "41\n  42")
+        .await;
     #[rustfmt::skip]
     let steps = [
         ("usage --now $ANN", "train (job 2) shop ann 1 1 128 0 2"),
@@ -92,7 +96,7 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
         ("job status train $ANN", "2 GPUs"),
         ("agent status node-a $ANN", "attributes rack:north"),
         ("agent list $ANN", "rack:north"),
-        ("job list --state queued,succeeded $ANN | awk '{ printf $2 \",\" }'", "NAME,old,huge,"),
+        ("job list --state queued,succeeded $ANN | awk '{ printf $2 \",\" }'", "NAME,old,huge,shaky,"),
         ("job list --user stranger -o json", "[]"),
     ];
     for (command, expected) in steps {

@@ -315,6 +315,7 @@ service: {min_healthy_time: 0s}
   await step("the log link of a failed job opens its error", async () => {
     await submitNew({ name: "broken", command: "echo no such table >&2; exit 1" });
     await page.locator(".title").getByText("failed").waitFor();
+    await page.getByRole("group", { name: "Last output" }).getByText("no such table").waitFor();
     await follow(page, "Logs");
     await page.getByRole("log").getByText("no such table").waitFor();
   });

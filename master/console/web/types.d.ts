@@ -387,6 +387,7 @@ interface Attempt {
   ended_at: number;
   reason: string;
   message: string;
+  has_sidecars?: boolean;
 }
 interface ServiceRoute {
   host?: string;

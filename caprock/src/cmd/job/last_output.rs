@@ -1,4 +1,4 @@
-//! Shows the last lines of a failed task, for the commands that wait for a job.
+//! Shows the last lines of a failed task, for `job status` and the commands that wait for a job.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError, sandbox};
 use caprock_jobs::job;
-use caprock_jobs::view::{Detail, EndReason, State};
+use caprock_jobs::view::{Attempt, Detail, EndReason, State};
 
 use super::Client;
 use crate::cmd::run::output::Output;
@@ -32,12 +32,28 @@ struct Culprit<'a> {
 /// Prints the end of the output of a failed task to stderr. It prints nothing if no task has run,
 /// and the failure to read it is no error of the command.
 pub async fn report(client: &Client, detail: &Detail) {
-    let Some(task) = culprit(detail) else {
-        return;
-    };
-    if REPORTS.fetch_add(1, Ordering::Relaxed) >= REPORTS_MAX {
-        return;
+    if let Some(task) = culprit(detail)
+        && REPORTS.fetch_add(1, Ordering::Relaxed) < REPORTS_MAX
+    {
+        print(client, detail, task).await;
     }
+}
+
+/// Works like [`report`], if the job has failed or is a service that is down after a failure.
+pub async fn report_if_failing(client: &Client, detail: &Detail) {
+    let (job, last) = (&detail.summary, detail.timeline.last());
+    let has_stopped_itself =
+        |it: &Attempt| it.state != "TASK_KILLED" || it.reason == EndReason::FailedCheck;
+    let is_down = job.is_service() && job.tasks.waiting > 0;
+    let is_failing = job.state == State::Failed
+        || job.crashes.is_some()
+        || (is_down && last.is_some_and(has_stopped_itself));
+    if let Some(task) = culprit(detail).filter(|_| is_failing) {
+        print(client, detail, task).await;
+    }
+}
+
+async fn print(client: &Client, detail: &Detail, task: Culprit<'_>) {
     let (masters, at) = (client.masters.clone(), task.agent);
     let mut agent = Agent::new(Http::default(), masters, &at.id, Some(&at.address));
     let id = output::visible(task.id);
@@ -60,7 +76,7 @@ pub async fn report(client: &Client, detail: &Detail) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => eprintln!("{}", Output::describe_failure(task.id, &error)),
         Err(_) => {
-            eprintln!("the agent of task {id} does not respond: try 'caprock task logs {id}'")
+            eprintln!("the agent of task {id} does not respond: try 'caprock task logs {id}'");
         }
     }
 }

@@ -6,7 +6,7 @@ use caprock_jobs::view::{Detail, Summary, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
-use super::{Client, list, name_of, timeline};
+use super::{Client, last_output, list, name_of, timeline};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
@@ -109,11 +109,12 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         output::print(Format::Table, &rows, "tasks")?;
     }
     timeline::print(&detail)?;
-    let volumes: Vec<VolumeRow> = detail.volumes.into_iter().map(VolumeRow).collect();
+    let volumes: Vec<VolumeRow> = detail.volumes.iter().cloned().map(VolumeRow).collect();
     if !volumes.is_empty() {
         output::write_out(b"\n")?;
         output::print(Format::Table, &volumes, "volumes")?;
     }
+    block_on(Box::pin(last_output::report_if_failing(&client, &detail)))?;
     Ok(ExitCode::SUCCESS)
 }
 

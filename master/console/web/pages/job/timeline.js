@@ -1,13 +1,16 @@
 // The finished attempts of a job: when and where each ran, how it ended, and who asked for that.
 
 import { ago, card, empty, link, muted } from "../../components/basics.js";
+import { screenText } from "../../components/output.js";
 import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, duration } from "../../lib/format.js";
-import { liveJson } from "../../lib/live.js";
+import { live, liveJson } from "../../lib/live.js";
 import { hrefWith } from "../../lib/router.js";
+import { followLog } from "../../lib/sandbox.js";
 
 const RECENT = 3;
+const LAST_LINES = 8;
 /** The reasons for which an attempt counts as failed. */
 const FAILURES = [
   "exit",
@@ -36,9 +39,45 @@ const reasonBadge = (attempt) =>
 const taskLink = ({ framework_id }, { id }, text, query) =>
   link(text, ["tasks", framework_id, id], query);
 
+/**
+ * Reads the end of an attempt's stderr or, if that is empty, of its stdout.
+ * @param {JobDetail} job
+ * @param {Attempt} attempt
+ * @param {AbortSignal} signal
+ */
+async function readLastLines({ framework_id }, { id, agent, has_sidecars }, signal) {
+  const run = `/frameworks/${framework_id}/executors/${id}/runs/latest`;
+  const sandbox = has_sidecars ? `${run}/tasks/${id}` : run;
+  const read = async (/** @type {string} */ stream) => {
+    const source = { agentId: agent.id, path: `${sandbox}/${stream}`, isRotated: true };
+    return (await followLog(source, signal)).screen;
+  };
+  const errors = await read("stderr");
+  const screen = errors.isEmpty ? await read("stdout") : errors;
+  screen.lines = screen.lines.filter((line) => line.length > 0).slice(-LAST_LINES);
+  return screen;
+}
+
+/** Shows the last output of a failed attempt, if there is any that the user may read. @param {JobDetail} job @param {Attempt} attempt */
+function lastOutput(job, attempt) {
+  /** @type {import("../../lib/live.js").Live<import("../../lib/ansi.js").Screen>} */
+  const { data, error } = live(
+    "last output",
+    attempt.id,
+    async (signal, known) => known ?? readLastLines(job, attempt, signal),
+    { isOptional: true },
+  );
+  if (error) return h("footer.pager", null, muted(`The output is unavailable: ${error.message}`));
+  const props = { tabindex: 0, role: "group", "aria-label": `Last output of ${attempt.id}` };
+  return Boolean(data?.lines.length) && data && h("div.output", props, screenText(data));
+}
+
 /** Shows the latest attempts that did not complete, so that a cause needs no click. @param {JobDetail} job */
 export function recentStops(job) {
   const stops = (job.timeline ?? []).filter(({ reason }) => reason !== "completed");
+  const last = stops.at(-1);
+  const isExplained = last?.started_at && FAILURES.includes(last.reason);
+  const isInTrouble = job.state === "failed" || job.state === "degraded";
   const line = (/** @type {Attempt} */ attempt) =>
     h(
       "li",
@@ -52,7 +91,10 @@ export function recentStops(job) {
     stops.length > 0 &&
     card(
       "Recent failures and stops",
-      h("ul.feed", null, stops.slice(-RECENT).toReversed().map(line)),
+      [
+        h("ul.feed", null, stops.slice(-RECENT).toReversed().map(line)),
+        isExplained && isInTrouble && job.may_change !== false ? lastOutput(job, last) : null,
+      ],
       h("a", { href: hrefWith({ tab: "timeline" }) }, "All attempts"),
     )
   );
