@@ -83,7 +83,7 @@ const CASES: &[Case] = &[
     Prints("echo piped | caprock task exec -i web cat", "piped"),
     Prints("caprock ui --no-open --ttl 1s", "/#/?code="),
     Prints("caprock task top -o json", "\"cpus_allocated\": 0.1,"),
-    Prints("caprock agent disk $ANN", "task web."),
+    Prints("caprock agent disk $ANN -o json", "\"name\": \"web."),
     Prints("caprock usage --now", "web (job"),
     Prints("caprock framework list", "connected"),
     Prints("caprock task list --watch | head -n 3 | grep -c FRAMEWORK", "2"),

@@ -68,9 +68,10 @@ impl Containerizer {
         let used = bytes(disk.f_blocks.saturating_sub(disk.f_bfree));
         let known = entries.iter().map(|it| it.bytes).sum();
         entries.push(Entry::new(Kind::Other, used.saturating_sub(known)));
+        let free_bytes = bytes(disk.f_bavail);
         Ok(DiskUsage {
-            total_bytes: bytes(disk.f_blocks),
-            free_bytes: bytes(disk.f_bavail),
+            total_bytes: used.saturating_add(free_bytes),
+            free_bytes,
             entries,
         })
     }

@@ -17,8 +17,9 @@ use crate::output::{self, Format, Row};
 
 /// How many agents are asked concurrently.
 const CONCURRENCY: usize = 64;
-/// A table of several agents has this many entries of each.
+/// A table of several agents has this many entries of each, and none below a megabyte.
 const BRIEF: usize = 8;
+const MEGABYTE: u64 = 1 << 20;
 
 #[derive(Serialize)]
 struct Disk<'a> {
@@ -34,9 +35,11 @@ impl Disk<'_> {
     }
 
     /// Returns the rows of the largest entries, and one for the free space.
-    fn rows(&self, most: usize) -> impl Iterator<Item = DiskRow<'_>> {
-        let entries = self.usage.entries.iter().take(most).map(Some);
-        let rows = entries.chain([None]);
+    fn rows(&self, is_brief: bool) -> impl Iterator<Item = DiskRow<'_>> {
+        let all = &self.usage.entries;
+        let large = all.iter().take(BRIEF).filter(|it| it.bytes >= MEGABYTE);
+        let count = if is_brief { large.count() } else { all.len() };
+        let rows = all[..count].iter().map(Some).chain([None]);
         rows.map(|entry| DiskRow { disk: self, entry })
     }
 }
@@ -56,7 +59,10 @@ impl Row for DiskRow<'_> {
         let bytes = entry.map_or(disk.usage.free_bytes, |it| it.bytes);
         vec![
             disk.hostname.to_owned(),
-            bytes.div_ceil(1 << 20).to_string(),
+            match bytes {
+                1..MEGABYTE => "<1".to_owned(),
+                _ => (bytes / MEGABYTE).to_string(),
+            },
             format!("{:.0}%", disk.share(bytes) * 100.0),
             entry.map_or_else(|| "free".to_owned(), describe),
             entry.and_then(owner).unwrap_or_default(),
@@ -127,10 +133,10 @@ async fn show(word: Option<&str>, query: &QueryFlags) -> anyhow::Result<ExitCode
     if query.output == Format::Json {
         return output::print_one(&disks).map(|()| code);
     }
-    let most = if agents.len() > 1 { BRIEF } else { usize::MAX };
-    let rows: Vec<DiskRow<'_>> = disks.iter().flat_map(|it| it.rows(most)).collect();
+    let is_brief = agents.len() > 1;
+    let rows: Vec<DiskRow<'_>> = disks.iter().flat_map(|it| it.rows(is_brief)).collect();
     output::print(Format::Table, &rows, "measured disks")?;
-    if disks.iter().any(|it| it.usage.entries.len() > most) {
+    if is_brief {
         eprintln!("\nThese are the largest entries. 'caprock agent disk AGENT' shows more.");
     }
     Ok(code)

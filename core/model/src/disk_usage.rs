@@ -12,6 +12,7 @@ const NAMED_MAX: usize = 100;
 /// One measurement of a disk. The entries add up to its used space.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUsage {
+    /// The used and the free space, without the blocks that are reserved for root.
     pub total_bytes: u64,
     /// The space that tasks can still use.
     pub free_bytes: u64,
