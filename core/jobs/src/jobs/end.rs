@@ -206,9 +206,10 @@ impl Jobs {
         let excused = excused.or_else(|| self.jobs[&id].end_by_peer(&self.hosts, task, end));
         let end = excused.as_ref().unwrap_or(end);
         self.continue_run(now, id, index, task, end);
-        let Some(gang) = self.jobs.get(&id).filter(|job| job.spec.gang) else {
+        let gang = &self.jobs[&id];
+        if !gang.spec.gang {
             return;
-        };
+        }
         if gang.has_rank_0_succeeded() {
             self.stop_other_ranks(now, id);
         } else if end.state == TaskState::TaskFailed && gang.deciding_task().is_some() {

@@ -139,9 +139,7 @@ impl JobTable {
 impl Jobs {
     /// Evicts a task of a run, unless that was already decided.
     pub(super) fn evict(&mut self, id: JobId, index: Index, eviction: &Eviction) {
-        let Some(run) = self.jobs.run_mut(id, index) else {
-            return;
-        };
+        let run = &mut self.jobs[(id, index)];
         if run
             .eviction
             .as_ref()
@@ -160,7 +158,7 @@ impl Jobs {
         (id, index): (JobId, Index),
         eviction: &Eviction,
     ) {
-        match self.jobs.get(&id).is_some_and(|job| job.spec.gang) {
+        match self.jobs[&id].spec.gang {
             true => self.stop_gang(now, id, eviction),
             false => self.evict(id, index, eviction),
         }

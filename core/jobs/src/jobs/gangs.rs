@@ -126,9 +126,10 @@ impl Jobs {
 
     /// Ends an attempt. The gang is queued again, unless it has used up its retries.
     pub(super) fn stop_gang(&mut self, now: Millis, id: JobId, eviction: &Eviction) {
-        let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) else {
+        let job = &self.jobs[&id];
+        if job.phase != Phase::Active {
             return;
-        };
+        }
         self.evictions.graces.remove(&id);
         if job.has_rank_0_succeeded() {
             return self.stop_other_ranks(now, id);
@@ -151,13 +152,10 @@ impl Jobs {
         self.hosts.have_changed = true;
         for index in self.jobs.indexes(id) {
             self.evict(id, index, eviction);
-            let Some(run) = self
-                .jobs
-                .run_mut(id, index)
-                .filter(|run| run.live.is_none())
-            else {
+            let run = &mut self.jobs[(id, index)];
+            if run.live.is_some() {
                 continue;
-            };
+            }
             match (run.outcome, has_failed) {
                 (Some(Outcome::Succeeded), false) if is_lost => {
                     run.outcome = None;

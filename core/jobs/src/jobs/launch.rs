@@ -89,9 +89,7 @@ impl Jobs {
     }
 
     fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
-        let Some(job) = self.jobs.get_mut(&start.job) else {
-            return;
-        };
+        let job = &mut self.jobs[&start.job];
         let (is_gang, mut variables) = (job.spec.gang, Vec::new());
         if is_gang {
             let number = job.attempt().number;
@@ -129,13 +127,8 @@ impl Jobs {
         allotment: Allotment,
         variables: &[(&str, String)],
     ) {
-        let (Some(job), Some(run), Some(host)) = (
-            self.jobs.get(&id),
-            self.jobs.run(id, index),
-            self.hosts.get(agent),
-        ) else {
-            return;
-        };
+        let (job, run) = (&self.jobs[&id], &self.jobs[(id, index)]);
+        let host = self.hosts.get(agent).expect("the round has chosen it");
         let spec = Arc::clone(job.target(index).0);
         let place = Place {
             job: id,
@@ -186,9 +179,8 @@ impl Jobs {
         self.dequeue(id, index);
         self.live.insert((id, index));
         self.evictions.note_task(id, &live);
-        if let Some(run) = self.jobs.run_mut(id, index) {
-            (run.live, run.not_before) = (Some(live), None);
-        }
+        let run = &mut self.jobs[(id, index)];
+        (run.live, run.not_before) = (Some(live), None);
     }
 
     /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so

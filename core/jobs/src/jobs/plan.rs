@@ -114,9 +114,7 @@ impl Simulation {
                 plan.notes
                     .push(format!("it would evict tasks of other owners ({tasks})"));
             }
-            let Some(job) = self.runner.jobs.get(id) else {
-                continue;
-            };
+            let job = &self.runner.jobs[id];
             if !is_complete && job.fallback.is_some() {
                 plan.notes
                     .push("only the first steps of the update were simulated".to_owned());
@@ -212,9 +210,7 @@ impl Simulation {
     fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
         let mut notes = Vec::new();
         self.runner.dependents.unlink(&mut self.runner.jobs, id);
-        let Some(job) = self.runner.jobs.get(&id) else {
-            return notes;
-        };
+        let job = &self.runner.jobs[&id];
         if job.phase == Phase::Blocked || job.pending.is_some() {
             let spec = job.pending.as_ref().unwrap_or(&job.spec);
             notes.push(match spec.after.is_empty() {

@@ -45,9 +45,10 @@ impl Jobs {
     /// Stops the remaining tasks of a gang whose task 0 has succeeded.
     pub(super) fn stop_other_ranks(&mut self, now: Millis, id: JobId) {
         for index in self.jobs.indexes(id) {
-            let Some(run) = self.jobs.run(id, index).filter(|run| run.outcome.is_none()) else {
+            let run = &self.jobs[(id, index)];
+            if run.outcome.is_some() {
                 continue;
-            };
+            }
             if let Some(number) = run.live.as_ref().map(|it| it.number) {
                 self.evict(id, index, &gangs::stopped(number, "task 0 has succeeded"));
             } else {

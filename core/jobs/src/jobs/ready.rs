@@ -265,7 +265,7 @@ impl Jobs {
     pub(super) fn ready_services(&self) -> impl Iterator<Item = &Job> {
         let ids = self.services.ids().iter();
         ids.filter(|id| self.queue.has_ready(**id))
-            .filter_map(|id| self.jobs.get(id))
+            .map(|id| &self.jobs[id])
     }
 
     /// Returns the ready runs of a job that are in this role and that `max_running` and

@@ -45,6 +45,8 @@ mod world;
 
 use proptest::prelude::*;
 
+use caprock_model::DurationMs;
+
 use super::*;
 use crate::Spec;
 use crate::spec::{Service, Span};

@@ -248,9 +248,7 @@ impl Jobs {
     /// dependencies had finished, and its earlier attempts were given up.
     fn make_way(&mut self, place: &Place) {
         let id = place.job;
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
+        let job = &mut self.jobs[&id];
         let is_gang = job.spec.gang;
         if job.phase == Phase::Blocked {
             job.phase = Phase::Active;
@@ -260,9 +258,7 @@ impl Jobs {
         }
         let peers = self.jobs.indexes(id).filter(|_| is_gang);
         for index in peers.chain([place.index]) {
-            let Some(run) = self.jobs.run_mut(id, index) else {
-                continue;
-            };
+            let run = &mut self.jobs[(id, index)];
             if let Some(old) = run.live.take_if(|live| live.number < place.number) {
                 run.ended = run.ended.max(old.number);
                 self.changed.insert(Key::Run(id, index));

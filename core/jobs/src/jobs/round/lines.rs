@@ -140,7 +140,7 @@ impl<'a> Cursor<'a> {
                 self.index = index;
                 return true;
             }
-            let Some(job) = self.jobs.find_map(|id| jobs.jobs.get(&id)) else {
+            let Some(job) = self.jobs.next().map(|id| &jobs.jobs[&id]) else {
                 return false;
             };
             (self.job, self.runs) = (job, Box::new(jobs.startable(job, role)));
@@ -209,7 +209,7 @@ impl<'a> Line<'a> {
         is_class: bool,
     ) {
         let (jobs, role) = (round.jobs, self.role);
-        if let Some(job) = ids.find_map(|id| jobs.jobs.get(&id)) {
+        if let Some(job) = ids.next().map(|id| &jobs.jobs[&id]) {
             let cursor = Box::new(Cursor {
                 jobs: ids,
                 is_class,

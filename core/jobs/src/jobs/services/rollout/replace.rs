@@ -36,9 +36,10 @@ impl Step {
 
 impl Jobs {
     pub(super) fn replace_instances(&mut self, now: Millis, id: JobId, parallel: usize) {
-        let Some(job) = self.jobs.get(&id).filter(|job| !is_steady(job)) else {
+        let job = &self.jobs[&id];
+        if is_steady(job) {
             return;
-        };
+        }
         let steps = steps(now, job, &Overlap::new(self, job), parallel);
         let mut starting = Vec::new();
         for step in steps {

@@ -9,9 +9,10 @@ use crate::record::Key;
 
 impl Jobs {
     pub(super) fn extend_new_set(&mut self, id: JobId, parallel: usize) {
-        let Some(job) = self.jobs.get(&id).filter(|job| job.fallback.is_some()) else {
+        let job = &self.jobs[&id];
+        if job.fallback.is_none() {
             return;
-        };
+        }
         let (version, joining) = (
             job.version,
             joining(job, &Overlap::new(self, job), parallel),
