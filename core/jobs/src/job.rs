@@ -461,14 +461,6 @@ impl Run {
         serving.chain(&mut self.stopping)
     }
 
-    /// Limits the remaining backoff to its full length, because the clock of the previous leader
-    /// may have been ahead by any amount.
-    pub fn limit_backoff(&mut self, now: Millis) {
-        if let (Some(at), Some(last)) = (self.not_before, self.attempts.last()) {
-            self.not_before = Some(at.min(now + (at - last.ended_at)));
-        }
-    }
-
     /// Returns why a task of this run is evicted, if it is.
     pub fn eviction_of(&self, task: &Live) -> Option<&Eviction> {
         self.eviction.as_ref().filter(|it| task.number <= it.number)

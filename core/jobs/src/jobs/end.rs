@@ -172,6 +172,27 @@ impl Run {
     }
 }
 
+impl Job {
+    /// Limits the remaining backoffs to their full length, because the clock of the previous leader
+    /// may have been ahead by any amount.
+    pub(super) fn limit_backoffs(&mut self, now: Millis) {
+        let (spec, is_service) = (&self.spec, self.is_service());
+        let of_gang: u32 = self
+            .runs
+            .iter()
+            .map(|run| run.failures)
+            .fold(0, u32::saturating_add);
+        for run in &mut self.runs {
+            let longest = match (is_service, spec.gang) {
+                (true, _) => service_backoff(spec, run.failures),
+                (false, true) => batch_backoff(spec, of_gang),
+                (false, false) => batch_backoff(spec, run.failures),
+            };
+            run.not_before = run.not_before.map(|at| at.min(now + longest.max(PAUSE)));
+        }
+    }
+}
+
 /// Returns the failures of the other tasks of a gang, because they share their retries.
 fn failures_of_peers(job: &Job, index: Index) -> u32 {
     let peers = Index::all().zip(&job.runs).filter(|(at, _)| *at != index);

@@ -47,6 +47,7 @@ impl Jobs {
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
         for id in ids {
+            jobs.jobs[&id].limit_backoffs(now);
             jobs.dependents.link(&mut jobs.jobs, id);
             jobs.enqueue(id);
             jobs.schedules.plan(&mut jobs.jobs[&id]);
@@ -118,10 +119,7 @@ impl Jobs {
             Key::Run(id, index) => {
                 self.add_surplus_run(*id, *index);
                 match self.jobs.run_mut(*id, *index) {
-                    Some(run) => {
-                        *run = Run::decode(value)?;
-                        run.limit_backoff(now);
-                    }
+                    Some(run) => *run = Run::decode(value)?,
                     None => self.changed.extend([key.clone()]),
                 }
             }
