@@ -13,10 +13,10 @@ use caprock_proto::mesos::v1::network_info::Protocol;
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use reqwest::StatusCode;
 use reqwest::redirect::Policy;
+use reqwest::{StatusCode, Url};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::oneshot;
 
 use super::command;
@@ -162,27 +162,75 @@ impl Probe {
                 .boxed()
             }
             Probe::Http { url } => {
-                let ask = async move || match ask(&url, style).await {
-                    Ok(status) => Outcome::Answered(status.as_u16())
-                        .explained(style, || format!("GET {url} returned HTTP {status}")),
-                    Err(error) => {
-                        let error = anyhow::Error::from(error);
-                        Outcome::Failed(format!("{error:#}")).explained(style, || {
-                            format!("GET {url} failed: {}", error.root_cause())
-                        })
-                    }
-                };
+                let own = second_address(containerizer, container, style);
+                let ask = move || probe_http(url, own, style);
                 in_network(containerizer.network_of(container), ask).boxed()
             }
             Probe::Tcp { address, port } => {
-                let connect = async move || match TcpStream::connect((address, port)).await {
-                    Ok(_) => Outcome::Connected(true),
-                    Err(error) => Outcome::Connected(false)
-                        .explained(style, || format!("cannot connect to port {port}: {error}")),
-                };
+                let own = second_address(containerizer, container, style);
+                let connect = move || probe_tcp((address, port), own, style);
                 in_network(containerizer.network_of(container), connect).boxed()
             }
         })
+    }
+}
+
+/// Returns the address that a job's probe tries if the loopback address refuses the connection.
+/// Loopback comes first, because some programs show their health only to local clients.
+fn second_address(
+    containerizer: &Containerizer,
+    container: &ContainerId,
+    style: Style,
+) -> Option<String> {
+    (style != Style::Mesos).then(|| containerizer.address_of(container))?
+}
+
+/// Resolves a task's address, unless it cannot listen there, as with an address behind NAT.
+async fn bindable(address: Option<String>) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((address?.as_str(), 0)).await.ok()?;
+    let address = socket.local_addr().ok()?.ip();
+    (address != Ipv4Addr::LOCALHOST).then_some(address)
+}
+
+fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |it| it.source());
+    let mut causes = causes.filter_map(|it| it.downcast_ref::<std::io::Error>());
+    causes.any(|it| it.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+async fn probe_http(mut url: String, own: Option<String>, style: Style) -> Outcome {
+    let mut answer = ask(&url, style).await;
+    if answer.as_ref().is_err_and(|error| is_refusal(error))
+        && let Some(address) = bindable(own).await
+        && let Ok(mut other) = Url::parse(&url)
+        && other.set_ip_host(address).is_ok()
+    {
+        url = other.into();
+        answer = ask(&url, style).await;
+    }
+    match answer {
+        Ok(status) => Outcome::Answered(status.as_u16())
+            .explained(style, || format!("GET {url} returned HTTP {status}")),
+        Err(error) => {
+            let error = anyhow::Error::from(error);
+            Outcome::Failed(format!("{error:#}")).explained(style, || {
+                format!("GET {url} failed: {}", error.root_cause())
+            })
+        }
+    }
+}
+
+async fn probe_tcp((address, port): (IpAddr, u16), own: Option<String>, style: Style) -> Outcome {
+    let mut connection = TcpStream::connect((address, port)).await;
+    if connection.as_ref().is_err_and(|error| is_refusal(error))
+        && let Some(address) = bindable(own).await
+    {
+        connection = TcpStream::connect((address, port)).await;
+    }
+    match connection {
+        Ok(_) => Outcome::Connected(true),
+        Err(error) => Outcome::Connected(false)
+            .explained(style, || format!("cannot connect to port {port}: {error}")),
     }
 }
 
@@ -321,6 +369,38 @@ mod tests {
         assert_eq!(check(Some("/a?b")), url("http://127.0.0.1:8080/a?b"));
         assert_eq!(check(Some("a")), url("http://127.0.0.1:8080/a"));
         assert_eq!(Probe::of_check(&CheckInfo::default()), None);
+    }
+
+    #[tokio::test]
+    async fn probes_reach_a_program_that_listens_only_on_its_own_address() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        // Loopback refuses connections to this port, and no other test can take it.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let port = reserved.local_addr().unwrap().port();
+        let listener = tokio::net::TcpListener::bind(("127.0.0.77", port));
+        let listener = listener.await.unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                if stream.read(&mut [0; 1024]).await.is_ok_and(|it| it > 0) {
+                    let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+                    stream.write_all(response).await.unwrap();
+                }
+            }
+        });
+        let style = Style::Job { shows_output: true };
+        for (own, passes) in [
+            (Some("127.0.0.77"), true),
+            (Some("127.0.0.78"), false),
+            (None, false),
+        ] {
+            let own = || own.map(str::to_owned);
+            let http = probe_http(format!("http://127.0.0.1:{port}/"), own(), style).await;
+            let tcp = probe_tcp((Ipv4Addr::LOCALHOST.into(), port), own(), style).await;
+            let results = [http.is_healthy(), tcp.is_healthy()];
+            assert_eq!(results, [passes; 2], "{http:?} {tcp:?}");
+        }
     }
 
     #[test]

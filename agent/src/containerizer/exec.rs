@@ -168,6 +168,22 @@ impl Containerizer {
         })
     }
 
+    /// Returns the address of a container in its network. On the host network, that is the agent's.
+    pub fn address_of(&self, container: &ContainerId) -> Option<String> {
+        let Some(namespace) = self.network_of(container) else {
+            return Some(self.settings().environment.address().to_owned());
+        };
+        let networks = match self.run_dir(container).engine() {
+            Some(delegated) => delegated.networks(),
+            None => {
+                let networks = self.settings().tools.networks.as_ref().ok()?;
+                networks.attached_at(&namespace)?.networks
+            }
+        };
+        let mut addresses = networks.into_iter().flat_map(|it| it.ip_addresses);
+        addresses.find_map(|it| it.ip_address)
+    }
+
     /// Returns the network namespace file of a container or of its pod, if it has one.
     pub fn network_of(&self, container: &ContainerId) -> Option<PathBuf> {
         let run = self.run_dir(container);

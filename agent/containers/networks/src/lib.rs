@@ -242,6 +242,11 @@ impl Networks {
         Attached::of(&dir, &record).ok()
     }
 
+    /// Looks up the attachment with this [`Attached::namespace`], which containers may share.
+    pub fn attached_at(&self, namespace: &Path) -> Option<Attached> {
+        self.attached(namespace.parent()?.file_name()?.to_str()?)
+    }
+
     /// Mounts the namespace of a running container again if its mount is gone. That happens when
     /// each start of the agent has a new mount namespace, as with `PrivateTmp=` in its unit.
     pub fn reopen(&self, container: &str, pid: u32) -> Result<(), Error> {
