@@ -22,7 +22,7 @@ mod zone;
 
 pub use catalog::Catalog;
 pub use instance::Entry;
-pub use name::{label, split_address};
+pub use name::{instance_name, label, split_address, team_domain};
 pub use zone::Cluster;
 
 #[cfg(test)]

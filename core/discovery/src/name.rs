@@ -43,6 +43,25 @@ pub(crate) fn job_key(name: &str, team: Option<&str>) -> Key {
     key
 }
 
+/// Returns the name below which a team has its services, without the domain.
+pub fn team_domain(team: Option<&str>) -> String {
+    text_of(&team.map_or_else(|| vec![JOBS.to_owned()], team_key))
+}
+
+/// Returns the name of the instance to which a task of a service belongs, without the domain. The
+/// task has an ID such as `web.17.0.1`, and may be a sidecar.
+pub fn instance_name(task: &str, team: Option<&str>) -> Option<String> {
+    let (index, _) = index_and_attempt(task)?;
+    let service = job_key(task.split('.').next()?, team);
+    Some(format!("{index}.{}", text_of(&service)))
+}
+
+/// Reads the last two numbers of a task ID such as `web.17.0.1`.
+pub(crate) fn index_and_attempt(task: &str) -> Option<(u32, u32)> {
+    let mut numbers = task.split('.').skip(2).map(|it| it.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
+}
+
 /// Returns the key of a name such as `search.marathon`.
 pub(crate) fn key_of(name: &str) -> Key {
     let parts = name.rsplit('.').filter(|part| !part.is_empty());

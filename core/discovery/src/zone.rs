@@ -1,11 +1,11 @@
 //! What each name in the cluster's domain stands for. The names are those of Mesos-DNS
-//! (records/generator.go), except for the targets of SRV records.
+//! (records/generator.go), except for the targets of SRV records and the names of instances.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::holders::BY_PRINCIPAL;
 use crate::name::{self, Key};
-use crate::view::Port;
+use crate::view::{Port, State};
 use crate::{Catalog, Entry};
 
 /// The maximum number of records in an answer. This many SRV records fit into one TCP message.
@@ -20,7 +20,6 @@ const AGENTS: &str = "slave";
 
 /// Returns whether a label directly below the domain is unavailable to frameworks.
 pub(crate) fn is_reserved(label: &str) -> bool {
-    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     [
         name::JOBS,
         BY_PRINCIPAL,
@@ -31,6 +30,10 @@ pub(crate) fn is_reserved(label: &str) -> bool {
     ]
     .contains(&label)
         || label.strip_prefix("master").is_some_and(is_number)
+}
+
+fn is_number(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// What a master knows about the cluster.
@@ -80,8 +83,29 @@ impl Cluster<'_> {
     pub(crate) fn lookup(&self, labels: &[&str]) -> Option<Node> {
         self.infrastructure(labels).or_else(|| match labels {
             [rest @ .., AGENTS] => self.tasks(rest, true),
+            // `0.db.jobs` is never a name of a team `db`, which could otherwise stand in for an
+            // instance of the default team's service while that is down.
+            [index, _, name::JOBS] if is_number(index) => self.instance(labels),
+            [index, _, _, name::JOBS] if is_number(index) => {
+                self.instance(labels).or_else(|| self.tasks(labels, false))
+            }
             _ => self.tasks(labels, false),
         })
+    }
+
+    /// Looks up `INDEX.SERVICE.jobs` or `INDEX.SERVICE.TEAM.jobs`, whether the instance is ready or
+    /// not. Of two tasks, the successor has the name, because it may need it to become ready.
+    fn instance(&self, labels: &[&str]) -> Option<Node> {
+        let (wanted, service) = labels.split_first()?;
+        let wanted: u32 = wanted.parse().ok()?;
+        let tasks = self.catalog.in_dns(key_of(service)).filter_map(|entry| {
+            let (index, attempt) = name::index_and_attempt(&entry.instance.task_id)?;
+            let rank = (entry.instance.state != State::Stopping, entry.job?, attempt);
+            (index == wanted).then_some((rank, entry))
+        });
+        let (_, entry) = tasks.max_by_key(|(rank, _)| *rank)?;
+        let addresses = entry.addresses.iter().filter(|_| !entry.awaits_address);
+        Some(Node::with_hosts(addresses.map(String::as_str)))
     }
 
     fn infrastructure(&self, labels: &[&str]) -> Option<Node> {

@@ -17,7 +17,8 @@ pub struct DnsFlags {
     #[arg(id = "dns_listen", long = "dns-listen", value_name = "IP:PORT,...")]
     #[arg(value_delimiter = ',', value_parser = address, help_heading = "DNS")]
     pub listen: Vec<SocketAddr>,
-    /// Domains under which tasks have names, as in web.jobs.caprock
+    /// Domains under which tasks have names, as in web.jobs.caprock. Tasks are told their names
+    /// in the first one
     #[arg(id = "dns_domains", long = "dns-domains", value_name = "DOMAIN,...")]
     #[arg(
         value_delimiter = ',',

@@ -46,7 +46,7 @@ impl World {
     }
 }
 
-fn in_team(mut fields: Value, team: &str) -> Value {
+pub(super) fn in_team(mut fields: Value, team: &str) -> Value {
     let labels = fields["labels"]["labels"].as_array_mut().unwrap();
     labels.push(json!({"key": team::LABEL, "value": team}));
     fields

@@ -45,7 +45,7 @@ fn check_one(spec: &Spec, sidecar: &Sidecar) -> Result<(), Problem> {
         );
     }
     let alone = spec.of_sidecar(sidecar).with_count(1);
-    super::check(&alone)?;
+    super::check_fields(&alone)?;
     match &sidecar.health {
         Some(_) if sidecar.init => problem("health", "it does not apply with 'init': remove it"),
         Some(health) => check_health(&alone, health),

@@ -1,0 +1,58 @@
+//! Validates the placeholders for DNS names.
+
+use caprock_template::{Placeholder, placeholders};
+
+use super::{Problem, problem};
+use crate::spec::Spec;
+
+pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
+    match spec.field_with(Placeholder::DnsName) {
+        Some(field) if spec.service.is_none() => problem(
+            field,
+            "only the instances of a service have a 'dns_name': use 'address', or add 'service'",
+        ),
+        _ => Ok(()),
+    }
+}
+
+impl Spec {
+    /// Returns whether a template of the job or of a sidecar contains a DNS name.
+    pub(crate) fn uses_dns_names(&self) -> bool {
+        let names = [Placeholder::DnsName, Placeholder::DnsDomain];
+        names.into_iter().any(|it| self.field_with(it).is_some())
+    }
+
+    fn field_with(&self, wanted: Placeholder<'_>) -> Option<&'static str> {
+        let field_of = |spec: &Spec| {
+            let mut templates = spec.templates();
+            let found = templates.find(|it| placeholders(it.text).any(|it| it == wanted));
+            found.map(|it| it.field)
+        };
+        let mut sidecars = self.sidecars.iter();
+        let in_sidecar = sidecars.any(|it| field_of(&self.of_sidecar(it)).is_some());
+        field_of(self).or(in_sidecar.then_some("sidecars"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_services_and_their_sidecars_have_a_name() {
+        let env = json!({"ME": {"template": "{{ dns_name }}"}});
+        let sidecars = json!([{"name": "proxy", "command": "true", "env": env}]);
+        for (field, value) in [("env", env), ("sidecars", sidecars)] {
+            let mut job = json!({"name": "db", "user": "me", "command": "true", field: value});
+            let spec: Spec = serde_json::from_value(job.clone()).unwrap();
+            assert_eq!(crate::check(&spec).unwrap_err().field, field);
+            job["service"] = json!({});
+            let spec: Spec = serde_json::from_value(job).unwrap();
+            crate::check(&spec).unwrap();
+            let (revision, _) = crate::revision::needed_by(&spec);
+            assert_eq!(revision, caprock_registry::DNS_NAMES_REVISION);
+        }
+    }
+}
