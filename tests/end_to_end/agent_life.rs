@@ -87,6 +87,7 @@ async fn drain_continues_under_the_next_leader() -> Result<()> {
             nanos: 0,
         }),
         mark_gone: None,
+        force_after: None,
     };
     let drain = Call {
         drain_agent: Some(drain),

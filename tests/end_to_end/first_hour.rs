@@ -170,7 +170,8 @@ async fn confirmations_list_what_happens() -> Result<()> {
     }
     let drain = [
         "Service db stops 1 instance until you reactivate the agent",
-        "Service web loses 2 instances that no other agent can take",
+        "Service web has 2 instances that no other agent can take",
+        "The drain waits until there is capacity",
         "pass --yes",
     ];
     says(&masters, "agent drain localhost", false, &drain).await?;

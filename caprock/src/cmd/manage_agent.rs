@@ -1,31 +1,27 @@
 //! `caprock agent status|drain|deactivate|reactivate|gone`.
 
+mod drain;
+
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use caprock_client::{ClientError, Operator};
-use caprock_proto::google::protobuf;
+use caprock_proto::mesos::v1::Task;
 use caprock_proto::mesos::v1::master::{Call, call};
-use caprock_proto::mesos::v1::{DrainState, Task};
 use serde::Serialize;
 
-use super::agents::{software, state, summary};
+use super::agents::{Attributes, software, state, summary};
 use super::interaction::{confirm_effects, report};
 use super::lookup::{self, AgentState, Intent, Named, NoMatch, State};
 use super::reservation::reserved_by_role;
 use crate::block_on;
-use crate::cli::operate::{AgentCommand, DrainFlags, OneAgent};
+use crate::cli::operate::{AgentCommand, OneAgent};
 use crate::output::{self, Fact, Format, Row};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The exit status when `--deadline` passes, the same as that of timeout(1).
-const TIMED_OUT: u8 = 124;
 
 pub fn run(command: &AgentCommand) -> anyhow::Result<ExitCode> {
     match command {
         AgentCommand::Status(flags) => block_on(status(flags))?,
-        AgentCommand::Drain(flags) => block_on(Box::pin(drain(flags)))?,
+        AgentCommand::Drain(flags) => block_on(Box::pin(drain::run(flags)))?,
         AgentCommand::Deactivate(flags) => block_on(set_active(flags, false))?,
         AgentCommand::Reactivate(flags) => block_on(set_active(flags, true))?,
         AgentCommand::Gone {
@@ -46,7 +42,7 @@ pub async fn find(flags: &OneAgent) -> anyhow::Result<(Operator, AgentState)> {
 }
 
 /// Finds a reachable agent, and tells an unreachable one from one that does not exist.
-async fn reachable<'a>(
+pub async fn reachable<'a>(
     intent: Intent,
     operator: &Operator,
     word: &str,
@@ -135,81 +131,6 @@ fn tasks_on<'a>(cluster: &'a State, agent: &'a AgentState) -> impl Iterator<Item
     tasks.filter(move |task| task.agent_id.value == agent.id())
 }
 
-async fn drain(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
-    let query = &flags.agent.query;
-    let operator = lookup::operator(&query.target);
-    let cluster = State::fetch(&operator).await?;
-    let agent = reachable(
-        Intent::Change,
-        &operator,
-        &flags.agent.agent,
-        &cluster.agents,
-    )
-    .await?;
-    let (name, count) = (agent.name(), tasks_on(&cluster, agent).count());
-    let action = format!("drain {name} and stop its {count} task(s)");
-    let (kind, action) = match flags.mark_gone {
-        true => ("drain_and_remove", action + ", then remove it permanently"),
-        false => ("drain", action),
-    };
-    let yes = flags.confirmation.yes;
-    confirm_effects(yes, &action, &operator, &[(kind, agent.id())]).await?;
-    let max_grace_period = flags.max_grace_period.map(|period| protobuf::Duration {
-        seconds: i64::try_from(period.as_secs()).unwrap_or(i64::MAX),
-        nanos: i32::try_from(period.subsec_nanos()).unwrap_or_default(),
-    });
-    let call = Call {
-        r#type: Some(call::Type::DrainAgent.into()),
-        drain_agent: Some(call::DrainAgent {
-            agent_id: agent.id().into(),
-            max_grace_period,
-            mark_gone: Some(flags.mark_gone),
-        }),
-        ..Call::default()
-    };
-    operator.call(call).await?;
-    let result = match flags.wait {
-        true => wait_until_drained(&operator, agent, flags).await?,
-        false => Some("draining"),
-    };
-    let shown = result.unwrap_or("draining");
-    let success = report(query.output, agent.id(), name, shown)?;
-    Ok(result.map_or(ExitCode::from(TIMED_OUT), |_| success))
-}
-
-/// Waits for the drain, and returns the agent's final state, or `None` if the deadline passes.
-async fn wait_until_drained(
-    operator: &Operator,
-    agent: &AgentState,
-    flags: &DrainFlags,
-) -> anyhow::Result<Option<&'static str>> {
-    let started = Instant::now();
-    let name = output::visible(agent.name());
-    let mut reported = None;
-    loop {
-        let cluster = State::fetch(operator).await?;
-        let remaining = tasks_on(&cluster, agent).count();
-        let now = cluster.agents.iter().find(|now| now.id() == agent.id());
-        match now.map(|now| now.drain_info.as_ref()) {
-            None if flags.mark_gone && remaining == 0 => return Ok(Some("gone")),
-            None => bail!("agent {name} became unreachable or was removed during the drain"),
-            Some(None) => bail!("the drain of agent {name} was cancelled"),
-            Some(Some(drain)) if drain.state() == DrainState::Drained && !flags.mark_gone => {
-                return Ok(Some("drained"));
-            }
-            Some(Some(_)) => {}
-        }
-        if reported.replace(remaining) != Some(remaining) {
-            eprintln!("draining {name}: {remaining} task(s) remaining");
-        }
-        let deadline = flags.deadline;
-        if deadline.is_some_and(|limit| started.elapsed() >= limit) {
-            return Ok(None);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 #[derive(Serialize)]
 struct TaskRow<'a> {
     id: &'a str,
@@ -240,6 +161,10 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         .and_then(|it| it.missing_protections.as_deref());
     let problems = super::agents::Problems::fetch(&operator).await?;
     let conditions = problems.conditions(agent.id());
+    let drain = match agent.drain_info {
+        Some(_) => drain::progress(&operator, agent).await,
+        None => None,
+    };
     let tasks: Vec<TaskRow<'_>> = tasks_on(&cluster, agent)
         .map(|task| TaskRow {
             id: task.id(),
@@ -248,7 +173,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
             resources: summary(&task.resources),
         })
         .collect();
-    let reserved = reserved_by_role(agent);
+    let (reserved, attributes) = (reserved_by_role(agent), Attributes::of(agent));
     let facts = [
         ("id", agent.id()),
         ("hostname", agent.name()),
@@ -261,6 +186,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
     ];
     if flags.query.output == Format::Json {
         let mut document = serde_json::json!({"reserved": reserved, "tasks": tasks});
+        document["attributes"] = serde_json::json!(attributes);
         document["conditions"] = serde_json::json!(conditions);
         for (name, value) in facts {
             document[name] = value.into();
@@ -270,10 +196,16 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         document["software_version"] = version.into();
         document["limits_memory"] = limits_memory.into();
         document["missing_protections"] = serde_json::json!(missing);
+        document["drain"] = serde_json::json!(drain);
         output::print_one(&document)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut facts = Vec::from(facts.map(|(name, value)| Fact::new(name, value)));
+    let attributes = Some(attributes.text()).filter(|it| !it.is_empty());
+    facts.push(Fact::new(
+        "attributes",
+        attributes.as_deref().unwrap_or("-"),
+    ));
     facts.extend(limits_memory.map(|is_enforced| match is_enforced {
         true => Fact::new("memory limits", "enforced"),
         false => Fact::new("memory limits", "not enforced for tasks without an image"),
@@ -282,6 +214,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         [] => Fact::new("confinement", "available"),
         names => Fact::new("confinement", &format!("without {}", names.join(", "))),
     }));
+    facts.extend(drain.iter().flat_map(drain::facts));
     facts.extend(conditions.iter().map(|it| Fact::new(&it.kind, &it.message)));
     for (role, resources) in &reserved {
         facts.push(Fact::new(&format!("reserved for {role}"), resources));

@@ -255,6 +255,7 @@ impl World {
                     agent_id: self.agent_id(agent)?,
                     max_grace_period: Some(grace),
                     mark_gone: Some(gone),
+                    force_after: gone.then_some(grace),
                 });
                 call::Type::DrainAgent
             }

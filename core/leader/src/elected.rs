@@ -31,7 +31,7 @@ impl LeaderState {
             TimerKey::Reregistration,
         );
         if !faults::is(Fault::ForgetDrains) {
-            self.drains.recover(cx.registry, cx.now);
+            self.drains.recover(cx.registry, cx.timestamp());
         }
         self.resume_maintenance(cx);
         self.recover_frameworks(cx);

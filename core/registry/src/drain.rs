@@ -11,6 +11,18 @@ pub struct Drain {
     pub started_at: Millis,
     /// Whether the agent has no tasks left.
     pub finished: bool,
+    /// Without a deadline, the drain waits for services for as long as they need.
+    pub deadline: Option<DrainDeadline>,
+}
+
+/// When a drain stops waiting for services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DrainDeadline {
+    /// The duration that the operator has asked for.
+    pub after: DurationMs,
+    /// Unlike a timeout, this time does not restart at an election: it may end a maintenance
+    /// window.
+    pub at: Millis,
 }
 
 impl Drain {
@@ -22,6 +34,11 @@ impl Drain {
     /// Returns whether the agent is marked gone once it is drained.
     pub fn marks_gone(&self) -> bool {
         self.config.mark_gone()
+    }
+
+    /// Returns whether the operator's deadline has passed.
+    pub fn is_forced(&self, now: Millis) -> bool {
+        self.deadline.is_some_and(|deadline| deadline.at <= now)
     }
 
     /// Converts the drain to its operator API form.
@@ -41,6 +58,8 @@ impl Drain {
             config: Some(self.config),
             started_ms: self.started_at.0,
             finished: self.finished,
+            force_after_ms: self.deadline.map(|it| it.after.0),
+            force_at_ms: self.deadline.map_or(0, |it| it.at.0),
         }
     }
 
@@ -49,6 +68,10 @@ impl Drain {
             config: record.config.unwrap_or_default(),
             started_at: Millis(record.started_ms),
             finished: record.finished,
+            deadline: record.force_after_ms.map(|after| DrainDeadline {
+                after: DurationMs(after),
+                at: Millis(record.force_at_ms),
+            }),
         }
     }
 }

@@ -150,6 +150,24 @@ fn tasks_of_frameworks(snapshot: &Snapshot, agent: &Agent) -> BTreeMap<String, u
 }
 
 fn of_job(job: &Displaced, eviction: Eviction) -> String {
+    let consequence = job.availability.and_then(|it| {
+        let remainder = format!("{} of {} instances ready", it.ready, it.count);
+        match (eviction.is_graceful, &job.fate) {
+            (_, Fate::Evicted) => None,
+            (true, _) if it.is_at_minimum => Some(format!(
+                " That would leave {remainder}, which is below its minimum, so the drain waits."
+            )),
+            (true, Fate::Unplaced(_)) if !it.stops_first => {
+                Some(" The drain waits until there is capacity.".to_owned())
+            }
+            (false, _) if it.count > 1 => Some(format!(" That leaves {remainder}.")),
+            _ => None,
+        }
+    });
+    fate_of(job, eviction) + &consequence.unwrap_or_default()
+}
+
+fn fate_of(job: &Displaced, eviction: Eviction) -> String {
     let name = team::qualify(&job.name, job.team.as_deref());
     let instances = count(job.tasks, "instance");
     match (&job.fate, eviction.comeback) {
@@ -162,7 +180,7 @@ fn of_job(job: &Displaced, eviction: Eviction) -> String {
              starts an instance elsewhere, but without its data."
         ),
         (Fate::Unplaced(reason), _) => {
-            format!("Service {name} loses {instances} that no other agent can take now: {reason}.")
+            format!("Service {name} has {instances} that no other agent can take now: {reason}.")
         }
         (Fate::Dropped, _) => {
             format!("Service {name} runs on every agent, and stops its instance on this one.")

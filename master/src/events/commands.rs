@@ -96,7 +96,10 @@ fn of_agent(registry: &Registry, command: &Command) -> Option<Notice> {
             )
         }
         Command::DrainAgent(it) => {
-            let words = format!("started to drain {}", tasks(&it.agent_id));
+            let deadline = it.force_after_ms.map(caprock_model::DurationMs);
+            let deadline = deadline.map(|it| format!(", and waits at most {it} for services"));
+            let (tasks, deadline) = (tasks(&it.agent_id), deadline.unwrap_or_default());
+            let words = format!("started to drain {tasks}{deadline}");
             known(&it.agent_id, "drain", "started", &words)
         }
         Command::FinishDrain(it) => known(&it.agent_id, "drain", "finished", "is drained"),

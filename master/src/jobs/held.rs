@@ -141,6 +141,7 @@ async fn call_leader(
                 agent_id: drain.agent_id.as_str().into(),
                 max_grace_period: config.max_grace_period.map(duration),
                 mark_gone: config.mark_gone,
+                force_after: None,
             })
         }
         (Some(Action::TakeDown(machine)), _) => {

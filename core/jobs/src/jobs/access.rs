@@ -9,6 +9,7 @@
 //! ```
 
 mod change;
+mod drains;
 mod edits;
 mod forbidden;
 mod guarded;

@@ -6,9 +6,9 @@ use caprock_leader::{AgentState, Stock, Supply};
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
-use super::plan::{STEPS_MIN, Tally, WORK_MAX};
+use super::plan::{STEPS_MIN, Simulation, Tally, WORK_MAX};
 use super::{Explainer, Jobs};
-use crate::job::{Index, JobId, Outcome, Run};
+use crate::job::{Index, Job, JobId, Live, Outcome, Run};
 use crate::reason::Reader;
 
 /// Tasks of one job that a drain stops, and that share a fate.
@@ -22,6 +22,41 @@ pub struct Displaced {
     /// The number of its other tasks whose work is lost as a consequence.
     pub elsewhere: usize,
     pub fate: Fate,
+    /// Set for a service that does not run on every agent.
+    pub availability: Option<Availability>,
+}
+
+/// What a service has without the agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Availability {
+    /// The number of instances on other agents that are ready now.
+    pub ready: usize,
+    pub count: usize,
+    /// Whether its instances on the agent stop before their successors start.
+    pub stops_first: bool,
+    /// Whether a drain would wait for its other instances before it stops those.
+    pub is_at_minimum: bool,
+}
+
+impl Availability {
+    fn of(job: &Job, agent: &str) -> Option<Self> {
+        if !job.is_service() || job.spec.every_agent {
+            return None;
+        }
+        let runs = job.used_runs();
+        let tasks = runs.flat_map(|(index, run)| run.kept().map(move |task| (index, task)));
+        let here: Vec<_> = tasks.filter(|(_, task)| task.agent.id == agent).collect();
+        let stopped = here.iter().filter(|(at, it)| job.never_overlaps(*at, it));
+        let stopped = stopped.count();
+        let is_blocked = |(at, it): &(Index, &Live)| job.run_that_blocks_drain(*at, it).is_some();
+        Some(Self {
+            ready: job.ready_instances(Some(agent)),
+            count: job.used_runs().count(),
+            stops_first: stopped > 0,
+            is_at_minimum: here.iter().any(is_blocked)
+                || (job.spec.is_stateful() && stopped > job.allowed_down()),
+        })
+    }
 }
 
 /// What happens to a task when its agent is drained.
@@ -54,10 +89,12 @@ impl Jobs {
     /// Describes what draining an agent would do, the worst first. It consumes a clone of the
     /// runner.
     pub fn plan_drain(self, now: Millis, agent: &str) -> Vec<Displaced> {
-        self.plan_drain_for(Reader::Cluster, now, agent)
+        Simulation::new(self, now).plan_drain(Reader::Cluster, now, agent)
     }
+}
 
-    pub(super) fn plan_drain_for(
+impl Simulation {
+    pub(super) fn plan_drain(
         mut self,
         reader: Reader<'_>,
         now: Millis,
@@ -65,7 +102,7 @@ impl Jobs {
     ) -> Vec<Displaced> {
         let mut places: Vec<(JobId, Index, bool)> = Vec::new();
         let (mut kills, mut others) = (Vec::new(), Vec::new());
-        for job in self.jobs.values() {
+        for job in self.runner.jobs.values() {
             for (index, run) in job.used_runs() {
                 let mut tasks = run.tasks();
                 let task = tasks.find(|task| task.agent.id == agent && task.killed.is_none());
@@ -79,11 +116,13 @@ impl Jobs {
         }
         let mut ids: Vec<JobId> = places.iter().map(|(id, ..)| *id).collect();
         ids.dedup();
+        let before = |id: &JobId| Some((*id, Availability::of(&self.runner.jobs[id], agent)?));
+        let before: BTreeMap<JobId, Availability> = ids.iter().filter_map(before).collect();
 
         self.begin_drain(now, agent, kills);
         let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
         others.retain(|(id, index, number)| {
-            let is_spared = self.jobs.run(*id, *index).and_then(progress) == Some(*number);
+            let is_spared = self.runner.jobs.run(*id, *index).and_then(progress) == Some(*number);
             if !is_spared && ids.contains(id) {
                 counts.entry((Fate::Repeated, *id)).or_default().1 += 1;
             }
@@ -92,6 +131,7 @@ impl Jobs {
         self.finish_drain(now, &ids);
         for (id, index, number) in others {
             let eviction = self
+                .runner
                 .jobs
                 .run(id, index)
                 .and_then(|run| run.eviction.as_ref());
@@ -103,32 +143,32 @@ impl Jobs {
             }
         }
 
-        let explainer = Explainer::new(&self).for_reader(reader);
+        let explainer = Explainer::new(&self.runner).for_reader(reader);
         for (id, index, has_volumes) in places {
-            let Some(job) = self.jobs.get(&id) else {
-                continue;
-            };
+            let job = &self.runner.jobs[&id];
             let fate = match () {
                 () if has_volumes => Fate::Tied,
                 () if !job.is_service() => Fate::Repeated,
                 () if job.spec.every_agent => Fate::Dropped,
-                () if self.queue.ready.contains(&(id, index)) => {
+                () if self.runner.queue.ready.contains(&(id, index)) => {
                     Fate::Unplaced(explainer.why_waiting(job).unwrap_or_default())
                 }
                 () => Fate::Moved,
             };
             counts.entry((fate, id)).or_default().0 += 1;
         }
-        self.by_name(counts)
+        self.by_name(counts, &before)
     }
 
     /// Merges the jobs with one name, such as the runs of a schedule.
-    fn by_name(&self, counts: BTreeMap<(Fate, JobId), (usize, usize)>) -> Vec<Displaced> {
+    fn by_name(
+        &self,
+        counts: BTreeMap<(Fate, JobId), (usize, usize)>,
+        before: &BTreeMap<JobId, Availability>,
+    ) -> Vec<Displaced> {
         let mut merged = BTreeMap::<(Fate, String, &str), Displaced>::new();
         for ((fate, id), (tasks, elsewhere)) in counts {
-            let Some(spec) = self.jobs.get(&id).map(|job| &job.spec) else {
-                continue;
-            };
+            let spec = &self.runner.jobs[&id].spec;
             let key = (fate.clone(), spec.qualified_name(), spec.user.as_str());
             let row = merged.entry(key).or_insert_with(|| Displaced {
                 name: spec.name.clone(),
@@ -136,6 +176,7 @@ impl Jobs {
                 user: spec.user.clone(),
                 tasks: 0,
                 elsewhere: 0,
+                availability: before.get(&id).copied(),
                 fate,
             });
             row.tasks += tasks;
@@ -146,16 +187,15 @@ impl Jobs {
 
     /// Marks the agent as draining, and reports the kills of its batch tasks as the leader would.
     fn begin_drain(&mut self, now: Millis, agent: &str, kills: Vec<String>) {
-        self.begin_planning(now);
-        if let Some(host) = self.hosts.get(agent) {
+        if let Some(host) = self.runner.hosts.get(agent) {
             let stock = Stock {
                 state: AgentState::Draining,
                 is_offerable: false,
                 ..host.stock.clone()
             };
-            let mut supply = Supply::clone(&self.hosts.supply);
+            let mut supply = Supply::clone(&self.runner.hosts.supply);
             supply.set_stock(host.id, Some(stock));
-            self.set_supply(supply.into());
+            self.runner.set_supply(supply.into());
         }
         for task in kills {
             let status = TaskStatus {
@@ -163,12 +203,12 @@ impl Jobs {
                 state: TaskState::TaskKilled as i32,
                 ..TaskStatus::default()
             };
-            self.update(now, &status);
+            self.runner.update(now, &status);
         }
     }
 
     fn finish_drain(&mut self, now: Millis, ids: &[JobId]) {
-        let size = self.hosts.supply.agents.size() + self.occupancy.runs() + 1;
+        let size = self.runner.hosts.supply.agents.size() + self.runner.occupancy.runs() + 1;
         for _ in 0..(WORK_MAX / size).max(STEPS_MIN) {
             if !self.step(now, ids, &mut Tally::new(), &mut Tally::new()) {
                 break;

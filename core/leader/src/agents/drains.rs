@@ -3,12 +3,13 @@
 //! drain state is in the log, so the next leader can resume a drain.
 //!
 //! While an agent runs instances of `caprock job` services, the order to kill its tasks is
-//! postponed, so that the job runner can start replacements first.
+//! postponed, so that the job runner can start replacements first. Only the operator ends that
+//! wait early, because the order may take a service below its minimum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use caprock_model::task::{DRAIN_LAST_LABEL, label_of};
-use caprock_model::{AgentId, DurationMs, Millis};
+use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
 use caprock_registry::{Agent, Registry};
 
@@ -20,8 +21,6 @@ use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// How long services have to move. `max_grace_period` only limits the time from SIGTERM to SIGKILL.
-const SERVICE_MOVE_TIMEOUT: DurationMs = DurationMs::from_secs(5 * 60);
 /// The job runner's service instances have this label.
 const SERVICE_LABEL: &str = "caprock_job_version";
 
@@ -31,8 +30,8 @@ pub(crate) struct Drains {
     watched: BTreeSet<AgentId>,
     /// Agents whose transition to DRAINED is waiting to be committed.
     finishing: BTreeSet<AgentId>,
-    /// Agents that have not been ordered to drain yet, with the latest time for that order.
-    postponed: BTreeMap<AgentId, Millis>,
+    /// Agents that have not been ordered to drain yet.
+    postponed: BTreeSet<AgentId>,
 }
 
 impl Drains {
@@ -45,24 +44,22 @@ impl Drains {
         }
     }
 
-    /// Starts tracking a drain. Repeating the drain with a grace period of zero ends its
-    /// postponement.
+    /// Starts tracking a drain. `now` is a timestamp, like the drain's deadline.
     pub fn watch(&mut self, registry: &Registry, id: &AgentId, now: Millis) {
-        let is_repeated = !self.watched.insert(id.clone());
-        let Some(agent) = registry.agent(id) else {
-            return;
+        let waits = |agent: &Agent| {
+            agent.drain.is_some_and(|it| !it.is_forced(now)) && runs_services(registry, agent)
         };
-        let grace = agent.drain.and_then(|drain| drain.max_grace_period());
-        if is_repeated && grace == Some(DurationMs::ZERO) {
-            self.postponed.remove(id);
-        } else if !is_repeated && runs_services(registry, agent) {
-            let deadline = now + SERVICE_MOVE_TIMEOUT;
-            self.postponed.insert(id.clone(), deadline);
+        if self.watched.insert(id.clone()) && registry.agent(id).is_some_and(|it| waits(it)) {
+            self.postponed.insert(id.clone());
         }
     }
 
+    pub fn stop_waiting(&mut self, agent: &AgentId) {
+        self.postponed.remove(agent);
+    }
+
     pub fn is_postponed(&self, agent: &AgentId) -> bool {
-        self.postponed.contains_key(agent)
+        self.postponed.contains(agent)
     }
 }
 
@@ -106,16 +103,18 @@ impl LeaderState {
     }
 
     fn order_postponed_drain(&mut self, cx: &mut StepContext<'_>, id: &AgentId) {
-        let Some(deadline) = self.drains.postponed.get(id).copied() else {
+        if !self.drains.is_postponed(id) {
             return;
-        };
+        }
         let agent = cx.registry.agent(id);
         if let Some((agent, drain)) = agent.and_then(|agent| Some((agent, agent.drain?))) {
             if runs_services(cx.registry, agent) {
-                if cx.now < deadline {
+                if !drain.is_forced(cx.timestamp()) {
                     return;
                 }
-                cx.log(LogLine::warn("services did not leave a draining agent in time").agent(id));
+                cx.log(
+                    LogLine::warn("deadline of a drain has passed; stopping services").agent(id),
+                );
             }
             orders::drain(cx, &self.agents, id, &drain);
         }

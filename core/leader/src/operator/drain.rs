@@ -2,10 +2,11 @@
 //! new tasks and keep its existing ones (Mesos: `_drainAgent` and related functions in
 //! src/master/http.cpp).
 
-use caprock_model::{AgentId, Invalid};
+use caprock_model::{AgentId, DurationMs, Invalid};
 use caprock_proto::caprock::registry::{
     DeactivateAgent, DrainAgent, ReactivateAgent, entry::Command,
 };
+use caprock_proto::google::protobuf::Duration;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{AgentId as ProtoAgentId, DrainConfig, DurationInfo};
 use caprock_registry::{Agent, Rejection};
@@ -30,29 +31,36 @@ pub(crate) struct PendingAgentCall {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Drain,
+    /// A drain in progress is repeated with a grace period of zero, which ends its wait for
+    /// services. This works with clients and masters that do not know `force_after`.
+    ForcedDrain,
     Deactivate,
     Reactivate,
 }
 
-/// Converts the call into a drain configuration in the API's units. Errors use Mesos' text.
-fn config_of(call: &call::DrainAgent) -> Result<DrainConfig, Invalid> {
-    let nanoseconds = |grace: &caprock_proto::google::protobuf::Duration| {
-        let seconds = grace.seconds.checked_mul(1_000_000_000)?;
-        seconds.checked_add(i64::from(grace.nanos))
+/// Converts a duration of the call to the API's units. Errors use Mesos' text.
+fn duration_of(field: &str, given: Option<&Duration>) -> Result<Option<DurationInfo>, Invalid> {
+    let Some(given) = given else {
+        return Ok(None);
     };
-    let max_grace_period = match &call.max_grace_period {
-        None => None,
-        Some(grace) => {
-            let nanoseconds = nanoseconds(grace).ok_or("'max_grace_period' is too long")?;
-            if nanoseconds < 0 {
-                return Err("Expecting 'max_grace_period' to be non-negative".into());
-            }
-            Some(DurationInfo { nanoseconds })
-        }
-    };
-    Ok(DrainConfig {
-        max_grace_period,
+    let seconds = given.seconds.checked_mul(1_000_000_000);
+    match seconds.and_then(|it| it.checked_add(i64::from(given.nanos))) {
+        None => Err(Invalid(format!("'{field}' is too long"))),
+        Some(..0) => Err(Invalid(format!("Expecting '{field}' to be non-negative"))),
+        Some(nanoseconds) => Ok(Some(DurationInfo { nanoseconds })),
+    }
+}
+
+fn command_of(call: &call::DrainAgent) -> Result<DrainAgent, Invalid> {
+    let config = DrainConfig {
+        max_grace_period: duration_of("max_grace_period", call.max_grace_period.as_ref())?,
         mark_gone: Some(call.mark_gone()),
+    };
+    let force_after = duration_of("force_after", call.force_after.as_ref())?;
+    Ok(DrainAgent {
+        agent_id: call.agent_id.value.clone(),
+        config: Some(config),
+        force_after_ms: force_after.map(|it| DurationMs::from(&it).0),
     })
 }
 
@@ -63,8 +71,8 @@ impl LeaderState {
         caller: OperatorCaller,
         call: &call::DrainAgent,
     ) {
-        let config = match config_of(call) {
-            Ok(config) => config,
+        let command = match command_of(call) {
+            Ok(command) => command,
             Err(Invalid(text)) => return cx.reply(caller.request, Reply::BadRequest(text)),
         };
         let Some(agent) = self.agent_to_change(cx, caller.request, &call.agent_id) else {
@@ -86,11 +94,15 @@ impl LeaderState {
             let text = format!("Agent {id} is being removed from the cluster");
             return cx.reply(caller.request, Reply::Conflict(text));
         }
-        let command = Command::DrainAgent(DrainAgent {
-            agent_id: id.to_string(),
-            config: Some(config),
-        });
-        self.propose_agent_call(cx, caller, &agent, command, Kind::Drain);
+        let grace = command.config.and_then(|it| it.max_grace_period);
+        let is_forced = agent.drain.is_some_and(|it| !it.finished)
+            && command.force_after_ms.is_none()
+            && grace.is_some_and(|it| DurationMs::from(&it) == DurationMs::ZERO);
+        let kind = match is_forced {
+            true => Kind::ForcedDrain,
+            false => Kind::Drain,
+        };
+        self.propose_agent_call(cx, caller, &agent, Command::DrainAgent(command), kind);
     }
 
     pub(super) fn deactivate_agent(
@@ -116,6 +128,7 @@ impl LeaderState {
         if let Some(agent) = self.agent_to_change(cx, caller.request, id) {
             let command = Command::ReactivateAgent(ReactivateAgent {
                 agent_id: agent.id.to_string(),
+                cancels_drain: self.drains.is_postponed(&agent.id),
             });
             self.propose_agent_call(cx, caller, &agent, command, Kind::Reactivate);
         }
@@ -181,10 +194,13 @@ impl LeaderState {
         self.allocation.jobs.is_supply_outdated = true;
         match pending.kind {
             Kind::Deactivate => self.offer_handler().rescind_of_agent(cx, id),
-            Kind::Drain => {
+            Kind::Drain | Kind::ForcedDrain => {
                 self.offer_handler().rescind_of_agent(cx, id);
                 cx.log(LogLine::info("draining an agent").agent(id));
-                self.drains.watch(cx.registry, id, cx.now);
+                self.drains.watch(cx.registry, id, cx.timestamp());
+                if pending.kind == Kind::ForcedDrain {
+                    self.drains.stop_waiting(id);
+                }
                 let drain = cx.registry.agent(id).and_then(|agent| agent.drain);
                 if let Some(drain) = drain.filter(|_| !self.drains.is_postponed(id)) {
                     orders::drain(cx, &self.agents, id, &drain);

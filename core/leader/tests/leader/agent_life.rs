@@ -37,6 +37,7 @@ fn drain(harness: &mut Harness, id: &AgentId, mark_gone: bool, seconds: i64) -> 
         agent_id: id.to_proto(),
         max_grace_period: Some(Duration { seconds, nanos: 0 }),
         mark_gone: Some(mark_gone),
+        force_after: None,
     };
     let call = master::Call {
         drain_agent: Some(drain_agent),

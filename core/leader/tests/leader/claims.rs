@@ -11,7 +11,7 @@ use caprock_leader::{
 use caprock_model::{AgentId, Quantities, Resources};
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
-use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState};
+use caprock_proto::mesos::v1::{FrameworkInfo, Label, Offer, TaskState};
 
 use crate::harness::*;
 
@@ -28,6 +28,35 @@ fn subscription() -> call::Subscribe {
         },
         ..call::Subscribe::default()
     }
+}
+
+/// Creates a leader whose only agent, registered as `a`, runs an instance of a service.
+pub fn with_service() -> (Harness, AgentSessionId) {
+    let mut cluster = Cluster::new(0);
+    let session = cluster.harness.agent_as("a", "", AGENT);
+    cluster.harness.answers_pings = true;
+    cluster.harness.pass(2);
+    let agent = cluster.harness.only_agent();
+    let offer = Offer {
+        agent_id: agent.to_proto(),
+        ..Offer::default()
+    };
+    let mut instance = task("web.1.0.1", &offer, "cpus:1");
+    instance.labels.get_or_insert_default().labels.push(Label {
+        key: "caprock_job_version".to_owned(),
+        value: Some("1".to_owned()),
+    });
+    let share = Share {
+        resources: Resources::parse("cpus:1", "*").unwrap(),
+        operations: vec![launch(vec![instance])],
+    };
+    let claim = ResourceClaim {
+        role: "jobs".into(),
+        shares: [(agent, share)].into(),
+        takes_any_offer: false,
+    };
+    assert_eq!(cluster.send(JobCall::Claim(claim), true), Reply::Accepted);
+    (cluster.harness, session)
 }
 
 /// A leader with idle agents, and the job runner.

@@ -1,11 +1,11 @@
 //! Commands that drain, deactivate and reactivate agents (Mesos: DrainAgent, MarkAgentDrained,
 //! DeactivateAgent and ReactivateAgent in src/master/registry_operations.cpp).
 
-use caprock_model::{AgentId, Millis};
+use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{DeactivateAgent, DrainAgent, FinishDrain, ReactivateAgent};
 
 use crate::outcome::{Outcome, Rejection};
-use crate::{Agent, Drain, Registry};
+use crate::{Agent, Drain, DrainDeadline, Registry};
 
 /// Changes an agent that was not removed.
 fn change(
@@ -21,15 +21,25 @@ fn change(
     Ok(Outcome::Applied)
 }
 
-/// Starts a drain. Repeating it replaces the configuration, and restarts a finished drain.
+/// Starts a drain. Repeating it replaces the configuration, and restarts a finished drain. Only
+/// another duration moves its deadline, so that a repeated call does not postpone it.
 pub(super) fn drain(
     registry: &mut Registry,
     now: Millis,
     drain: &DrainAgent,
 ) -> Result<Outcome, Rejection> {
     change(registry, &drain.agent_id, |agent| {
+        let earlier = agent.drain.filter(|it| !it.finished);
+        let earlier = earlier.and_then(|it| it.deadline);
+        let after = drain.force_after_ms.map(DurationMs);
+        let changed = after.filter(|after| earlier.is_none_or(|it| it.after != *after));
+        let changed = changed.map(|after| DrainDeadline {
+            after,
+            at: now + after,
+        });
         agent.deactivated = true;
         agent.drain = Some(Drain {
+            deadline: changed.or(earlier),
             config: drain.config.unwrap_or_default(),
             started_at: now,
             finished: false,
@@ -73,7 +83,7 @@ pub(super) fn reactivate(
         if !agent.deactivated {
             return Err(Rejection::NotDeactivated(id));
         }
-        if agent.drain.is_some_and(|drain| !drain.finished) {
+        if !call.cancels_drain && agent.drain.is_some_and(|drain| !drain.finished) {
             return Err(Rejection::StillDraining(id));
         }
         agent.deactivated = false;
@@ -101,6 +111,7 @@ mod tests {
                 mark_gone: Some(true),
                 ..DrainConfig::default()
             }),
+            force_after_ms: Some(60_000),
         })
     }
 
@@ -113,6 +124,7 @@ mod tests {
     fn reactivate() -> Command {
         Command::ReactivateAgent(ReactivateAgent {
             agent_id: "a1".to_owned(),
+            cancels_drain: false,
         })
     }
 

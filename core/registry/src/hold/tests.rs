@@ -96,6 +96,7 @@ fn with_pending_kills() -> Cluster {
     cluster.done(Command::DrainAgent(DrainAgent {
         agent_id: "a1".to_owned(),
         config: None,
+        force_after_ms: None,
     }));
     let machines = vec![MachineId {
         hostname: Some("old".to_owned()),
@@ -125,7 +126,10 @@ fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() 
 
     cluster.done(kill("f1", "t1"));
     let agent_id = "a1".to_owned();
-    cluster.done(Command::ReactivateAgent(ReactivateAgent { agent_id }));
+    cluster.done(Command::ReactivateAgent(ReactivateAgent {
+        agent_id,
+        cancels_drain: false,
+    }));
     assert_eq!(held(&cluster), ["machine/old"]);
     let items = ["machine/old", "framework/f1"].map(str::to_owned).to_vec();
     cluster.done(Command::DiscardHeld(DiscardHeld { items }));

@@ -49,6 +49,8 @@ impl<'a> Lineup<'a> {
             };
             of_proven.is_some_and(takes_over)
                 || (is_ready && task.version == version)
+                // A service that never becomes ready must not hold up a drain forever.
+                || (task.draining && !task.may_serve() && goal.is_some())
                 // A lost instance must not keep running beside its successor if its agent returns.
                 || (job.stops_first() && task.overdue && goal.is_some())
         };

@@ -23,6 +23,15 @@ struct Agents<'a> {
     has_free: bool,
 }
 
+impl Job {
+    /// Returns whether a task has to exit before its successor starts, on whichever agent.
+    pub(in crate::jobs) fn never_overlaps(&self, index: Index, task: &Live) -> bool {
+        (task.has_volumes && self.goal(index).0.is_stateful())
+            || self.spec.every_agent
+            || (self.stops_first() && !task.overdue)
+    }
+}
+
 impl<'a> Overlap<'a> {
     pub fn new(jobs: &'a Jobs, job: &'a Job) -> Self {
         let is_exclusive = job.spec.one_per_agent || !task::fixed_ports(&job.spec).is_empty();
@@ -50,9 +59,8 @@ impl<'a> Overlap<'a> {
     pub fn must_stop_first(&self, index: Index, task: &Live) -> bool {
         let job = self.job;
         let holds_agent = |it: &Agents<'_>| !it.has_free && it.ids.contains(task.agent.id.as_str());
-        (task.has_volumes && job.goal(index).0.is_stateful())
-            || job.spec.every_agent
-            || ((job.stops_first() || faults::is(Fault::StopBeforeReplacing)) && !task.overdue)
+        job.never_overlaps(index, task)
+            || (faults::is(Fault::StopBeforeReplacing) && !task.overdue)
             || self.scarce_agents(index).is_some_and(holds_agent)
     }
 

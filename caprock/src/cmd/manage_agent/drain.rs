@@ -1,0 +1,195 @@
+//! `caprock agent drain`, and what a drain is waiting for.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use caprock_client::{ClientError, Operator};
+use caprock_jobs::drains::{Drain, Drains, Reason};
+use caprock_proto::google::protobuf;
+use caprock_proto::mesos::v1::DrainState;
+use caprock_proto::mesos::v1::master::{Call, call};
+use serde_json::json;
+
+use super::{reachable, tasks_on};
+use crate::cli::operate::DrainFlags;
+use crate::cmd::interaction::{confirm_effects, report};
+use crate::cmd::lookup::{self, AgentState, Intent, Named, State};
+use crate::output::{self, Fact, Format};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The exit status when `--deadline` passes, the same as that of timeout(1).
+const TIMED_OUT: u8 = 124;
+
+pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
+    let (query, word) = (&flags.agent.query, &flags.agent.agent);
+    let operator = lookup::operator(&query.target);
+    let cluster = State::fetch(&operator).await?;
+    let agent = reachable(Intent::Change, &operator, word, &cluster.agents).await?;
+    // An older leader would ignore the field.
+    if flags.force_after.is_some() && fetch(&operator).await?.is_none() {
+        bail!(
+            "the leader runs an older release that does not know --force-after: upgrade it first"
+        );
+    }
+    confirm(&operator, agent, tasks_on(&cluster, agent).count(), flags).await?;
+    let to_proto = |it: Duration| protobuf::Duration {
+        seconds: i64::try_from(it.as_secs()).unwrap_or(i64::MAX),
+        nanos: i32::try_from(it.subsec_nanos()).unwrap_or_default(),
+    };
+    let call = Call {
+        r#type: Some(call::Type::DrainAgent.into()),
+        drain_agent: Some(call::DrainAgent {
+            agent_id: agent.id().into(),
+            max_grace_period: flags.max_grace_period.map(to_proto),
+            mark_gone: Some(flags.mark_gone),
+            force_after: flags.force_after.map(to_proto),
+        }),
+        ..Call::default()
+    };
+    operator.call(call).await?;
+
+    let mut watch = Watch {
+        operator: &operator,
+        agent,
+        last: None,
+        lines: Vec::new(),
+    };
+    let (id, name) = (agent.id(), agent.name());
+    if !flags.wait {
+        watch.update().await;
+    } else if let Some(result) = watch.until_drained(flags).await? {
+        return report(query.output, id, name, result);
+    }
+    match query.output {
+        Format::Table => {
+            report(Format::Table, id, name, "draining")?;
+        }
+        Format::Json => {
+            let drain = watch.last;
+            let report = json!({"id": id, "name": name, "result": "draining", "drain": drain});
+            output::print_one(&report)?;
+        }
+    }
+    Ok(ExitCode::from(if flags.wait { TIMED_OUT } else { 0 }))
+}
+
+async fn confirm(
+    operator: &Operator,
+    agent: &AgentState,
+    tasks: usize,
+    flags: &DrainFlags,
+) -> anyhow::Result<()> {
+    let mut action = format!("drain {} and stop its {tasks} task(s)", agent.name());
+    if flags.force_after.is_some() {
+        action += ", even if services then have too few instances";
+    }
+    let (kind, action) = match flags.mark_gone {
+        true => ("drain_and_remove", action + ", then remove it permanently"),
+        false => ("drain", action),
+    };
+    let yes = flags.confirmation.yes;
+    confirm_effects(yes, &action, operator, &[(kind, agent.id())]).await
+}
+
+/// Returns the drains in progress, or `None` if the leader's release does not report them.
+async fn fetch(operator: &Operator) -> anyhow::Result<Option<Drains>> {
+    match operator.get_path("/drains").await {
+        Err(ClientError::Status { status: 404, .. }) => Ok(None),
+        answer => Ok(Some(serde_json::from_slice(&answer?)?)),
+    }
+}
+
+/// Returns the agent's drain, if it is in progress. The drain does not depend on this request, so
+/// a failure is only a warning.
+pub(super) async fn progress(operator: &Operator, agent: &AgentState) -> Option<Drain> {
+    let all = fetch(operator).await.unwrap_or_else(|error| {
+        let error = error.to_string();
+        let error = output::visible(&error);
+        eprintln!("warning: cannot find out what the drain is waiting for: {error}");
+        None
+    });
+    all?.drains.into_iter().find(|it| it.agent_id == agent.id())
+}
+
+/// Describes a drain for `caprock agent status`.
+pub(super) fn facts(drain: &Drain) -> Vec<Fact> {
+    let waits = drain.waiting_for.iter();
+    let waits = waits.map(|it| Fact::new("drain waits", &it.message));
+    let limit = limit(drain).map(|it| Fact::new("drain deadline", &it));
+    waits.chain(limit).collect()
+}
+
+/// Says how long a drain waits, unless it needs nothing but the exits of tasks.
+fn limit(drain: &Drain) -> Option<String> {
+    let mut reasons = drain.waiting_for.iter().map(|it| it.reason);
+    if reasons.all(|it| matches!(it, Reason::Stopping | Reason::OtherTasks)) {
+        return None;
+    }
+    Some(match drain.force_at_ms {
+        Some(at) => format!("{}; the instances are then stopped", output::utc(at)),
+        None => format!(
+            "none; set one with --force-after, or cancel the drain with 'caprock agent reactivate \
+             {}'",
+            drain.hostname
+        ),
+    })
+}
+
+/// Follows a drain, and prints each new reason for which it waits.
+struct Watch<'a> {
+    operator: &'a Operator,
+    agent: &'a AgentState,
+    last: Option<Drain>,
+    /// The lines that describe `last`. They have been printed.
+    lines: Vec<String>,
+}
+
+impl Watch<'_> {
+    async fn update(&mut self) {
+        self.last = progress(self.operator, self.agent).await;
+        let waits = self.last.iter().flat_map(|it| &it.waiting_for);
+        let limit = self.last.as_ref().and_then(limit);
+        let lines = waits.map(|it| it.message.clone());
+        let lines: Vec<_> = (lines.chain(limit.map(|it| format!("deadline: {it}")))).collect();
+        for line in lines.iter().filter(|it| !self.lines.contains(it)) {
+            self.print(line);
+        }
+        self.lines = lines;
+    }
+
+    fn print(&self, line: &str) {
+        let line = format!("draining {}: {line}", self.agent.name());
+        eprintln!("{}", output::visible(&line));
+    }
+
+    /// Returns the agent's final state, or `None` if `--deadline` passes.
+    async fn until_drained(&mut self, flags: &DrainFlags) -> anyhow::Result<Option<&'static str>> {
+        let (started, agent) = (Instant::now(), self.agent);
+        let name = output::visible(agent.name());
+        let mut reported = None;
+        loop {
+            let cluster = State::fetch(self.operator).await?;
+            let remaining = tasks_on(&cluster, agent).count();
+            let now = cluster.agents.iter().find(|now| now.id() == agent.id());
+            match now.map(|now| now.drain_info.as_ref()) {
+                None if flags.mark_gone && remaining == 0 => return Ok(Some("gone")),
+                None => bail!("agent {name} became unreachable or was removed during the drain"),
+                Some(None) => bail!("the drain of agent {name} was cancelled"),
+                Some(Some(drain)) if drain.state() == DrainState::Drained && !flags.mark_gone => {
+                    return Ok(Some("drained"));
+                }
+                Some(Some(_)) => {}
+            }
+            if reported.replace(remaining) != Some(remaining) {
+                self.print(&format!("{remaining} task(s) remaining"));
+            }
+            self.update().await;
+            let deadline = flags.deadline;
+            if deadline.is_some_and(|limit| started.elapsed() >= limit) {
+                return Ok(None);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

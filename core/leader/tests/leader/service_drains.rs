@@ -1,0 +1,103 @@
+//! Drains of an agent whose service never leaves, because no job runner acts.
+
+use caprock_leader::{AgentSessionId, Reply};
+use caprock_proto::MesosMessage;
+use caprock_proto::caprock::session::from_master::Message;
+use caprock_proto::caprock::session::order::Order;
+use caprock_proto::mesos::v1::master::Call;
+
+use crate::claims::with_service;
+use crate::harness::{AGENT, Harness};
+
+/// Makes a call for the only agent. `fields` are its other JSON fields, with a final comma.
+fn operate(harness: &mut Harness, key: Option<&str>, kind: &str, fields: &str) -> Reply {
+    let (name, id) = (kind.to_uppercase(), harness.only_agent());
+    let payload = format!(r#"{{{fields} "agent_id": {{"value": "{id}"}}}}"#);
+    let call = format!(r#"{{"type": "{name}", "{kind}": {payload}}}"#);
+    harness.operate(key, Call::from_json(call.as_bytes()).unwrap())
+}
+
+fn drain(harness: &mut Harness, key: Option<&str>, fields: &str) {
+    assert_eq!(operate(harness, key, "drain_agent", fields), Reply::Ok);
+}
+
+fn force_after(seconds: i64) -> String {
+    format!(r#""force_after": {{"seconds": {seconds}}},"#)
+}
+
+fn is_ordered(harness: &Harness, agent: AgentSessionId) -> bool {
+    let is_drain = |it: &Message| matches!(it, Message::Attached(it) if it.drain.is_some());
+    let orders = harness.orders(agent);
+    orders.iter().any(|it| matches!(it, Order::Drain(_)))
+        || harness.messages(agent).iter().any(is_drain)
+}
+
+fn fail_over(harness: &mut Harness) -> AgentSessionId {
+    harness.elect();
+    let id = harness.only_agent();
+    harness.agent_as("a", id.as_str(), AGENT)
+}
+
+#[test]
+fn drain_without_a_deadline_waits_until_it_is_cancelled() {
+    let (mut harness, agent) = with_service();
+    drain(&mut harness, None, "");
+    harness.pass(900_000);
+    assert!(!is_ordered(&harness, agent));
+    let reply = operate(&mut harness, None, "reactivate_agent", "");
+    assert_eq!(reply, Reply::Ok);
+    let id = harness.only_agent();
+    let known = harness.registry.agent(&id).unwrap();
+    assert!(known.drain.is_none() && !known.deactivated);
+
+    // The next drain starts without the state of the cancelled one.
+    drain(&mut harness, None, "");
+    harness.pass(2_000);
+    assert!(!is_ordered(&harness, agent));
+}
+
+#[test]
+fn deadline_is_not_moved_by_a_failover_or_by_repeating_the_drain() {
+    let (mut harness, _) = with_service();
+    drain(&mut harness, None, &force_after(60));
+    harness.pass(20_000);
+    drain(&mut harness, None, &force_after(60));
+    drain(&mut harness, None, "");
+    harness.pass(20_000);
+    let agent = fail_over(&mut harness);
+    harness.pass(19_000);
+    assert!(!is_ordered(&harness, agent));
+    harness.pass(3_000);
+    assert!(is_ordered(&harness, agent));
+
+    let agent = fail_over(&mut harness);
+    assert!(is_ordered(&harness, agent));
+    let reply = operate(&mut harness, None, "reactivate_agent", "");
+    assert!(matches!(reply, Reply::BadRequest(_)), "{reply:?}");
+}
+
+#[test]
+fn another_duration_replaces_the_deadline() {
+    let (mut harness, agent) = with_service();
+    let reply = operate(&mut harness, None, "drain_agent", &force_after(-1));
+    assert!(matches!(reply, Reply::BadRequest(_)), "{reply:?}");
+    drain(&mut harness, None, &force_after(10));
+    drain(&mut harness, None, &force_after(600));
+    harness.pass(30_000);
+    assert!(!is_ordered(&harness, agent));
+    drain(&mut harness, None, &force_after(0));
+    assert!(is_ordered(&harness, agent));
+}
+
+#[test]
+fn second_drain_without_a_grace_period_is_forced_but_a_retry_is_not() {
+    let (mut harness, _) = with_service();
+    let no_grace = r#""max_grace_period": {"seconds": 0},"#;
+    drain(&mut harness, Some("first"), no_grace);
+    let agent = fail_over(&mut harness);
+    drain(&mut harness, Some("first"), no_grace);
+    harness.pass(2_000);
+    assert!(!is_ordered(&harness, agent));
+    drain(&mut harness, Some("second"), no_grace);
+    assert!(is_ordered(&harness, agent));
+}
