@@ -1,5 +1,5 @@
 # Runs Traefik on every agent and serves the routes of all services on port 31980.
-# See docs/guides/routing.md.
+# gRPC routes need Traefik 3.6.22 or 3.7.6, or later. See docs/guides/routing.md.
 name: traefik
 every_agent: true
 mem: 256
