@@ -91,6 +91,7 @@ mod routing;
 mod secrets;
 mod secure_cluster;
 mod site;
+mod stacks;
 mod state_size;
 mod task_tokens;
 mod team_commands;
