@@ -3,7 +3,7 @@
 //! what the oldest member supports.
 
 use caprock_proto::caprock::registry::change_team::Change;
-use caprock_proto::caprock::registry::{AcceptStep, ChangeTeam, Entry};
+use caprock_proto::caprock::registry::{AcceptStep, AttachAgent, ChangeTeam, Entry};
 use caprock_proto::caprock::registry::{accept_step::Step, entry::Command};
 
 use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
@@ -67,8 +67,8 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
         for origin in origins.chain(&mut entry.origin) {
             origin.run.clear();
         }
-        if let Some(Command::RequestKill(kill)) = &mut entry.command {
-            kill.requested_by = None;
+        if let Some(command) = &mut entry.command {
+            remove_killers(command);
         }
     }
     if revision < crate::CHECKPOINT_REVISION {
@@ -102,6 +102,24 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
     }
     if revision < 1 {
         entry.forget_keys_to = None;
+    }
+}
+
+/// Removes who has requested the kills in a command.
+fn remove_killers(command: &mut Command) {
+    let of_report = |report: &mut AttachAgent| {
+        for task in &mut report.unknown_tasks {
+            task.kill_requested_by = None;
+        }
+    };
+    match command {
+        Command::RequestKill(kill) => kill.requested_by = None,
+        Command::AttachAgent(report) => of_report(report),
+        Command::Import(import) => {
+            let reports = import.agents.iter_mut().flat_map(|it| &mut it.report);
+            reports.for_each(of_report);
+        }
+        _ => {}
     }
 }
 
