@@ -160,6 +160,8 @@ fn records_stop_growing_however_often_a_service_crashes_or_is_scaled() {
         world.act(id, Action::Scale(count)).unwrap();
         world.run(10);
     }
+    // The remaining run keeps more attempts than each of eight.
+    world.run(60);
     assert!(world.starts("web") > 200, "{}", world.starts("web"));
     world.elect();
     assert_eq!(world.jobs.jobs[&id].attempts().count(), 50 + 20);
