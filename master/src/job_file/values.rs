@@ -38,6 +38,8 @@ pub(super) struct Values {
     values: BTreeMap<String, String>,
     /// The variables whose default was replaced by empty text, with the origin of that text.
     emptied: BTreeMap<String, String>,
+    /// The variables whose values contain [`SHELL_SYNTAX`]. A value can be inserted very often.
+    with_shell_syntax: BTreeSet<String>,
     /// The variables that the default of each variable uses.
     sources: RefCell<BTreeMap<String, BTreeSet<String>>>,
     /// The variables that the jobs name.
@@ -103,6 +105,9 @@ impl Values {
 
     /// Sets a value. `emptied_by` is its origin, if it is empty in the place of a default.
     pub(super) fn insert(&mut self, name: &str, value: String, emptied_by: Option<&str>) {
+        if value.contains(SHELL_SYNTAX) {
+            self.with_shell_syntax.insert(name.to_owned());
+        }
         self.values.insert(name.to_owned(), value);
         if let Some(origin) = emptied_by {
             self.emptied.insert(name.to_owned(), origin.to_owned());
@@ -188,7 +193,9 @@ impl Values {
         match place.site {
             Site::Template => return self.insertion_in_template(name, &value, place),
             Site::ShellCommand
-                if filter.is_none() && place.rest != Some("") && value.contains(SHELL_SYNTAX) =>
+                if filter.is_none()
+                    && place.rest != Some("")
+                    && self.with_shell_syntax.contains(name) =>
             {
                 self.warn(format!(
                     "the shell interprets the special characters in the value of '{name}': to \

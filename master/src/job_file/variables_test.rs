@@ -86,7 +86,8 @@ fn defaults_and_variable_files_stay_as_written() {
         settings.add_file("a", "v: earlier").unwrap();
         settings.add_file("b", &format!("v: {written}")).unwrap();
         settings.add_file("c", "# empty\n").unwrap();
-        assert_eq!(jobs_with(job, &settings).unwrap(), by_default);
+        let set = jobs_with(&format!("{job} other"), &settings);
+        assert_eq!(set.unwrap(), by_default);
     }
 }
 
@@ -258,12 +259,10 @@ fn default_may_use_other_variables() {
     }
     let unused = warnings(text, &["db=other", "stage=live"]);
     assert_eq!(unused, "--var: no job uses the variable 'stage'");
-    let doubling =
-        (1..16).map(|n| format!("  v{n}: {}\n", format!("${{{{var.v{}}}}}", n - 1).repeat(9)));
-    let text = format!(
-        "name: a\ncommand: x\nvariables:\n  v0: x\n{}",
-        String::from_iter(doubling)
-    );
+    let uses = |name: &str| format!("${{{{var.{name}}}}}").repeat(1_000);
+    let (first, second) = (uses("a"), uses("b"));
+    let long = "x".repeat(100);
+    let text = format!("name: a\ncommand: x\nvariables:\n  a: {long}\n  b: {first}\n  c: {second}");
     assert!(jobs(&text, &[]).unwrap_err().contains("too large"));
 }
 
@@ -272,7 +271,7 @@ fn variables_work_in_chosen_names_and_in_switches() {
     let text = "variables: {v: web, on: 'yes', off: false}\nname: a\ncommand: x
 service: ${{ var.on }}\nidentity: ${{ var.off }}\nenv:\n  ${{ var.v }}_HOME: /a
 files:\n  ${{ var.v }}.ini: {template: '${{ var.v }}'}\nnamed_ports:\n  ${{ var.v }}: auto
-sidecars:\n- {name: b, command: y, secrets: {'${{ var.v }}': key}}";
+sidecars:\n- {name: b, command: z, secrets: {'${{ var.v }}': key}}";
     let plain = text
         .split_once('\n')
         .unwrap()
