@@ -30,7 +30,11 @@ class _Attempt(TypedDict):
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
     id: str
+    index: int
+    """The index of its run."""
     message: str
+    """The reason for users."""
+    reason: Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]
     state: str
     """For example `TASK_FAILED`."""
 
@@ -40,22 +44,63 @@ class Attempt(_Attempt, total=False):
 
     cpu_ms: int
     """The CPU time that the attempt has used, with its sidecars. It is absent while the attempt runs, and if it was not measured."""
+    evicted_for_job: int
+    """The job for which it was evicted, if the caller may see that job."""
+    evicted_for_role: str
+    """The role for whose guarantee it was evicted, if the caller may see that role."""
     exit_code: int
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
     has_sidecars: bool
     peak_mem_bytes: int
     """The most memory that the attempt has used, without the file cache. It is absent like `cpu_ms`."""
+    requested_by: str
+    """The principal who asked for the stop. It is absent without authentication."""
     signal: int
     """The number of the signal that terminated the command."""
+    started_at: int
+    """It is absent if the command did not start."""
+    version: int
+    """The version of the service that it ran."""
 
 
-class Change(TypedDict):
-    """A field that differs. A value is null if the field is absent or has its default."""
-
+class _Change(TypedDict):
     field: str
     """The path of the field, such as `count` or `env.PORT`."""
     new: Any
     old: Any
+
+
+class Change(_Change, total=False):
+    """A field that differs. A value is null if the field is absent or has its default."""
+
+    diff: list[str]
+    """For a long value, the lines that differ, as in a unified diff."""
+
+
+class Crashes(TypedDict):
+    """The recent failures of a service that keeps failing."""
+
+    count: int
+    """The number of failures in the last 15 minutes that the timeline still has."""
+    message: str
+    """The same for users."""
+    reason: Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]
+    """The reason of the last one."""
+
+
+class _Deployment(TypedDict):
+    number: int
+    request: Literal["submit", "scale", "restart", "rollback", "promote", "move"]
+    state: Literal["progressing", "waiting", "canary", "ready", "failed", "replaced", "cancelled"]
+
+
+class Deployment(_Deployment, total=False):
+    """The result of one request that has changed a service or a schedule."""
+
+    reason: str
+    """Why it has failed, or was replaced."""
+    version: int
+    """The version of a service that it deploys. It is absent until the deployment starts."""
 
 
 class _Fetch(TypedDict):
@@ -129,6 +174,8 @@ class _Instance(TypedDict):
 class Instance(_Instance, total=False):
     """One task of a service."""
 
+    dns_name: str
+    """The name in DNS of a job's instance, without the domain. Its successors have the same name."""
     unready_reason: str
     """Why the instance is not ready."""
 
@@ -142,9 +189,9 @@ class Job(_Job, total=False):
     """A batch job, a service or a schedule. It needs `command` or `image`."""
 
     after: list[str]
-    """Jobs that must succeed first. `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
-    args: list[str]
-    """Arguments for the entrypoint of the image."""
+    """Jobs that must succeed first, and services that must be ready. `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
+    args: list[str | Template]
+    """Arguments for the entrypoint of the image: text or templates."""
     array: str
     """The indexes of the tasks of a batch job, such as \"1-10\" or \"1,3,7-20:2\". It sets `count`."""
     backoff: Duration
@@ -171,7 +218,7 @@ class Job(_Job, total=False):
     """Runs one instance of a service on each suitable agent."""
     fetch: list[str | Fetch]
     """URIs to download into the sandbox."""
-    files: dict[str, str | SecretFile | Template]
+    files: dict[str, str | SecretFile | Template | TextFile | TemplateFile]
     """Read-only files, by their path in the sandbox or their absolute path in the container."""
     force_pull: bool
     """Each task asks the registry for the image, even if its agent has stored that tag."""
@@ -204,7 +251,7 @@ class Job(_Job, total=False):
     output: str
     """The file to which standard output and standard error are appended."""
     overlap: bool
-    """Starts a scheduled run even if the previous one has not finished."""
+    """With `true`, a scheduled run starts even if the previous one has not finished. With `false`, a batch job waits for the earlier jobs of its name."""
     port_variables: dict[str, str]
     """Further variables for ports, such as {PORT: http}."""
     ports: int
@@ -276,6 +323,12 @@ class JobStatus(_JobStatus, total=False):
     """One job with its tasks."""
 
     after: list[int]
+    cancelled_by: str
+    """The principal who has cancelled it."""
+    crashes: Crashes
+    """It is present while a service keeps failing, even if its instances run at the moment."""
+    deployments: list[Deployment]
+    """The results of the recent requests that have changed a service or a schedule, oldest first."""
     details_expired: bool
     """Whether the job has left the history, so that only its outcome is known. `spec` then lacks most fields, and only a batch job with one task has `runs`."""
     ended_at: int
@@ -310,6 +363,8 @@ class JobStatus(_JobStatus, total=False):
     """The ID of a job. IDs start at 1 and are never reused."""
     team: str
     """Absent for the default team."""
+    timeline: list[Attempt]
+    """Up to 100 finished attempts of all runs, oldest first. If there are more, the successes and then the oldest are left out."""
     unhealthy: int
     """The number of a service's instances that run but fail a health check, if there are any."""
     volumes: list[VolumeSummary]
@@ -333,6 +388,8 @@ class _JobSummary(TypedDict):
 class JobSummary(_JobSummary, total=False):
     """One job in a list."""
 
+    crashes: Crashes
+    """It is present while a service keeps failing, even if its instances run at the moment."""
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
     expected_start: int
@@ -494,6 +551,10 @@ class Run(_Run, total=False):
     """The CPU time that the attempt has used, with its sidecars. It is absent while the attempt runs, and if it was not measured."""
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
+    evicted_for_job: int
+    """The job for which it was evicted, if the caller may see that job."""
+    evicted_for_role: str
+    """The role for whose guarantee it was evicted, if the caller may see that role."""
     exit_code: int
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
     has_sidecars: bool
@@ -510,8 +571,12 @@ class Run(_Run, total=False):
     """The ports of a live task, in the order of `$PORT0`, `$PORT1`."""
     ready: bool
     """Whether a live instance of a service is ready for traffic."""
+    reason: Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]
+    """Why the last attempt has ended. It is absent while the run has a task."""
     replaces: Run
     """The instance that keeps serving until this one is healthy."""
+    requested_by: str
+    """The principal who asked for the stop. It is absent without authentication."""
     signal: int
     """The number of the signal that terminated the command."""
     started_at: int
@@ -539,13 +604,20 @@ class Schedule(_Schedule, total=False):
     """The state of a schedule."""
 
     reason: str
+    time_zone_release: str
+    """The IANA release whose rules give these times, such as `2026f`. It is absent for UTC."""
 
 
-class SecretFile(TypedDict):
-    """The contents of a secret."""
-
+class _SecretFile(TypedDict):
     secret: str
     """The secret that holds the contents."""
+
+
+class SecretFile(_SecretFile, total=False):
+    """The contents of a secret."""
+
+    mode: str
+    """The permissions in octal, such as \"0440\"."""
 
 
 class ServiceSettings(TypedDict, total=False):
@@ -580,11 +652,16 @@ class _ServiceSummary(TypedDict):
     healthy: int
     name: str
     total: int
+    """The number of its tasks."""
 
 
 class ServiceSummary(_ServiceSummary, total=False):
     """One entry in the response of `GET /services`."""
 
+    desired: int
+    """The number of instances that a job should have."""
+    last_failure: str
+    """How an instance of a job has last failed, while too few of them are healthy."""
     team: str
     """`None` is the default team."""
 
@@ -597,15 +674,15 @@ class _Sidecar(TypedDict):
 class Sidecar(_Sidecar, total=False):
     """A container beside each task of a job. Fields mean the same as in the job."""
 
-    args: list[str]
-    """Arguments for the entrypoint of the image."""
+    args: list[str | Template]
+    """Arguments for the entrypoint of the image: text or templates."""
     command: str | list[str]
     """A shell command, or a program and its arguments as a list."""
     cpus: Amount
     """CPUs, in addition to those of the task. The default is 0.1."""
     env: dict[str, str | Template]
     """Environment variables: text or a template."""
-    files: dict[str, str | SecretFile | Template]
+    files: dict[str, str | SecretFile | Template | TextFile | TemplateFile]
     """Files by path."""
     health: Health
     """The next container starts when this check has passed."""
@@ -671,6 +748,27 @@ class Template(TypedDict):
 
     template: str
     """Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`."""
+
+
+class TemplateFile(TypedDict):
+    """A file with a template and permissions."""
+
+    mode: str
+    """The permissions in octal, such as \"0755\"."""
+    template: str
+    """Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`."""
+
+
+class _TextFile(TypedDict):
+    text: str
+    """The contents, as they are written."""
+
+
+class TextFile(_TextFile, total=False):
+    """A file with text and permissions."""
+
+    mode: str
+    """The permissions in octal, such as \"0755\"."""
 
 
 class _VersionSummary(TypedDict):
