@@ -9,6 +9,8 @@ use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::process::binary;
 use caprock_tests::{Cluster, eventually};
 
+use crate::secure_cluster::SecureCluster;
+
 /// Runs the binary, and fails if it does not exit in time.
 pub fn caprock(arguments: &[&str]) -> Output {
     Command::new("timeout")
@@ -271,5 +273,16 @@ fn binary_is_position_independent() -> Result<()> {
     let mut header = [0; 18];
     std::io::Read::read_exact(&mut std::fs::File::open(binary())?, &mut header)?;
     assert_eq!(u16::from_ne_bytes([header[16], header[17]]), ET_DYN);
+    Ok(())
+}
+
+#[tokio::test]
+async fn command_without_a_quorum_says_that_there_is_no_leader() -> Result<()> {
+    // With the long hold of other tests, the CLI would give up before the master responds.
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &["--hold=1s"]).await?;
+    // Only the first master remains, so the last one that a command tries is down.
+    cluster.masters.truncate(1);
+    let script = "! caprock job list --timeout 1s";
+    cluster.until(script, "the cluster has no leader").await;
     Ok(())
 }

@@ -108,10 +108,6 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
             .await?;
         ensure!(!text.contains("blog") && !text.contains("rank"), "{text}");
     }
-    // Only the first master remains, so the last one that a command tries is down.
-    cluster.masters.truncate(1);
-    let script = "! caprock job list --timeout 1s";
-    cluster.until(script, "the cluster has no leader").await;
     Ok(())
 }
 
