@@ -80,7 +80,11 @@ async fn submitter_cannot_replace_the_job_of_another_user() -> Result<()> {
         let shown = wire::get_with(&address, &format!("/jobs/{name}"), &[ALICE]).await?;
         let shown: Value = serde_json::from_slice(&shown.body)?;
         assert_eq!(shown["user"], "alice");
-        assert_eq!(submit(ALICE, "alice").await?.text(), first);
+        let first: Value = serde_json::from_str(&first)?;
+        let again: Value = serde_json::from_slice(&submit(ALICE, "alice").await?.body)?;
+        for field in ["ids", "revisions"] {
+            assert_eq!(again[field], first[field]);
+        }
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ pub struct Affected {
     /// The number of the entry in the job's `deployments` that reports the result of this action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<u32>,
-    /// Which running tasks a new time limit does not reach.
+    /// Which running tasks a new time limit does not reach, or which update a rollback discards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

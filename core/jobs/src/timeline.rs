@@ -51,7 +51,7 @@ pub struct Ended {
 
 impl Ended {
     /// Returns whether the task ended by itself. For a service, that is a failure.
-    fn is_crash(&self) -> bool {
+    pub(crate) fn is_crash(&self) -> bool {
         match self.cause.reason {
             EndReason::FailedCheck => true,
             EndReason::Kill => false,

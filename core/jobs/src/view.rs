@@ -558,7 +558,7 @@ fn schedule(job: &Job) -> Option<Schedule> {
 
 fn rollout(job: &Job) -> Rollout {
     let runs = || job.used_runs().map(|(_, run)| run);
-    let ready = runs().filter(|run| run.is_ready(job.version)).count();
+    let ready = runs().filter(|run| run.serves(job.version)).count();
     let desired = runs().count();
     let state = if job.phase == Phase::Blocked || job.pending.is_some() {
         RolloutState::Blocked

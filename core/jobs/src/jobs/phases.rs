@@ -171,7 +171,8 @@ impl Jobs {
                     self.start_if_unblocked(now, id);
                 }
                 Some(Err(how)) => {
-                    if self.give_up_waiting(now, id, service, how) {
+                    let has_finished = self.give_up_waiting(now, id, service, how);
+                    if has_finished {
                         self.report_end(now, id);
                     }
                 }

@@ -5,6 +5,7 @@
 //! | `versions`, `canaries` | changes of a definition, which touch nothing but its job |
 //! | `rollout`, `surplus` | starting and stopping instances until they match that definition |
 //! | `deployments` | the result of each request that has changed that definition |
+//! | `every_agent` | constraints that match no agent |
 //! | `claims` | the agents that hold the instances' volumes |
 //! | `drains` | why instances are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
@@ -14,6 +15,7 @@ mod canaries;
 mod claims;
 mod deployments;
 mod drains;
+mod every_agent;
 mod moving;
 mod rollout;
 mod routing;

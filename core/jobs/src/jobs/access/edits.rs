@@ -124,6 +124,7 @@ impl Guarded<'_> {
         jobs.preconditions()
             .check_change(id, &edit.precondition, &edit.key)?;
         let is_retry = jobs.preconditions().has_acted(&edit.key);
+        let had_pending = jobs.jobs.get(&id).is_some_and(|job| job.pending.is_some());
         let mut answer = Affected {
             id: jobs.act(now, id, action, &edit.key)?,
             version: None,
@@ -152,6 +153,12 @@ impl Guarded<'_> {
         {
             answer.version = Some(version);
             answer.restores = requested.or(original).or(Some(version));
+            answer.warning = (had_pending && !is_retry).then(|| {
+                format!(
+                    "the update that was waiting for other jobs is discarded, and the service runs \
+                     version {version}; those jobs keep running"
+                )
+            });
         }
         Ok(answer)
     }

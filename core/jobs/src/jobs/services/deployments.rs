@@ -63,15 +63,20 @@ impl Deployment {
             }
             _ => "the change".to_owned(),
         };
-        let how = match by {
-            DeploymentRequest::Submit => "was replaced by a later submission",
-            DeploymentRequest::Rollback => "was rolled back on request",
-            DeploymentRequest::Scale => "was overridden by scaling",
+        let reason = match by {
+            DeploymentRequest::Submit => {
+                format!("{subject} was replaced by another submission before it was ready")
+            }
+            DeploymentRequest::Rollback => {
+                format!("{subject} was rolled back on request before it was ready")
+            }
+            DeploymentRequest::Scale => {
+                format!("the service was scaled before {subject} was ready")
+            }
             DeploymentRequest::Restart | DeploymentRequest::Promote | DeploymentRequest::Move => {
-                "was replaced by a later request"
+                format!("{subject} was replaced by a later request before it was ready")
             }
         };
-        let reason = format!("{subject} {how} before it was ready");
         self.mark(DeploymentState::Replaced, &reason);
     }
 }
@@ -94,9 +99,20 @@ impl Job {
         let (now, version) = (self.goals(), self.is_service().then_some(self.version));
         // The rollback of a restart changes the version, but not the definition.
         let is_undone = request == DeploymentRequest::Rollback && now.version != before.version;
+        // A new version replaces all instances too.
+        let restarts = request == DeploymentRequest::Submit && now.version > before.version;
+        let is_stopped = self.spec.count == 0;
+        let is_scaling = |it: &&Deployment| it.request == DeploymentRequest::Scale;
+        let scaled_in = self
+            .deployments
+            .iter()
+            .rfind(is_scaling)
+            .map(|it| it.number);
         for deployment in self.deployments.open_mut() {
             let waits = deployment.state == DeploymentState::Waiting;
             let (own, new) = match waits {
+                // The update is still going to be applied, with the count of that time.
+                true if request == DeploymentRequest::Scale => continue,
                 true => (
                     &before.waiting,
                     now.waiting.as_ref().or(now.current.as_ref()),
@@ -104,10 +120,15 @@ impl Job {
                 false => (&before.current, now.current.as_ref()),
             };
             let both = own.as_ref().zip(new);
-            if is_undone || !both.is_some_and(|(own, new)| deployment.survives(own, new)) {
+            let survives = both.is_some_and(|(own, new)| deployment.survives(own, new))
+                || (restarts && !is_stopped && deployment.request == DeploymentRequest::Restart);
+            if is_undone || !survives {
                 deployment.replace(request);
             } else if !waits || now.waiting.is_none() {
                 deployment.start(version);
+                if waits && is_stopped && scaled_in > Some(deployment.number) {
+                    deployment.replace(DeploymentRequest::Scale);
+                }
             }
         }
     }
@@ -147,11 +168,6 @@ impl Job {
         version.is_some_and(|version| version.deployed)
     }
 
-    /// Returns whether a version with `every_agent` has yet to find an agent that proves it.
-    pub(super) fn lacks_agents(&self) -> bool {
-        self.spec.every_agent && self.used_runs().next().is_none() && !self.is_deployed()
-    }
-
     /// Returns how far the instances of an active service are from its current definition.
     pub(crate) fn progress_state(&self) -> RolloutState {
         let runs = || self.used_runs().map(|(_, run)| run);
@@ -175,13 +191,28 @@ impl Job {
         }
     }
 
+    /// Works like [`Job::progress_state`], but does not wait for a drain if the current version
+    /// has been deployed and all of its instances are ready where they are.
+    fn deployment_state(&self) -> RolloutState {
+        let is_only_moving = self.fallback.is_none()
+            && self.is_deployed()
+            && self.live().any(|task| task.draining)
+            && self.live().all(|task| task.version == self.version)
+            && (self.surplus_runs()).all(|(_, run)| run.kept().next().is_none())
+            && self.used_runs().all(|(_, run)| run.serves(self.version));
+        match is_only_moving {
+            true => RolloutState::Complete,
+            false => self.progress_state(),
+        }
+    }
+
     /// Gives the deployments that are rolled out the state of the instances. Returns whether that
     /// has changed any.
     pub(super) fn judge_deployments(&mut self) -> bool {
         if !self.deployments.is_rolling_out() {
             return false;
         }
-        let (state, reason) = match self.progress_state() {
+        let (state, reason) = match self.deployment_state() {
             RolloutState::Complete => (DeploymentState::Ready, String::new()),
             RolloutState::Failed => (DeploymentState::Failed, self.why_failing()),
             RolloutState::Canary => (DeploymentState::Canary, String::new()),
@@ -224,7 +255,7 @@ impl Job {
             Readiness::Instances => {
                 let serves = self.phase == Phase::Active
                     && self.used_runs().next().is_some()
-                    && self.progress_state() == RolloutState::Complete;
+                    && self.deployment_state() == RolloutState::Complete;
                 return serves.then_some(Ok(()));
             }
         };
@@ -241,6 +272,11 @@ impl Job {
 }
 
 impl Run {
+    /// Works like [`Run::is_ready`], but also counts an instance that is being moved.
+    pub(crate) fn serves(&self, version: u32) -> bool {
+        self.kept().any(|it| it.stable && it.version == version)
+    }
+
     fn keeps_failing(&self) -> bool {
         self.failures >= FAILURES_MAX && !self.live.as_ref().is_some_and(Live::is_healthy)
     }

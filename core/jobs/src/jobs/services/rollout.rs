@@ -13,89 +13,21 @@ mod lineup;
 mod overlap;
 mod replace;
 mod sets;
+mod stability;
 
-use caprock_model::{DurationMs, Millis};
+use caprock_model::Millis;
 
-use crate::cluster::Hosts;
-use crate::constraint::Constraints;
 use crate::deployment::DeploymentState;
 use crate::faults::{self, Fault};
-use crate::job::{Index, Job, JobId, Live, Phase, Run};
+use crate::job::{Index, JobId, Live, Phase};
 use crate::jobs::end::{End, STEADY, service_backoff};
 use crate::jobs::{Explainer, Jobs};
 use crate::reason::Reader;
 use crate::record::Key;
-use crate::spec::{Service, Spec};
+use crate::spec::Service;
 
 /// The number of consecutive failures of one instance after which an update is rolled back.
 pub(super) const FAILURES_MAX: u32 = 3;
-
-impl Run {
-    /// Returns how long an instance of a new version has to be healthy. If the previous one failed
-    /// after the minimum, this one has to outlive it, as far as the progress deadline allows.
-    fn probation(&self, minimum: DurationMs, deadline: DurationMs) -> DurationMs {
-        let failed = self.attempts.last_failure().filter(|_| self.failures > 0);
-        let lifetime = failed.and_then(|it| Some(it.ended_at.since(it.started_at?)));
-        match lifetime.filter(|it| (minimum..STEADY).contains(it)) {
-            Some(lifetime) => (minimum + lifetime)
-                .min(DurationMs(deadline.0 / 2))
-                .max(minimum),
-            None => minimum,
-        }
-    }
-}
-
-impl Spec {
-    pub(in crate::jobs) fn lack_of_agents(&self) -> String {
-        match self.constraints.is_empty() {
-            true => "there is no active agent".to_owned(),
-            false => format!("no agent matches '{}'", self.constraints.join("' and '")),
-        }
-    }
-}
-
-impl Job {
-    /// Returns whether a service with `every_agent` has agents, and new constraints match none.
-    pub(in crate::jobs) fn would_lose_all_agents(&self, new: &Spec, hosts: &Hosts) -> bool {
-        let has_agents = self.spec.every_agent && self.used_runs().next().is_some();
-        has_agents && hosts.are_known && new.constraints != self.proven().0.constraints && {
-            let constraints = Constraints::of(&new.constraints);
-            !hosts.iter().any(|it| constraints.matches(&it.stock.info))
-        }
-    }
-
-    /// Marks the instances that have been healthy for long enough. Returns when the next one will.
-    fn update_stability(&mut self, now: Millis, service: &Service) -> Option<Millis> {
-        let minimum = service.min_healthy_time;
-        let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
-        let deadline = service.progress_deadline;
-        let deadline = deadline.unwrap_or(Service::PROGRESS_DEADLINE).0;
-        let new_version = (!self.is_deployed()).then_some(self.version);
-        let mut next = None;
-        let tasks = self.runs.iter_mut().flat_map(|run| {
-            let probation = run.probation(minimum, deadline);
-            run.tasks_mut().map(move |task| (task, probation))
-        });
-        for (task, probation) in tasks {
-            if !task.is_healthy() {
-                (task.healthy_since, task.stable) = (None, false);
-                continue;
-            }
-            // The registry does not record when a health check first passed. And the report that a
-            // new version has crashed may still be on its way to a new leader.
-            let is_new = Some(task.version) == new_version;
-            let started = task.running_since.filter(|_| !task.checked && !is_new);
-            let started = started.map_or(now, |started| started.min(now));
-            let needed = if is_new { probation } else { minimum };
-            let stable_at = *task.healthy_since.get_or_insert(started) + needed;
-            task.stable |= stable_at <= now;
-            if !task.stable {
-                next = Some(next.map_or(stable_at, |next: Millis| next.min(stable_at)));
-            }
-        }
-        next
-    }
-}
 
 impl Jobs {
     /// Evaluates the services that are due. A service that becomes due again during its evaluation

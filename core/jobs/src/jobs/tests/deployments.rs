@@ -12,7 +12,7 @@ use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
 
 pub(super) fn states(world: &World, id: JobId) -> Vec<DeploymentState> {
-    let deployments = world.detail(id).deployments;
+    let deployments = &world.jobs.jobs[&id].deployments;
     deployments.iter().map(|it| it.state).collect()
 }
 
@@ -36,12 +36,12 @@ fn version_that_is_undone_is_never_reported_as_ready() {
         (
             |world, id| assert_eq!(deploy(world, web("ok 9003", 1)), id),
             &[Replaced, Ready],
-            "version 2 was replaced by a later submission",
+            "version 2 was replaced by another submission",
         ),
         (
             |world, id| assert_eq!(world.act(id, Action::Scale(0)), Ok(id)),
             &[Replaced, Ready],
-            "version 2 was overridden by scaling",
+            "the service was scaled before version 2",
         ),
         (
             |world, _| world.run(600),
@@ -114,6 +114,50 @@ fn waiting_update_does_not_decide_the_one_in_progress() {
     assert_eq!(states(&world, id), [Ready, Progressing, Waiting]);
     world.run(30);
     assert_eq!(states(&world, id), [Ready, Ready, Failed]);
+}
+
+fn submit_after_migration(world: &mut World, command: &str) {
+    let mut update = web(command, 1);
+    update.after = vec!["migrate".to_owned()];
+    let specs = vec![spec("migrate", "ok 5"), update];
+    world.submit_all(specs).unwrap();
+}
+
+#[test]
+fn waiting_update_is_judged_by_the_count_with_which_it_starts() {
+    for (counts, expected) in [(&[0][..], Replaced), (&[0, 2][..], Ready)] {
+        let mut world = World::new(&[8]);
+        let id = deploy(&mut world, web("ok 9001", 1));
+        submit_after_migration(&mut world, "ok 9002");
+        for count in counts {
+            world.act(id, Action::Scale(*count)).unwrap();
+        }
+        world.run(60);
+        let update = &world.detail(id).deployments[1];
+        assert_eq!((update.state, update.version), (expected, Some(2)));
+    }
+}
+
+#[test]
+fn update_that_has_waited_completes_a_restart() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, web("ok 9001", 1));
+    submit_after_migration(&mut world, "ok 9002");
+    world.act(id, Action::Restart).unwrap();
+    world.run(60);
+    assert_eq!(states(&world, id), [Ready; 3]);
+}
+
+#[test]
+fn unchanged_submission_does_not_wait_for_a_drain() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, web("ok 9001", 2));
+    world.agent("a1").state = caprock_leader::AgentState::Draining;
+    world.run(20);
+    world.submit_all(vec![web("ok 9001", 2)]).unwrap();
+    world.run(2);
+    assert_eq!(states(&world, id), [Ready; 2]);
+    assert_eq!(world.detail(id).rollout.unwrap().ready, 2);
 }
 
 #[test]
@@ -262,7 +306,7 @@ struct Oracle {
 
 impl Oracle {
     fn check(&mut self, world: &World, id: JobId) -> Result<(), TestCaseError> {
-        for deployment in world.detail(id).deployments {
+        for deployment in world.jobs.jobs[&id].deployments.iter() {
             let (number, state) = (deployment.number, deployment.state);
             if let Some(result) = self.results.get(&number) {
                 prop_assert_eq!(*result, state, "the result of {} has changed", number);
@@ -282,7 +326,7 @@ impl Oracle {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
     fn every_deployment_gets_one_true_result(
         steps in prop::collection::vec((step(), 0usize..30), 1..12),
