@@ -251,8 +251,8 @@ async fn job_errors_name_the_line_or_the_flag() -> Result<()> {
             "write five fields",
         ),
         (
-            &["submit", "--command=x", "--schedule=@daily", "--wait"],
-            "--wait is for batch jobs",
+            &["submit", "--command=x", "--count=+1"],
+            "write it without a sign",
         ),
         (&["status", "17"], "there is no job '17'"),
         (&["cancel", "a b"], "there is no job 'a b'"),

@@ -27,6 +27,8 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
+/// The exit status that a shell reports for SIGINT.
+const INTERRUPTED: u8 = 130;
 
 /// A job to wait for.
 #[derive(Clone, Debug)]
@@ -85,10 +87,24 @@ pub fn until_finished(
 ) -> anyhow::Result<ExitCode> {
     let client = Client::with_failover_timeout(target);
     block_on(async {
-        let following = follow(&client, jobs);
-        let followed = match deadline {
-            Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
-            None => Some(following.await),
+        let following = async {
+            let following = follow(&client, jobs);
+            match deadline {
+                Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
+                None => Some(following.await),
+            }
+        };
+        let followed = tokio::select! {
+            followed = following => Some(followed),
+            Ok(()) = tokio::signal::ctrl_c() => None,
+        };
+        let Some(followed) = followed else {
+            eprintln!(
+                "caprock: interrupted; the jobs keep running. To wait again, run 'caprock job wait \
+                 {}'",
+                output::visible(&unfinished(jobs).join(" "))
+            );
+            return anyhow::Ok(ExitCode::from(INTERRUPTED));
         };
         let status = match followed.transpose()? {
             Some(()) if jobs.iter().all(|it| it.has_succeeded == Some(true)) => {
@@ -96,11 +112,9 @@ pub fn until_finished(
             }
             Some(()) => ExitCode::FAILURE,
             None => {
-                let open = jobs.iter().filter(|it| it.has_succeeded.is_none());
-                let open: Vec<&str> = open.map(|it| it.job.as_str()).collect();
                 eprintln!(
                     "caprock: the --deadline has passed; the jobs keep running: {}",
-                    output::visible(&open.join(", "))
+                    output::visible(&unfinished(jobs).join(", "))
                 );
                 ExitCode::from(TIMED_OUT)
             }
@@ -112,6 +126,11 @@ pub fn until_finished(
         }
         Ok(status)
     })?
+}
+
+fn unfinished(jobs: &[Awaited]) -> Vec<&str> {
+    let open = jobs.iter().filter(|it| it.has_succeeded.is_none());
+    open.map(|it| it.job.as_str()).collect()
 }
 
 /// Says what each service and schedule runs now, because a failure may have left them mixed.

@@ -106,8 +106,15 @@ pub fn standing(detail: &Detail, number: u32) -> String {
         Some(requested) => format!("not version {requested}"),
         None => "without the update".to_owned(),
     };
+    let tasks = detail.runs.iter();
+    let tasks = tasks.flat_map(|run| [run].into_iter().chain(run.replaces.as_deref()));
+    let others = tasks.filter(|it| it.ready == Some(true) && it.version != Some(version));
+    let others = match others.count() {
+        0 => String::new(),
+        count => format!(", and {count} of other versions serving"),
+    };
     format!(
-        "is at version {version} ({which}), with {} of {} instances ready",
+        "is at version {version} ({which}), with {} of {} instances ready{others}",
         rollout.ready, rollout.desired
     )
 }
