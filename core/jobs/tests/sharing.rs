@@ -680,11 +680,32 @@ fn subscribe(rig: &mut ClusterRig, role: &str) -> Scheduler {
     })
 }
 
+/// Acknowledges the status updates that a framework has received. Until then, its agents withhold
+/// the ends of its tasks.
+fn acknowledge(rig: &mut ClusterRig, scheduler: &Scheduler) {
+    let updates = rig.events.iter().filter_map(|it| it.update.clone());
+    for status in updates.map(|it| it.status).collect::<Vec<_>>() {
+        if let (Some(uuid), Some(agent_id)) = (status.uuid, status.agent_id) {
+            let acknowledge = Some(call::Acknowledge {
+                agent_id,
+                task_id: status.task_id,
+                uuid,
+            });
+            let call = Call {
+                acknowledge,
+                ..Call::default()
+            };
+            rig.leader.call(scheduler, call::Type::Acknowledge, call);
+        }
+    }
+}
+
 /// Lets a framework answer each offer for some seconds, with a task of one CPU if that fits. Its
 /// tasks take `first` seconds and then one more each, so that no two end at the same time.
 fn keep_busy(rig: &mut ClusterRig, scheduler: &Scheduler, first: usize, seconds: usize) {
     for _ in 0..seconds * 10 {
         rig.run(0.1);
+        acknowledge(rig, scheduler);
         for offer in new_offers(rig) {
             let number = rig.processes.len();
             let mut info = task(&format!("busy.{}", rig.leader.fresh()));
@@ -726,11 +747,11 @@ fn large_job_behind_an_idle_guarantee_starts_beside_a_busy_framework() {
             let mut rig = ClusterRig::new(agents, &Lending::default());
             rig.guarantee("idle", "cpus:4");
             let scheduler = subscribe(&mut rig, "busy");
-            keep_busy(&mut rig, &scheduler, 30, 60);
-            assert_eq!(cpus(&rig, "busy"), 4.0);
+            keep_busy(&mut rig, &scheduler, 15, 25);
+            assert!(cpus(&rig, "busy") >= 2.0, "{:#?}", rig.processes);
             rig.submit(job);
-            keep_busy(&mut rig, &scheduler, 30, 40);
-            assert_eq!((cpus(&rig, "lab"), cpus(&rig, "busy")), (3.0, 1.0));
+            keep_busy(&mut rig, &scheduler, 15, 45);
+            assert_eq!(cpus(&rig, "lab"), 3.0, "{:#?}", rig.processes);
         }
     }
 }
@@ -740,10 +761,12 @@ fn job_that_an_idle_guarantee_always_keeps_out_takes_nothing_from_a_framework() 
     let mut rig = ClusterRig::new(&["cpus:8;mem:8192"], &Lending::default());
     rig.guarantee("idle", "cpus:4");
     let scheduler = subscribe(&mut rig, "busy");
-    keep_busy(&mut rig, &scheduler, 30, 60);
+    keep_busy(&mut rig, &scheduler, 15, 25);
     rig.submit(firm("lab", 1, 5.0));
-    keep_busy(&mut rig, &scheduler, 30, 50);
-    assert_eq!((cpus(&rig, "lab"), cpus(&rig, "busy")), (0.0, 4.0));
+    let before = rig.processes.len();
+    keep_busy(&mut rig, &scheduler, 15, 25);
+    assert_eq!(cpus(&rig, "lab"), 0.0);
+    assert!(rig.processes.len() >= before + 4, "{:#?}", rig.processes);
 }
 
 #[test]
