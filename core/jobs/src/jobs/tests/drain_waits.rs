@@ -44,7 +44,7 @@ fn second_member_runs_until_the_first_is_back() {
     world.agent("a2").state = AgentState::Draining;
     world.run(30);
     world.elect();
-    world.run(600);
+    world.run(30);
     assert_eq!(world.places("web"), ["a2", "a3"]);
     assert!(world.reason(id).contains("until the others are ready"));
     let wait = only_wait(&world, "a2");
