@@ -8,6 +8,7 @@ use super::downtime::Downtime;
 use super::{Average, Claim, Common, Jobs, Learnt};
 use crate::job::{Job, JobId, Phase, Run, Version};
 use crate::record::{Key, Stored};
+use crate::zones::ZoneRules;
 
 /// An upper bound on the average rate of submissions.
 const IDS_PER_SECOND: u64 = 1_000;
@@ -144,6 +145,10 @@ impl Jobs {
             Key::Totals(slot) => self.ledger.load(slot.clone(), Stored::decode(value)?),
             Key::Silent(agent) => self.services.load_withdrawn(agent.clone()),
             Key::Held(subject, id) => self.hold.insert(*subject, *id, Stored::decode(value)?),
+            Key::Zone(name) => {
+                let rules = ZoneRules::decode(name, value)?;
+                self.schedules.zones.load(name.clone(), rules);
+            }
             Key::ClaimedVolumes => self.hold.claimed_volumes = serde_json::from_slice(value)?,
             Key::Learnt(name) => {
                 (self.queue.estimates).restore(name.clone(), Learnt::decode(value)?);
