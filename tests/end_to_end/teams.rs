@@ -384,7 +384,7 @@ async fn teams_and_a_retried_change_survive_a_leader_kill() -> Result<()> {
     assert_refused(
         &ben.send(&format!("DELETE /jobs/{id}"), "").await?,
         403,
-        "shop",
+        "not a member of its team",
     );
     cluster.assert_members_agree().await;
     Ok(())
@@ -405,16 +405,16 @@ async fn removed_member_is_refused_immediately_on_every_master() -> Result<()> {
     let remove = "DELETE /teams/shop/members/amy";
     ops.insist(remove, "", "remove").await;
     for amy in &amy {
-        for (request, body) in [
-            (format!("GET /jobs/{id}"), ""),
-            (format!("DELETE /jobs/{id}"), ""),
-            ("PUT /secrets/key@shop".to_owned(), "value"),
-        ] {
-            assert_refused(
-                &amy.send(&request, body).await?,
-                403,
+        for (request, body, remedy) in [
+            (format!("GET /jobs/{id}"), "", "not a member of its team"),
+            (format!("DELETE /jobs/{id}"), "", "not a member of its team"),
+            (
+                "PUT /secrets/key@shop".to_owned(),
+                "value",
                 "caprock team add shop amy",
-            );
+            ),
+        ] {
+            assert_refused(&amy.send(&request, body).await?, 403, remedy);
         }
     }
     // A follower answers this route from its own copy, which trails the leader's by a moment.

@@ -4,6 +4,7 @@ use caprock_access::{Action, Denial};
 use caprock_model::Invalid;
 
 use crate::api::Unmet;
+use crate::job::JobId;
 use crate::jobs::Refusal;
 
 /// Why a request has changed nothing.
@@ -30,6 +31,11 @@ pub enum Forbidden {
     Team(Denial),
     #[error("Not authorized to use the default team: select one of your teams with --team: {0}")]
     DefaultTeam(String),
+    #[error(
+        "Not authorized to use job {0}, because you are not a member of its team: check the ID \
+         with 'caprock job list', or ask the job's owner to add you to the team"
+    )]
+    OfOtherTeam(JobId),
     #[error("Not authorized to change the job: {0}")]
     Change(Denial),
     #[error(
