@@ -45,12 +45,18 @@ fn write(path: &str, value: &Value, text: &mut String) {
                 write(&format!("{path}{dot}{name}"), field, text);
             }
         }
-        Value::String(string) if path.is_empty() => text.extend([string.as_str(), "\n"]),
+        Value::String(string) if path.is_empty() => {
+            text.extend([without_last_break(string), "\n"]);
+        }
         Value::String(string) if string.contains('\n') => {
-            text.extend([path, ": |\n", string.as_str(), "\n"]);
+            text.extend([path, ": |\n", without_last_break(string), "\n"]);
         }
         scalar => text.push_str(&format!("{path}{separator}{scalar}\n")),
     }
+}
+
+fn without_last_break(text: &str) -> &str {
+    text.strip_suffix('\n').unwrap_or(text)
 }
 
 #[cfg(test)]
@@ -100,6 +106,7 @@ mod tests {
 
     #[test]
     fn short_values_and_single_lines_have_no_diff() {
+        assert_eq!(diff(&json!("a\n"), &json!("b\n")), [""; 0]);
         assert_eq!(diff(&json!(["a"]), &json!(["a", "b"])), [""; 0]);
         assert_eq!(diff(&json!("a".repeat(500)), &Value::Null), [""; 0]);
     }
