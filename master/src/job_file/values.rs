@@ -77,6 +77,20 @@ fn pieces(text: &str) -> Vec<Piece<'_>> {
     pieces
 }
 
+/// Returns the quote that a shell has open after some text, given the one that was open before.
+fn quote_after(text: &str, mut quote: Option<char>) -> Option<char> {
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (Some(open), _) if open == character => quote = None,
+            (None, '\'' | '"') => quote = Some(character),
+            (None | Some('"'), '\\') => _ = characters.next(),
+            _ => {}
+        }
+    }
+    quote
+}
+
 /// Returns the variable and the filter of a placeholder.
 fn parse(placeholder: &str) -> Result<(&str, Option<Filter>), Invalid> {
     let inside = placeholder[OPENING.len()..].strip_suffix("}}");
@@ -143,7 +157,7 @@ impl Values {
 
     /// Replaces the placeholders in a scalar. Inserted text is not searched again.
     pub(super) fn fill(&self, text: &str, site: Site<'_>) -> Result<String, Invalid> {
-        let (mut filled, mut is_in_braces) = (String::new(), false);
+        let (mut filled, mut is_in_braces, mut quote) = (String::new(), false, None);
         for piece in pieces(text) {
             let placeholder = match piece {
                 Piece::Placeholder(placeholder) => placeholder,
@@ -152,6 +166,7 @@ impl Values {
                         (None, None) => is_in_braces,
                         (opening, closing) => opening > closing,
                     };
+                    quote = quote_after(text, quote);
                     filled.push_str(text);
                     continue;
                 }
@@ -160,6 +175,7 @@ impl Values {
                 site,
                 rest: text.strip_prefix(placeholder).filter(|_| filled.is_empty()),
                 is_in_braces,
+                is_in_quotes: quote.is_some(),
             };
             filled += &self.insertion(placeholder, place).inspect_err(|reason| {
                 let first_line = placeholder.lines().next().unwrap_or(OPENING).to_owned();
@@ -193,7 +209,7 @@ impl Values {
         match place.site {
             Site::Template => return self.insertion_in_template(name, &value, place),
             Site::ShellCommand
-                if filter.is_none()
+                if (filter.is_none() || filter == Some(Filter::Shell) && place.is_in_quotes)
                     && place.rest != Some("")
                     && self.with_shell_syntax.contains(name) =>
             {
@@ -267,6 +283,8 @@ struct Place<'a> {
     rest: Option<&'a str>,
     /// Whether it is between `{{` and `}}`.
     is_in_braces: bool,
+    /// Whether a shell would read it as part of a quoted string.
+    is_in_quotes: bool,
 }
 
 impl Place<'_> {

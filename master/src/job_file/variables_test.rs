@@ -299,4 +299,10 @@ env:\n  URL: //a:${{ var.v|url }}@b\nfiles:\n  a: '{\"a\": ${{ var.v | json }}} 
     let unfiltered = text.replace(" | shell", "");
     assert!(warnings(&unfiltered, &pairs).contains("write ${{ var.v | shell }}"));
     assert_eq!(warnings(&unfiltered, &["v=--two words"]), "");
+    let around = |before: &str, after: &str| {
+        let command = [before, "${{ var.v | shell }}", after].concat();
+        warnings(&text.replace("${{ var.v | shell }}", &command), &pairs)
+    };
+    assert!(around("\"", "\"").contains("without quotes around it"));
+    assert_eq!(around("\"it's\" \\\" ", ""), "");
 }
