@@ -96,7 +96,10 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
         ("job status train $ANN", "2 GPUs"),
         ("agent status node-a $ANN", "attributes rack:north"),
         ("agent list $ANN", "rack:north"),
-        ("job list --state queued,succeeded $ANN | awk '{ printf $2 \",\" }'", "NAME,old,huge,shaky,"),
+        (
+            "job list --state queued,succeeded $ANN | awk '{ printf $2 \",\" }'",
+            "NAME,old,huge,shaky,",
+        ),
         ("job list --user stranger -o json", "[]"),
     ];
     for (command, expected) in steps {

@@ -22,8 +22,8 @@ const HOURS: [(&str, &str); 7] = [
     ("gpu_hours_allocated", "GPU HOURS"),
 ];
 const NOTE: &str = "Hours are allocated hours. UNMEASURED is the part whose use is unknown, such \
-                    as that of\nrunning tasks. The use of GPUs is not measured. --now shows who has the \
-                    resources now.";
+                    as that of\nrunning tasks. The use of GPUs is not measured. --now shows who \
+                    has the resources now.";
 
 pub fn run(flags: &UsageFlags) -> anyhow::Result<ExitCode> {
     if flags.now {

@@ -70,7 +70,7 @@ impl Job {
         can_move.then(|| (index, by_value.values().map(Vec::len).collect()))
     }
 
-    /// Returns whether a service has a spread, can move its instances, and has no change in progress.
+    /// Returns whether a service has a spread and movable instances, and no change in progress.
     pub(super) fn may_respread(&self) -> bool {
         let is_ready = |(index, run): (Index, &Run)| {
             let live = run.live.as_ref().filter(|_| run.previous.is_empty());
