@@ -192,11 +192,7 @@ async fn script_without_an_interpreter_line_runs_confined_as_its_user() {
         return;
     };
     let script = images.path().join("script");
-    fs::write(
-        &script,
-        "id -un; grep NoNewPrivs /proc/self/status",
-    )
-    .unwrap();
+    fs::write(&script, "id -un; grep NoNewPrivs /proc/self/status").unwrap();
     for path in [images.path(), &script] {
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     }
