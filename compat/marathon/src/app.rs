@@ -11,7 +11,7 @@ use crate::variables::Variables;
 use crate::{Job, Service, container, health, placement, ports};
 
 pub(crate) const DEPENDENCIES: &str =
-    "a service cannot wait for another one; deploy them in order with 'caprock job submit --wait'";
+    "to make a service wait for another one, name that one in 'after' in the converted file";
 
 /// Fields of Marathon's responses that describe the state of an app, not its definition.
 const STATUS: [&str; 12] = [
