@@ -29,13 +29,16 @@ RETRY_INTERVAL = 0.01
 ATTEMPT_TIMEOUT = 0.5
 # Lets the members catch up and become idle between measurements.
 SETTLE_SECONDS = 2
+# The TLS handshakes of all clients fall into this time, whose requests are not counted.
+WARM_UP_SECONDS = 1
 VALUES = itertools.count(20_000_000)
 
 
 def rate(call: Call, address: str, seconds: int, login: Login | None) -> float:
     script = Path(__file__).with_name("writes.lua")
-    command = ["wrk", "--threads=1", "--connections=64", f"--duration={seconds}s"]
-    command += [f"--script={script}", url(address, login), "--", call.method, call.path, call.body]
+    command = ["wrk", "--threads=1", "--connections=64", f"--duration={WARM_UP_SECONDS + seconds}s"]
+    command += [f"--script={script}", url(address, login), "--", str(WARM_UP_SECONDS)]
+    command += [call.method, call.path, call.body]
     command += [login.authorization] if login else []
     output = subprocess.check_output(command, text=True, timeout=seconds + WAIT_TIMEOUT)
     count, failed, microseconds = map(int, output.splitlines()[-1].split())
