@@ -13,7 +13,7 @@ import overload
 import preemption
 import quorum
 from report import BASELINE, Results, Row, chart, table
-from secured import SecuredCaprock
+from secured import LimitedCaprock, SecuredCaprock
 from systems import Caprock, Etcd, Mesos, Nomad
 
 Systems = dict[str, Callable[[], dict[Row, float]]]
@@ -88,7 +88,7 @@ def main() -> None:
         alternate(
             {
                 **of_each(lambda binary: quorum.measure(SecuredCaprock(binary), flags.scale)),
-                "Unsecured": lambda: quorum.measure(Caprock(flags.caprock), flags.scale),
+                "Unsecured": lambda: quorum.measure(LimitedCaprock(flags.caprock), flags.scale),
             },
             flags.rounds,
         )

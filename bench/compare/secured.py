@@ -12,7 +12,13 @@ from systems import Caprock
 ADMINISTRATOR, MEMBER, TEAM = "ops", "ann", "shop"
 
 
-class SecuredCaprock(Caprock):
+class LimitedCaprock(Caprock):
+    """Its agents enforce CPU and memory limits, which is their default. A team always has those."""
+
+    isolation = "auto"
+
+
+class SecuredCaprock(LimitedCaprock):
     """A member of the team submits the jobs, and an administrator sends the other requests."""
 
     def file(self, name: str, text: str) -> str:

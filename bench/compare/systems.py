@@ -90,6 +90,8 @@ class Caprock(MesosApi, Quorum):
         '"update_weights":{"weight_infos":[{"role":"kKEY","weight":VALUE}]}}',
     )
     read = Call("POST", "/api/v1", '{"type":"GET_WEIGHTS"}')
+    # As for Mesos, whose default isolators set no limits.
+    isolation = "posix/cpu,posix/mem"
 
     def __init__(self, binary: str, *agent_flags: str) -> None:
         super().__init__(binary)
@@ -114,8 +116,7 @@ class Caprock(MesosApi, Quorum):
             name = f"agent-{number}"
             flags = [f"--masters={','.join(self.masters)}", f"--listen={address}"]
             flags += ["--hostname=127.0.0.1", f"--work-dir={self.directory / name}"]
-            # As for Mesos, whose default isolators set no limits.
-            flags += ["--isolation=posix/cpu,posix/mem"]
+            flags += [f"--isolation={self.isolation}"]
             flags += [f"--resources={RESOURCES}", *self.agent_flags]
             self.spawn(name, [self.installation, "agent", *flags])
         self.wait_for_agents(agents)
