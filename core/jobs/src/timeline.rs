@@ -6,7 +6,7 @@
 //!
 //! An agent reports why a task has failed ([`Cause::reported`]), and the registry knows the kills
 //! of operators. The runner's own kills follow from the job and its stored requests
-//! ([`Job::why_stopped`]), so a new leader explains them in the same way.
+//! (`Job::why_stopped`), so a new leader explains them in the same way.
 
 mod cause;
 pub mod services;
@@ -112,7 +112,7 @@ impl Attempts {
 /// A restart, a rollback or a move of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redeployment {
-    /// The job's [`Job::version_numbers`] after the request. Any later deployment changes them.
+    /// The job's `Job::version_numbers` after the request. Any later deployment changes them.
     pub versions: (u32, u32),
     pub cause: Cause,
 }
