@@ -10,7 +10,7 @@ use super::Jobs;
 
 /// Smaller changes of the clock offset are ignored as measurement noise.
 const NOISE: DurationMs = DurationMs::from_secs(1);
-/// If the clock steps back by less than this, schedules wait for it to catch up and repeat no run.
+/// After a smaller backward step of the clock, schedules wait for it and do not repeat a run.
 const SMALL_STEP: DurationMs = DurationMs::from_secs(60);
 /// The maximum clock skew between masters. A run that is further in the future was started under a
 /// wrong clock.
