@@ -365,7 +365,7 @@ async fn unsupported_container_settings_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn read_only_volumes_cannot_be_written() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Only root can mount.
         return;
     }

@@ -245,7 +245,7 @@ fn ftps_uses_implicit_tls() {
 
 #[test]
 fn unprivileged_user_extracts_archives_below_a_private_directory() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Only root can switch users.
         return;
     }

@@ -282,7 +282,7 @@ fn the_status_survives_the_death_of_the_agent() {
 
 #[test]
 fn switch_to_another_user_is_permanent() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Only root can switch users.
         return;
     }
@@ -300,7 +300,7 @@ fn switch_to_another_user_is_permanent() {
 
 #[test]
 fn another_user_starts_in_a_sandbox_below_a_private_directory() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let private = tempfile::tempdir().unwrap();

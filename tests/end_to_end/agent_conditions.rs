@@ -59,7 +59,7 @@ async fn condition_is_shown_and_stops_offers_under_every_leader() -> Result<()> 
 
 #[tokio::test]
 async fn agent_returns_when_its_disk_has_space_and_inodes_again() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let mut cluster = Cluster::start(1, 0).await?;
@@ -111,7 +111,7 @@ async fn thresholds_that_are_clearly_mistakes_are_refused() -> Result<()> {
 
 #[test]
 fn launches_that_fail_raise_a_condition_only_if_the_machine_is_at_fault() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name =
@@ -153,7 +153,7 @@ fn launches_that_fail_raise_a_condition_only_if_the_machine_is_at_fault() -> Res
 
 #[tokio::test]
 async fn agent_uses_the_limits_of_its_own_cgroup() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let group = Hierarchies::detect()?.group(format!("caprock-test-own-{}", std::process::id()));

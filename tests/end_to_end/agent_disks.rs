@@ -23,7 +23,7 @@ async fn wait_for_text(file: &Path, expected: &str) {
 
 #[test]
 fn task_waits_for_the_disk_of_its_volume_and_finds_its_data() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "agent_disks::task_waits_for_the_disk_of_its_volume_and_finds_its_data";
@@ -64,7 +64,7 @@ fn task_waits_for_the_disk_of_its_volume_and_finds_its_data() -> Result<()> {
 
 #[test]
 fn volume_that_is_a_mount_point_is_recognized_and_deleted_once_it_is_unmounted() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name =
@@ -110,7 +110,7 @@ fn volume_that_is_a_mount_point_is_recognized_and_deleted_once_it_is_unmounted()
 
 #[test]
 fn mount_disk_is_offered_only_while_it_is_mounted() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     with_own_processes(
@@ -151,11 +151,11 @@ impl Drop for Frozen {
 
 #[test]
 fn hung_disk_is_a_condition_and_failed_disk_still_allows_kills() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     if !Path::new("/dev/loop-control").exists() {
-        caprock_prerequisites::skip("needs a loop device");
+        caprock_process::prerequisites::skip("needs a loop device");
         return Ok(());
     }
     let name = "agent_disks::hung_disk_is_a_condition_and_failed_disk_still_allows_kills";

@@ -40,7 +40,7 @@ async fn task_and_visitor(
 
 #[test]
 fn visitors_of_a_sandbox_survive_the_death_of_a_launcher_and_a_reboot() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name =
@@ -85,7 +85,7 @@ fn visitors_of_a_sandbox_survive_the_death_of_a_launcher_and_a_reboot() -> Resul
 
 #[test]
 fn agent_on_a_copied_work_directory_kills_no_task_of_the_original() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "agent_ownership::agent_on_a_copied_work_directory_kills_no_task_of_the_original";

@@ -78,7 +78,7 @@ fn address_of(status: &TaskStatus) -> &str {
 #[tokio::test]
 async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()> {
     if let Some(reason) = missing() {
-        caprock_prerequisites::skip(reason);
+        caprock_process::prerequisites::skip(reason);
         return Ok(());
     }
     let registry = TestRegistry::start(Access::Password("alice".into(), "s3cret".into()));
@@ -131,7 +131,7 @@ async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()>
 #[tokio::test]
 async fn only_the_container_over_its_memory_limit_is_killed() -> Result<()> {
     if let Some(reason) = missing() {
-        caprock_prerequisites::skip(reason);
+        caprock_process::prerequisites::skip(reason);
         return Ok(());
     }
     let mut cluster = Cluster::start(1, 0).await?;
@@ -161,7 +161,7 @@ async fn only_the_container_over_its_memory_limit_is_killed() -> Result<()> {
 /// Runs a script of `clients/` with the Python that `script/test` makes.
 fn client(name: &str, arguments: &[&str], variables: &[(&str, &str)], dir: &Path) -> Result<()> {
     let Ok(python) = std::env::var("CAPROCK_TEST_PYTHON") else {
-        caprock_prerequisites::skip(
+        caprock_process::prerequisites::skip(
             "CAPROCK_TEST_PYTHON names no Python with the clients (see script/test)",
         );
         return Ok(());
@@ -187,7 +187,7 @@ fn client(name: &str, arguments: &[&str], variables: &[(&str, &str)], dir: &Path
 #[tokio::test]
 async fn unchanged_frameworks_run_docker_containers_through_a_follower() -> Result<()> {
     if let Some(reason) = missing() {
-        caprock_prerequisites::skip(reason);
+        caprock_process::prerequisites::skip(reason);
         return Ok(());
     }
     let registry = TestRegistry::start(Access::Everybody);

@@ -16,7 +16,7 @@ async fn run_lines(terminal: &mut Terminal, block: &str) -> Result<String> {
 #[test]
 fn nginx_and_postgresql_run_as_staging_and_production() -> Result<()> {
     // In a user namespace, the test would be root and have no other user for PostgreSQL.
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "environments::nginx_and_postgresql_run_as_staging_and_production";

@@ -93,7 +93,7 @@ impl Site {
 
 #[test]
 fn first_cluster_page_works_as_written() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "first_cluster::first_cluster_page_works_as_written";

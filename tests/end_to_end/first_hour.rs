@@ -213,7 +213,7 @@ async fn memory_limit_is_enforced_by_default_or_reported() -> Result<()> {
 
     let doctor = run(&["doctor", "agent", "--offline"]).await?.stdout;
     if !doctor.contains("limits can be enforced") {
-        caprock_prerequisites::skip("this user cannot create cgroups");
+        caprock_process::prerequisites::skip("this user cannot create cgroups");
         return Ok(());
     }
     cluster.start_agent(&["--isolation=auto"])?;

@@ -76,7 +76,7 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
 
 #[test]
 fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "job_containers::private_image_runs_on_the_bridge_and_keeps_its_volume";
@@ -234,7 +234,7 @@ fn job_files_are_read_from_a_socket() -> Result<()> {
 
 #[test]
 fn sidecar_shares_the_bridge_network_and_the_persistent_volume() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "job_containers::sidecar_shares_the_bridge_network_and_the_persistent_volume";
@@ -277,7 +277,7 @@ fn sidecar_shares_the_bridge_network_and_the_persistent_volume() -> Result<()> {
 
 #[test]
 fn task_can_run_as_the_user_of_its_image() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "job_containers::task_can_run_as_the_user_of_its_image";

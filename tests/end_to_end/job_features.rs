@@ -102,7 +102,7 @@ fn job_of(first: &Feature, second: &Feature) -> Value {
 
 #[test]
 fn every_pair_of_features_starts() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     with_own_processes("job_features::every_pair_of_features_starts", async {

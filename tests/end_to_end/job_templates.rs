@@ -92,7 +92,7 @@ async fn templates_are_filled_in_and_their_secrets_appear_nowhere_else() -> Resu
 
 #[test]
 fn templates_of_a_container_have_its_own_address_port_and_sandbox() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "job_templates::templates_of_a_container_have_its_own_address_port_and_sandbox";

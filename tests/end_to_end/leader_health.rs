@@ -106,7 +106,7 @@ async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     let leader = cluster.leader().await;
     let pid = cluster.masters[leader].pid().expect("the leader runs");
     let Some(slow) = SlowDisk::of(pid, cluster.dir.path(), 16_384)? else {
-        caprock_prerequisites::skip("needs the blkio controller of cgroup v1");
+        caprock_process::prerequisites::skip("needs the blkio controller of cgroup v1");
         return Ok(());
     };
     steps_down(&cluster, leader, "disk is slow").await;

@@ -10,7 +10,7 @@ use crate::terminal::{Desk, blocks, repository};
 #[test]
 fn mpi_program_runs_as_a_gang_on_three_agents() -> Result<()> {
     if !Path::new("/usr/bin/mpicc.mpich").exists() {
-        caprock_prerequisites::skip("MPICH is not installed");
+        caprock_process::prerequisites::skip("MPICH is not installed");
         return Ok(());
     }
     on_own_machines("mpi::mpi_program_runs_as_a_gang_on_three_agents", async {

@@ -72,7 +72,9 @@ async fn fail_at_each_step(on_sync: &str) -> Result<Outcome> {
     let disk = match DiskImage::create(dir.path().join("disk")) {
         Ok(disk) => disk,
         Err(error) => {
-            caprock_prerequisites::skip(&format!("needs root and a loop device: {error:#}"));
+            caprock_process::prerequisites::skip(&format!(
+                "needs root and a loop device: {error:#}"
+            ));
             return Ok(Outcome::Skipped);
         }
     };

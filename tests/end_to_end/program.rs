@@ -12,7 +12,7 @@ use caprock_tests::eventually;
 pub fn given(variable: &str) -> Option<PathBuf> {
     let path = std::env::var_os(variable).map(PathBuf::from);
     if path.is_none() {
-        caprock_prerequisites::skip(&format!(
+        caprock_process::prerequisites::skip(&format!(
             "{variable} is not set (see script/test and script/test-spark)"
         ));
     }

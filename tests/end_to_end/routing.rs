@@ -39,7 +39,7 @@ fn web(version: &str, canaries: u32) -> Value {
 fn traefik() -> Option<String> {
     let path = std::env::var("CAPROCK_TEST_TRAEFIK").ok();
     if path.is_none() {
-        caprock_prerequisites::skip(
+        caprock_process::prerequisites::skip(
             "CAPROCK_TEST_TRAEFIK is not set; script/test installs Traefik",
         );
     }

@@ -139,7 +139,7 @@ fn commands(stack: usize) -> Result<[String; 4]> {
 #[test]
 fn etcd_is_deployed_updated_and_rolled_back_across_leader_kills() -> Result<()> {
     // In a user namespace, the test would have no other user for the tasks.
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "stacks::etcd_is_deployed_updated_and_rolled_back_across_leader_kills";
@@ -166,7 +166,7 @@ fn etcd_is_deployed_updated_and_rolled_back_across_leader_kills() -> Result<()> 
 
 #[test]
 fn poll_is_deployed_updated_and_rolled_back_across_leader_kills() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "stacks::poll_is_deployed_updated_and_rolled_back_across_leader_kills";

@@ -191,7 +191,9 @@ async fn job_submits_jobs_only_if_its_team_allows_it_and_gets_rs256_tokens() -> 
 #[tokio::test]
 async fn tokens_are_renewed_and_verified_across_failures_and_a_rotation() -> Result<()> {
     if std::env::var("CAPROCK_TEST_PYTHON").is_err() {
-        caprock_prerequisites::skip("CAPROCK_TEST_PYTHON names no Python (see script/test)");
+        caprock_process::prerequisites::skip(
+            "CAPROCK_TEST_PYTHON names no Python (see script/test)",
+        );
         return Ok(());
     }
     let mut cluster = start().await?;
@@ -271,7 +273,9 @@ async fn task_that_started_after_the_snapshot_keeps_its_identity_after_a_restore
 #[tokio::test]
 async fn traefik_routes_for_all_teams_with_renewed_tokens() -> Result<()> {
     let Ok(traefik) = std::env::var("CAPROCK_TEST_TRAEFIK") else {
-        caprock_prerequisites::skip("CAPROCK_TEST_TRAEFIK is not set; script/test installs it");
+        caprock_process::prerequisites::skip(
+            "CAPROCK_TEST_TRAEFIK is not set; script/test installs it",
+        );
         return Ok(());
     };
     let cluster = start().await?;
@@ -305,7 +309,7 @@ async fn traefik_routes_for_all_teams_with_renewed_tokens() -> Result<()> {
 
 #[test]
 fn containers_and_sidecars_get_their_own_renewed_tokens() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let name = "task_tokens::containers_and_sidecars_get_their_own_renewed_tokens";

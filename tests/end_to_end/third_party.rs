@@ -12,7 +12,7 @@ use crate::gateway::kills;
 fn python() -> Option<String> {
     let python = std::env::var("CAPROCK_TEST_PYTHON").ok();
     if python.is_none() {
-        caprock_prerequisites::skip(
+        caprock_process::prerequisites::skip(
             "CAPROCK_TEST_PYTHON names no Python with pymesos (see script/test)",
         );
     }

@@ -87,7 +87,7 @@ async fn attempts_are_measured_without_cgroups() -> Result<()> {
 
 #[tokio::test]
 async fn cgroups_measure_attempts_with_their_sidecars_and_without_the_file_cache() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let mut cluster = Cluster::start(1, 0).await?;

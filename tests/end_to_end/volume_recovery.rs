@@ -68,7 +68,7 @@ async fn volume_survives_a_new_agent_id() -> Result<()> {
 
 #[tokio::test]
 async fn volume_survives_reboots_with_other_resources() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let mut cluster = with_volume().await?;

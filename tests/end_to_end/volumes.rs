@@ -187,7 +187,7 @@ fn read_only(mut of: Resource) -> Resource {
 
 #[tokio::test]
 async fn read_only_volume_cannot_be_written() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Without root, volumes are symlinks, as with Mesos' filesystem/posix isolator, and cannot
         // be read-only.
         return Ok(());

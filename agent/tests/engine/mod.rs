@@ -23,7 +23,7 @@ impl Engine {
     /// Starts an engine that allows plaintext registries on loopback, as Docker does. Returns
     /// `None` if none is installed.
     fn start(registry: &TestRegistry) -> Option<Self> {
-        if caprock_prerequisites::skip_without_root() {
+        if caprock_process::prerequisites::skip_without_root() {
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

@@ -47,7 +47,7 @@ async fn release(world: &mut World, id: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_leaves_nothing_to_the_next_one() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/mem"]).await;

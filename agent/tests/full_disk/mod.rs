@@ -75,7 +75,7 @@ fn fill(path: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_keeps_running_when_tasks_fill_its_disk() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Only root can mount.
         return;
     }
@@ -115,7 +115,7 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_deleted() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();
@@ -150,7 +150,7 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reader_learns_why_a_log_is_gone_although_a_mount_keeps_its_sandbox() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();
@@ -170,7 +170,7 @@ async fn reader_learns_why_a_log_is_gone_although_a_mount_keeps_its_sandbox() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn largest_sandbox_is_removed_for_a_low_disk_and_its_reader_learns_why() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();

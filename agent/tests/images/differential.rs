@@ -278,7 +278,7 @@ async fn docker_options_have_the_same_effect_as_under_podman() {
 
 #[test]
 fn network_and_volume_options_have_the_same_effect_as_under_podman() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name =

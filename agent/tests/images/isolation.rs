@@ -199,7 +199,7 @@ async fn pod_tasks_share_namespaces_with_each_other_but_not_the_agent() {
 
 #[test]
 fn mounts_propagate_as_requested() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     on_own_host("images::isolation::mounts_propagate_as_requested", async {

@@ -36,7 +36,7 @@ async fn world() -> Option<(World, tempfile::TempDir)> {
 
 /// Works like `world`, with additional agent flags.
 pub(super) async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return None;
     }
     let images = tempfile::tempdir().unwrap();
@@ -157,7 +157,7 @@ async fn missing_image_fails_the_task_and_is_named() {
 /// A pending pull does not delay a kill.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_killed_while_its_image_is_pulled() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&[]).await;

@@ -103,7 +103,7 @@ async fn repeated_layers_and_declared_volumes_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn registry_login_is_read_from_the_sandbox() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();

@@ -86,7 +86,7 @@ fn below(dir: &Path) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_containers_leave_nothing_behind() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let images = tempfile::tempdir().unwrap();

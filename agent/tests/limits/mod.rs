@@ -25,7 +25,7 @@ fn group_of_only_container(world: &World) -> Cgroup {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oom_kills_the_whole_container_and_is_reported() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;
@@ -54,7 +54,7 @@ async fn oom_kills_the_whole_container_and_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn task_is_charged_for_its_output_and_its_launcher_survives_its_oom_kill() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let flags = [
@@ -87,7 +87,7 @@ async fn task_is_charged_for_its_output_and_its_launcher_survives_its_oom_kill()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn confined_task_has_limits_without_isolation_and_learns_of_the_one_on_processes() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=posix/cpu,posix/mem"]).await;
@@ -126,7 +126,7 @@ async fn confined_task_has_limits_without_isolation_and_learns_of_the_one_on_pro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn explicit_limits_apply_without_isolation() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world().await;
@@ -146,7 +146,7 @@ async fn explicit_limits_apply_without_isolation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_task_finds_its_limits_in_its_own_cgroup() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world().await;
@@ -177,7 +177,7 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn session_of_a_plain_task_runs_below_its_cgroup() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let (world, container) = super::world_with_container().await;
@@ -194,7 +194,7 @@ async fn session_of_a_plain_task_runs_below_its_cgroup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_are_not_in_the_agents_cgroup() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world().await;
@@ -246,7 +246,7 @@ async fn containers_are_not_in_the_agents_cgroup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tasks_of_a_pod_share_its_limits() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/mem"]).await;
@@ -329,7 +329,7 @@ async fn unavailable_isolation_prevents_startup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oom_message_of_a_task_in_a_pod_names_the_limit_of_the_pod() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;

@@ -41,7 +41,7 @@ async fn usage_fetches_and_removals_appear_in_metrics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_are_measured_by_their_cgroups() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;

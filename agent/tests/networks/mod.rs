@@ -59,7 +59,7 @@ fn page(port: u16) -> std::io::Result<String> {
 
 #[test]
 fn a_server_on_a_bridge_answers_at_its_mapped_port() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name = "networks::a_server_on_a_bridge_answers_at_its_mapped_port";
@@ -114,7 +114,7 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
 
 #[test]
 fn network_is_recovered_in_a_new_mount_namespace() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name = "networks::network_is_recovered_in_a_new_mount_namespace";
@@ -172,7 +172,7 @@ fn install_slow_portmap(dir: &Path) {
 
 #[test]
 fn port_of_a_finished_pod_reaches_the_next_task() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     on_own_host(
@@ -212,7 +212,7 @@ fn port_of_a_finished_pod_reaches_the_next_task() {
 
 #[test]
 fn named_volume_is_initialized_from_the_image_and_outlives_its_container() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name = "networks::named_volume_is_initialized_from_the_image_and_outlives_its_container";
@@ -257,7 +257,7 @@ fn named_volume_is_initialized_from_the_image_and_outlives_its_container() {
 
 #[test]
 fn images_and_file_systems_can_be_volumes() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name = "networks::images_and_file_systems_can_be_volumes";

@@ -68,7 +68,7 @@ async fn task_does_not_inherit_the_umask_of_the_agent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_cgroups_of_an_idle_agent_are_created_again() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let name = format!("caprock-test-idle-{}", std::process::id());

@@ -1,4 +1,4 @@
-//! Support for a long-running process, shared by masters, agents and gateways.
+//! What a process needs from its machine, shared by masters, agents and gateways.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
+//! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
 
 pub mod clock;
 pub mod hangup;
@@ -26,6 +27,7 @@ pub mod metrics;
 pub mod open_files;
 pub mod parent;
 pub mod pauses;
+pub mod prerequisites;
 pub mod source;
 pub mod supervise;
 pub mod threads;

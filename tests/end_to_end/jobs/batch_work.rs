@@ -79,7 +79,7 @@ async fn retry_appends_to_the_output_in_the_working_directory() -> Result<()> {
 
 #[tokio::test]
 async fn paths_are_opened_with_the_rights_of_the_user() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
@@ -114,7 +114,7 @@ async fn paths_are_opened_with_the_rights_of_the_user() -> Result<()> {
 
 #[tokio::test]
 async fn paths_of_an_image_are_in_its_container() -> Result<()> {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return Ok(());
     }
     let (cluster, project) = (Cluster::start(1, 1).await?, project()?);

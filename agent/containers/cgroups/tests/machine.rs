@@ -48,7 +48,7 @@ impl Group {
                     ErrorKind::ReadOnlyFilesystem,
                 ];
                 assert!(none.contains(&error.kind()), "{error}");
-                caprock_prerequisites::skip(&error.to_string());
+                caprock_process::prerequisites::skip(&error.to_string());
                 None
             }
             Err(error) => panic!("{error}"),
@@ -618,7 +618,7 @@ fn used_by_process(pid: u32) -> f64 {
 #[test]
 fn available_controllers_are_reported() {
     let Ok(hierarchies) = Hierarchies::detect() else {
-        caprock_prerequisites::skip("no cgroup hierarchy is mounted");
+        caprock_process::prerequisites::skip("no cgroup hierarchy is mounted");
         return;
     };
     for controller in [Controller::Cpu, Controller::Memory, Controller::Pids] {

@@ -152,7 +152,7 @@ async fn image_from_a_real_registry_mounts_as_an_overlay() {
     // As in Docker, a registry on loopback is insecure by default.
     untrusted.pull(&format!("{name}:gzip")).await.unwrap();
 
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // Only root can mount what root has unpacked.
         return;
     }

@@ -107,7 +107,7 @@ fn is_root() -> bool {
 
 #[test]
 fn all_entry_types_keep_owner_mode_and_time() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let given = Given::new()
@@ -259,7 +259,7 @@ fn a_later_entry_replaces_an_earlier_one() {
 
 #[test]
 fn overlay_and_security_attributes_are_dropped() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let capability =

@@ -49,7 +49,7 @@ fn as_user(uid: u32, work: impl FnOnce() -> bool + Send) -> bool {
 
 #[test]
 fn unpublished_ports_are_closed_to_other_teams() {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         // A user namespace has only one user.
         return;
     }

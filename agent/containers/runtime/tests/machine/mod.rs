@@ -24,7 +24,7 @@ pub struct Machine {
 
 /// Runs a test with each runtime, or prints why it is skipped.
 pub fn with_each_runtime(test: impl Fn(&mut Machine)) {
-    if caprock_prerequisites::skip_without_root() {
+    if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).unwrap();
