@@ -53,7 +53,7 @@ pub fn take_over(work_dir: &Path) -> Result<CheckpointStore, TakeOverError> {
         read_resources(&meta)?;
         // A store from before a return to Mesos is outdated.
         let path = work_dir.join(BESIDE_MESOS);
-        let emptied = caprock_tree::remove(&path).map_err(io::Error::from);
+        let emptied = caprock_process::tree::remove(&path).map_err(io::Error::from);
         let made = emptied.and_then(|()| fs::create_dir(&path));
         made.map_err(|source| TakeOverError::Io { path, source })?;
         fs::rename(&meta, &kept).map_err(|source| TakeOverError::Io { path: meta, source })?;

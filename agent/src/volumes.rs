@@ -115,7 +115,7 @@ pub fn is_mount_point(dir: &Path) -> io::Result<bool> {
 pub fn clear_leftovers(work_dir: &Path) {
     let trash = work_dir.join("volumes/.destroyed");
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = caprock_tree::remove(&trash) {
+        if let Err(error) = caprock_process::tree::remove(&trash) {
             tracing::warn!(%error, "cannot delete destroyed volumes");
         }
     });

@@ -52,8 +52,8 @@ pub fn remove_tree(sandbox: &Path, work_dir: &Path) -> io::Result<()> {
     };
     let base = sandbox.ancestors().skip(1).find(is_runs);
     match base.and_then(|base| Some((base, sandbox.strip_prefix(base).ok()?))) {
-        Some((base, relative)) => Ok(caprock_tree::remove_below(base, relative)?),
-        None => Ok(caprock_tree::remove(sandbox)?),
+        Some((base, relative)) => Ok(caprock_process::tree::remove_below(base, relative)?),
+        None => Ok(caprock_process::tree::remove(sandbox)?),
     }
 }
 

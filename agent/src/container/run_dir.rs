@@ -332,7 +332,7 @@ impl RunDir {
             self.below(&name).remove_secrets()?;
         }
         match self.read_record::<PathBuf>(SECRETS) {
-            Some(secrets) => Ok(caprock_tree::remove(&secrets)?),
+            Some(secrets) => Ok(caprock_process::tree::remove(&secrets)?),
             None => Ok(()),
         }
     }
@@ -394,7 +394,7 @@ impl RunDir {
         self.remove_secrets()?;
         // A bundle is deleted by the cleanup, which needs its files until then.
         if !self.path.join(BUNDLE).exists() {
-            caprock_tree::remove(&self.bundle_dir())?;
+            caprock_process::tree::remove(&self.bundle_dir())?;
         }
         self.remove_files(&[
             HOLDER,
@@ -429,7 +429,7 @@ impl RunDir {
     /// Removes the run directory.
     pub fn remove(&self) -> io::Result<()> {
         self.remove_secrets()?;
-        Ok(caprock_tree::remove(&self.path)?)
+        Ok(caprock_process::tree::remove(&self.path)?)
     }
 
     /// Reads the spec without locking it.
@@ -575,7 +575,7 @@ impl RunDir {
 
     /// Deletes the bundle, including the container's writable layer.
     pub fn forget_bundle(&self) -> io::Result<()> {
-        caprock_tree::remove(&self.path.join(BUNDLE_DIR))?;
+        caprock_process::tree::remove(&self.path.join(BUNDLE_DIR))?;
         self.remove_files(&[BUNDLE])
     }
 

@@ -168,7 +168,7 @@ impl Containerizer {
         let earlier = self.settings().work_dir.join("slaves").join(id.as_str());
         self.clean_up(&run).await;
         let remove = move || {
-            caprock_tree::remove(&run.sandbox().unwrap_or(earlier))?;
+            caprock_process::tree::remove(&run.sandbox().unwrap_or(earlier))?;
             run.remove()
         };
         // Awaiting the task fails only during shutdown.

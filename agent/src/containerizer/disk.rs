@@ -8,8 +8,8 @@ use std::sync::{MutexGuard, PoisonError};
 use caprock_agent_core::collection::Space;
 use caprock_agent_core::{ContainerResources, VolumeMount};
 use caprock_model::ContainerId;
+use caprock_process::tree::{Incomplete, Usage};
 use caprock_proto::mesos::v1::ResourceStatistics;
-use caprock_tree::{Incomplete, Usage};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 

@@ -97,7 +97,7 @@ impl Ended {
             .entry(key)
             .or_default()
             .get_or_insert_with(|| {
-                let mut usage = caprock_tree::Usage::default();
+                let mut usage = caprock_process::tree::Usage::default();
                 if let Some(Err(error)) = run.sandbox().map(|sandbox| usage.add(&sandbox)) {
                     tracing::warn!(%container, %error, "cannot measure all of a sandbox");
                 }

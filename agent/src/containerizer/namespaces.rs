@@ -129,6 +129,6 @@ pub(super) fn remove(run: &RunDir) -> io::Result<()> {
     let Some(record) = run.read_record::<Record>(NAMESPACES) else {
         return Ok(());
     };
-    caprock_tree::remove(&record.directory)?;
+    caprock_process::tree::remove(&record.directory)?;
     run.remove_record(NAMESPACES)
 }

@@ -131,11 +131,11 @@ impl<'a> Place<'a> {
         if !self.is_disk {
             self.read_marker()?;
             self.refuse_file()?;
-            caprock_tree::remove(&self.dir).map_err(io::Error::from)?;
+            caprock_process::tree::remove(&self.dir).map_err(io::Error::from)?;
             return Ok(sync_parent(&self.dir)?);
         }
         self.verify()?;
-        match caprock_tree::empty(&self.dir) {
+        match caprock_process::tree::empty(&self.dir) {
             // The data behind a mount does not belong to the volume.
             Err(error) if error.has_only_mounts() => {
                 tracing::warn!(%error, "a destroyed volume still contains mounts");
@@ -146,7 +146,7 @@ impl<'a> Place<'a> {
     }
 
     fn unmark(&self) -> Result<(), Error> {
-        Ok(caprock_tree::remove(&self.marker).map_err(io::Error::from)?)
+        Ok(caprock_process::tree::remove(&self.marker).map_err(io::Error::from)?)
     }
 
     /// Compares the directory with its marker. Returns whether it has become a mount point.
@@ -227,7 +227,7 @@ impl<'a> Place<'a> {
             fs::rename(&temporary, &self.marker)
         });
         if written.is_err() {
-            caprock_tree::remove(&temporary)?;
+            caprock_process::tree::remove(&temporary)?;
         }
         written.and_then(|()| sync_parent(&self.marker))
     }

@@ -11,6 +11,7 @@
 //! | [`parent`] | whether the parent process is exiting |
 //! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
 //! | [`source`] | files and inline values that flags name |
+//! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
@@ -31,4 +32,5 @@ pub mod prerequisites;
 pub mod source;
 pub mod supervise;
 pub mod threads;
+pub mod tree;
 pub mod version;

@@ -416,7 +416,7 @@ impl Drop for Fresh {
 
 /// Deletes a file or a directory tree, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
-    Ok(caprock_tree::remove(path)?)
+    Ok(caprock_process::tree::remove(path)?)
 }
 
 /// Returns `None` for a file that is missing, truncated or invalid.

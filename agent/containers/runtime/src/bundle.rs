@@ -193,7 +193,7 @@ impl Bundle {
     /// Removes the runtime's state of a container whose processes have all exited. This is faster
     /// than [`Self::delete`], but leaves the cgroup.
     pub fn forget(&self) -> io::Result<()> {
-        Ok(caprock_tree::remove(
+        Ok(caprock_process::tree::remove(
             &self.runtime.state_dir.join(&self.id),
         )?)
     }

@@ -39,7 +39,7 @@ fn make(mount: &Mount, user: &User, image: Option<&Path>) -> io::Result<()> {
         .to_string_lossy();
     let staging = format!(".{name}.{}", std::process::id());
     let staging = mount.source.with_file_name(staging);
-    caprock_tree::remove(&staging)?;
+    caprock_process::tree::remove(&staging)?;
     fs::create_dir_all(&staging)?;
     let directory = image.map(|root| dir_in(root, &mount.target));
     match directory.transpose()?.flatten() {
@@ -57,7 +57,7 @@ fn make(mount: &Mount, user: &User, image: Option<&Path>) -> io::Result<()> {
         &mount.source,
         rustix::fs::RenameFlags::NOREPLACE,
     ) {
-        Err(Errno::EXIST) => Ok(caprock_tree::remove(&staging)?),
+        Err(Errno::EXIST) => Ok(caprock_process::tree::remove(&staging)?),
         other => Ok(other?),
     }
 }

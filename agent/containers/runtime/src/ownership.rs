@@ -18,8 +18,10 @@ pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), Error> {
             Ownership::Directory => {
                 std::os::unix::fs::lchown(source, Some(account.uid), Some(account.gid))
             }
-            Ownership::Recursive => caprock_tree::change_owner(source, account.uid, account.gid)
-                .map_err(io::Error::from),
+            Ownership::Recursive => {
+                caprock_process::tree::change_owner(source, account.uid, account.gid)
+                    .map_err(io::Error::from)
+            }
         };
         changed.map_err(|error| {
             let (source, uid) = (source.display(), account.uid);

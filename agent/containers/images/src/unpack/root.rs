@@ -101,7 +101,9 @@ impl Place {
             None => Ok(()),
             Some(stat) if is_dir(&stat) => {
                 let dir = format!("/proc/self/fd/{}", self.dir.as_raw_fd());
-                Ok(caprock_tree::remove(&Path::new(&dir).join(&self.name))?)
+                Ok(caprock_process::tree::remove(
+                    &Path::new(&dir).join(&self.name),
+                )?)
             }
             Some(_) => Ok(rustix::fs::unlinkat(
                 &self.dir,

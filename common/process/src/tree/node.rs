@@ -10,7 +10,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, StatxFlags, openat, statx};
 use rustix::io::Errno;
 
-use crate::Cause;
+use super::Cause;
 
 /// `O_PATH` does not open the file itself, so devices and FIFOs are not affected.
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);

@@ -69,7 +69,7 @@ fn links_are_not_followed() {
 
 #[test]
 fn mounts_are_not_entered() {
-    if caprock_process::prerequisites::skip_without_root() {
+    if crate::prerequisites::skip_without_root() {
         return;
     }
     let place = Place::new();

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::node::Node;
-use crate::{Cause, Incomplete};
+use super::node::Node;
+use super::{Cause, Incomplete};
 
 /// The number of directory levels that an error names.
 const SHOWN_DEPTH: usize = 32;
