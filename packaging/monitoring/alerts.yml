@@ -22,7 +22,7 @@ groups:
           description: >-
             Running tasks continue, but nothing new starts. `caprock quorum status` shows which
             members are down: restart them with the same command line, until a majority is up.
-          runbook: docs/operating/troubleshooting.md#:~:text=no%20member%20leads
+          runbook: docs/operating/troubleshooting.md#there-is-no-leader
 
       - alert: CaprockMasterDown
         # A master with a full disk closes its port, so it also triggers this alert.
@@ -35,7 +35,7 @@ groups:
           description: >-
             Read the last lines of its log. If its disk is full, free some space and it resumes by
             itself. Otherwise restart it with the same command line.
-          runbook: docs/operating/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
+          runbook: docs/operating/troubleshooting.md#a-master-does-not-start-or-is-not-ready
 
       - alert: CaprockNoFailureTolerance
         expr: sum without (kind) (caprock_health_problems{kind="no_failure_tolerance"})
@@ -47,7 +47,7 @@ groups:
           description: >-
             `caprock quorum status` shows which members are down or behind. Start or replace them,
             and do not restart any other master until then.
-          runbook: docs/operating/members.md#health-checks
+          runbook: docs/operating/troubleshooting.md#:~:text=The%20failure%20tolerance%20is%200
 
       - alert: CaprockMembersDiffer
         expr: sum without (kind) (caprock_health_problems{kind="state_differs"})
@@ -137,7 +137,7 @@ groups:
           description: >-
             The leader changes often. Check the masters' logs for why each leader stepped down: a
             slow disk, a machine that stalls, or a network that loses messages between them.
-          runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
+          runbook: docs/operating/troubleshooting.md#:~:text=The%20leader%20changes%20often
 
       - alert: CaprockLeaderDiskSlow
         # A slow leader steps down if another member is much healthier, so recent leaders count too.
@@ -209,7 +209,8 @@ groups:
           caprock_health_problems{
             kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
-          or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|reload_refused"})
+          or caprock_health_problems{kind=~"reload_refused|agents_reload_refused"}
+          or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable"})
         for: 15m
         labels:
           severity: warning
