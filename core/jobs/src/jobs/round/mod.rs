@@ -42,6 +42,7 @@ use guarantees::Owed;
 pub(super) use keys::{Key, Keys};
 use lines::{Line, Lines};
 use nodes::Nodes;
+use profile::KnownPools;
 use search::{Reach, Search};
 use timetable::{Party, Timetable, UNKNOWN};
 use victims::Future;
@@ -126,6 +127,7 @@ struct Round<'a> {
     timetable: Timetable<'a>,
     ends: Ends<'a>,
     prospects: Prospects<'a>,
+    known_pools: KnownPools,
     /// The number of times that an agent was examined for a booking.
     examinations: Cell<usize>,
     owed: Vec<Owed<'a>>,
@@ -184,6 +186,7 @@ impl<'a> Round<'a> {
             timetable: Timetable::default(),
             ends: Ends::new(jobs, now),
             prospects: Prospects::new(),
+            known_pools: KnownPools::new(),
             examinations: Cell::new(0),
             owed: Vec::new(),
             keys: Keys::new(jobs, now),

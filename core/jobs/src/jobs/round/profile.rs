@@ -7,7 +7,7 @@ use caprock_model::{DurationMs, Millis, Resource, Resources, Role};
 use super::Round;
 use super::amounts::{Amounts, UNLIMITED};
 use super::ends::{Basis, Holding, guess};
-use super::timetable::{Entry, NEVER, Party, Pool, UNKNOWN, charged};
+use super::timetable::{Entry, NEVER, Party, Pool, Standing, UNKNOWN, charged};
 use crate::cluster::Host;
 use crate::jobs::need::{Form, Need};
 use crate::jobs::outlook::Obstacle;
@@ -15,6 +15,11 @@ use crate::jobs::outlook::Obstacle;
 /// The tasks of frameworks count as ending on an agent where one has ended within this time.
 /// Elsewhere they may be services, and room that is booked beside them would stay idle for ever.
 const TURNOVER: DurationMs = DurationMs::from_secs(15 * 60);
+/// Bounds the memory of [`KnownPools`], whose entries have a step for each task.
+const KNOWN_POOLS_MAX: usize = 16;
+
+/// What the quotas will allow runs of each standing, apart from the bookings.
+pub(super) type KnownPools = BTreeMap<Standing, Vec<(Pool, Profile)>>;
 
 /// A run that looks for room.
 pub(super) struct Ask<'s, 'a> {
@@ -30,14 +35,14 @@ pub(super) struct Ask<'s, 'a> {
 }
 
 /// A change of the free amounts.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
     at: Millis,
     change: Amounts,
     cause: Obstacle,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Profile {
     free: Amounts,
     /// The changes, in the order of their times.
@@ -274,7 +279,8 @@ impl<'a> Round<'a> {
         let changes = changes.chain(window.map(|(_, until)| until));
         let mut times: Vec<Millis> = changes.filter(|at| first < *at && *at < NEVER).collect();
         times.push(first);
-        times.sort_unstable();
+        // The steps are in order already, which only this algorithm exploits.
+        times.sort();
         times.dedup();
         let (mut free, mut steps, mut before) = (profile.free, profile.steps.iter().peekable(), 0);
         times.into_iter().filter_map(move |time| {
@@ -299,13 +305,8 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the quotas that restrict a run, each with what it will allow.
-    pub(super) fn pools(&self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
-        let top = Role::from(run.role.top_level());
-        let limit = self
-            .limit(run, &top)
-            .map(|it| (Pool::Limit(top.clone()), it));
-        let headroom = self.headroom(run, &top).map(|it| (Pool::Headroom(top), it));
-        let mut pools: Vec<_> = limit.into_iter().chain(headroom).collect();
+    pub(super) fn pools(&mut self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
+        let mut pools = self.unbooked_pools(run);
         for (pool, profile) in &mut pools {
             let entries = self.timetable.pools.get(pool);
             self.add_bookings(
@@ -313,6 +314,36 @@ impl<'a> Round<'a> {
                 (run, Form::Regular),
                 entries.map_or(&[], Vec::as_slice),
             );
+        }
+        pools
+    }
+
+    /// Returns the same without the bookings. That takes a look at every task, and a forecast asks
+    /// for each of its runs, so the result is kept until a task starts.
+    fn unbooked_pools(&mut self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
+        let standing = run.standing();
+        if let Some(known) = self.known_pools.get(&standing) {
+            if cfg!(test) {
+                assert_eq!(*known, self.derive_pools(run), "stale for {standing:?}");
+            }
+            return known.clone();
+        }
+        let pools = self.derive_pools(run);
+        if self.known_pools.len() < KNOWN_POOLS_MAX {
+            self.known_pools.insert(standing, pools.clone());
+        }
+        pools
+    }
+
+    fn derive_pools(&self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
+        let top = Role::from(run.role.top_level());
+        let limit = self
+            .limit(run, &top)
+            .map(|it| (Pool::Limit(top.clone()), it));
+        let headroom = self.headroom(run, &top).map(|it| (Pool::Headroom(top), it));
+        let mut pools: Vec<_> = limit.into_iter().chain(headroom).collect();
+        for (_, profile) in &mut pools {
+            profile.steps.sort_by_key(|step| step.at);
         }
         pools
     }

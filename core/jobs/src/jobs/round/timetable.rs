@@ -39,7 +39,16 @@ pub(super) struct Party<'a> {
     pub is_owed: bool,
 }
 
+/// The role and the priority of a run, whether it is owed, and whether it is preemptible. Nothing
+/// else about it decides what it [could evict](Round::could_evict).
+pub(super) type Standing = (Role, i32, bool, bool);
+
 impl Party<'_> {
+    pub fn standing(&self) -> Standing {
+        let (role, is_preemptible) = (self.role.clone(), self.job.spec.preemptible);
+        (role, self.priority(), self.is_owed, is_preemptible)
+    }
+
     fn priority(&self) -> i32 {
         self.key.priority.0
     }
@@ -358,6 +367,7 @@ impl<'a> Round<'a> {
         }
         self.charge_guarantees(&run.role, host, claimed);
         self.ends.add(self.now, run, host, claimed);
+        self.known_pools.clear();
     }
 }
 

@@ -213,6 +213,27 @@ fn gang_at_its_limit_books_only_that_limit() {
 }
 
 #[test]
+fn jobs_at_their_limit_are_expected_in_turn_also_after_one_that_passes() {
+    let mut world = World::new(&[8]);
+    world.limits.insert("cpus".into(), Scalar::from_units(2));
+    limited(&mut world, "running", 100, |_| {});
+    world.run(1);
+    let launched_at = world.now;
+    let large = |world: &mut World, name| limited(world, name, 50, |spec| spec.cpus = 2.0);
+    let first = large(&mut world, "first");
+    limited(&mut world, "brief", 10, |_| {});
+    let waiting = [
+        first,
+        large(&mut world, "second"),
+        large(&mut world, "third"),
+    ];
+    assert_eq!(
+        waiting.map(|id| outlook(&world, id).expected_start),
+        [104, 158, 212].map(|seconds| Some(after(launched_at, seconds)))
+    );
+}
+
+#[test]
 fn preemptible_job_that_has_passed_does_not_move_the_booking() {
     let mut world = World::new(&[3]);
     limited(&mut world, "first", 30, |_| {});
