@@ -175,3 +175,7 @@ class Quorum(Cluster):
     def run_job(self, name: str, count: int) -> bool:
         """Runs `true` in so many tasks. Returns False if the system does not run tasks."""
         return False
+
+    def relax_confinement(self) -> bool:
+        """Lets later tasks run without namespaces. Returns False if that is not to be measured."""
+        return False

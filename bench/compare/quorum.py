@@ -21,6 +21,7 @@ LEADER_READS = Row("consistent reads of one key, 64 clients at the leader", "/s"
 FOLLOWER_READS = Row("the same at a follower", "/s", True)
 MEMORY = Row("memory of the idle leader", "MB", False)
 JOB = Row("a job of 100 `true` commands", "tasks/s", True)
+UNCONFINED_JOB = Row("the same without the namespaces that confine a team", "tasks/s", True)
 SILENT = Row("silent leader (SIGSTOP) to the next write", "ms", False)
 KILLED = Row("`kill -9` of the leader to the next write", "ms", False)
 
@@ -29,8 +30,9 @@ RETRY_INTERVAL = 0.01
 ATTEMPT_TIMEOUT = 0.5
 # Lets the members catch up and become idle between measurements.
 SETTLE_SECONDS = 2
-# The TLS handshakes of all clients fall into this time, whose requests are not counted.
-WARM_UP_SECONDS = 1
+# The TLS handshakes of all clients fall into this time, whose requests are not counted. They
+# take wrk most of a second if its OpenSSL prefers P-384.
+WARM_UP_SECONDS = 2
 VALUES = itertools.count(20_000_000)
 
 
@@ -92,16 +94,23 @@ def bare_process_rate(count: int = 2000) -> float:
     return count / (time.perf_counter() - started)
 
 
+def job_rate(cluster: Quorum, name: str, tasks: int) -> float:
+    started = time.perf_counter()
+    cluster.run_job(name, tasks)
+    seconds = time.perf_counter() - started
+    time.sleep(SETTLE_SECONDS)
+    return tasks / seconds
+
+
 def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
     found, seconds, tasks = {}, max(1, round(5 * scale)), max(10, round(100 * scale))
     with running(cluster, 1):
         leader = cluster.processes[cluster.masters.index(cluster.leader())]
         found[MEMORY] = master_megabytes(leader.pid)[0]
         if cluster.run_job("warm", 2):
-            started = time.perf_counter()
-            cluster.run_job("measured", tasks)
-            found[JOB] = tasks / (time.perf_counter() - started)
-            time.sleep(SETTLE_SECONDS)
+            found[JOB] = job_rate(cluster, "measured", tasks)
+            if cluster.relax_confinement():
+                found[UNCONFINED_JOB] = job_rate(cluster, "unconfined", tasks)
         wait_until("a write", partial(try_write, cluster, cluster.leader()))
         for row, call, find, duration in [
             (LEADER_READS, cluster.read, cluster.leader, max(1, seconds // 2)),

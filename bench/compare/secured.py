@@ -9,13 +9,17 @@ import ssl
 from clusters import Login, request, wait_until
 from systems import Caprock
 
-ADMINISTRATOR, MEMBER, TEAM = "ops", "ann", "shop"
+ADMINISTRATOR, MEMBER, TEAM, USER = "ops", "ann", "shop", "nobody"
 
 
 class LimitedCaprock(Caprock):
     """Its agents enforce CPU and memory limits, which is their default. A team always has those."""
 
     isolation = "auto"
+
+    def relax_confinement(self) -> bool:
+        # Only the tasks of teams are confined.
+        return True
 
 
 class SecuredCaprock(LimitedCaprock):
@@ -54,6 +58,15 @@ class SecuredCaprock(LimitedCaprock):
         basic = base64.b64encode(f"{ADMINISTRATOR}:{self.password}".encode()).decode()
         context = ssl.create_default_context(cafile=data / "tls" / "authorities.pem")
         self.login = Login(context, f"Basic {basic}")
-        address, team = self.masters[0], json.dumps({"name": TEAM, "users": ["nobody"]})
+        address, team = self.masters[0], json.dumps({"name": TEAM, "users": [USER]})
         request(address, "/teams", team, login=self.login)
         request(address, f"/teams/{TEAM}/members/{MEMBER}", "{}", "PUT", login=self.login)
+
+    def relax_confinement(self) -> bool:
+        address = self.leader()
+        # A baseline may be older than the confinement.
+        if "relaxed" not in request(address, "/teams", login=self.login)["teams"][0]:
+            return False
+        settings = json.dumps({"users": [USER], "relaxed": ["processes", "tmp", "files"]})
+        request(address, f"/teams/{TEAM}", settings, "PUT", login=self.login)
+        return True
