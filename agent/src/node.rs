@@ -197,10 +197,10 @@ async fn handle_signals(mut signals: Signals, http: HttpContext) {
             Signal::Stop => http.inbox.stop().await,
             Signal::Retire => http.inbox.input(Input::Retire).await,
             Signal::Reload => {
-                let http = http.clone();
-                let reloading = tokio::task::spawn_blocking(move || reload(&http));
-                if let Err(error) = reloading.await {
-                    tracing::error!(%error, "cannot reload the files");
+                let context = http.clone();
+                match tokio::task::spawn_blocking(move || reload(&context)).await {
+                    Ok(refused) => http.inbox.input(Input::Reloaded { refused }).await,
+                    Err(error) => tracing::error!(%error, "cannot reload the files"),
                 }
             }
         }
@@ -229,13 +229,17 @@ async fn wait_for_exit(
     }
 }
 
-/// Reads the ACLs and the credentials again. Each file is applied or rejected on its own.
-fn reload(HttpContext { config, guard, .. }: &HttpContext) {
+/// Reads the ACLs and the credentials again. Each file is applied or rejected on its own. Returns
+/// the flags of the rejected ones.
+fn reload(HttpContext { config, guard, .. }: &HttpContext) -> Vec<String> {
     tracing::info!("received SIGHUP; reloading files");
     let (acls, credentials) = (config.acls.as_deref(), config.http_credentials.as_deref());
-    hangup::reload("--acls", acls, || guard.acls.reload(acls));
     let reload_passwords = || guard.authenticator.passwords.reload(credentials);
-    hangup::reload("--http-credentials", credentials, reload_passwords);
+    let refused = [
+        hangup::reload("--acls", acls, || guard.acls.reload(acls)),
+        hangup::reload("--http-credentials", credentials, reload_passwords),
+    ];
+    refused.into_iter().flatten().collect()
 }
 
 /// Locks the work directory, and reserves disk space for its checkpoints.

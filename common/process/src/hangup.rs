@@ -78,20 +78,28 @@ pub fn is_ignored() -> bool {
 
 /// Calls `apply` if the value of a flag names a file that can be read again, and logs the outcome.
 /// If `apply` fails, it must have changed nothing. This blocks.
-pub fn reload<E: Display>(flag: &str, value: Option<&str>, apply: impl FnOnce() -> Result<(), E>) {
-    let Some(value) = value else {
-        return;
-    };
+///
+/// Returns the flag if its file was refused, for the health verdict. The reason stays in the log,
+/// because it can quote the file.
+pub fn reload<E: Display>(
+    flag: &str,
+    value: Option<&str>,
+    apply: impl FnOnce() -> Result<(), E>,
+) -> Option<String> {
+    let value = value?;
     if !source::can_read_again(value) {
-        return tracing::info!(flag, "not a regular file; changing it needs a restart");
+        tracing::info!(flag, "not a regular file; changing it needs a restart");
+        return None;
     }
-    match apply() {
-        Ok(()) => tracing::info!(flag, file = value, "reloaded a file"),
-        Err(error) => tracing::error!(
-            flag,
-            file = value,
-            error = format!("{error:#}"),
-            "cannot reload a file; keeping its previous content"
-        ),
-    }
+    let Err(error) = apply() else {
+        tracing::info!(flag, file = value, "reloaded a file");
+        return None;
+    };
+    tracing::error!(
+        flag,
+        file = value,
+        error = format!("{error:#}"),
+        "cannot reload a file; keeping its previous content"
+    );
+    Some(flag.to_owned())
 }

@@ -207,6 +207,7 @@ impl Agent {
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),
             Input::LaunchSuspect(subject) => self.launch_suspect(subject),
+            Input::Reloaded { refused } => self.reloaded(refused),
             Input::Timer(key) => self.timer(key),
             Input::Retire => self.retire(),
         }

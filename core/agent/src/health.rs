@@ -1,5 +1,5 @@
-//! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes, and
-//! volume directories that belong to no volume.
+//! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes,
+//! volume directories that belong to no volume, and the files that it has refused to reload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,8 @@ pub(crate) struct Health {
     suspects: BTreeSet<Volume>,
     /// Those that also did in the listing before. A single listing may predate a deletion.
     unclaimed: BTreeSet<Volume>,
+    /// The flags whose files were refused at the last reload.
+    refused_files: Vec<String>,
     /// The current report, or `None` if there has never been anything to report.
     report: Option<session::Health>,
 }
@@ -86,6 +88,11 @@ impl Agent {
         self.review_health();
     }
 
+    pub(crate) fn reloaded(&mut self, refused: Vec<String>) {
+        self.health.refused_files = refused;
+        self.review_health();
+    }
+
     /// Logs and reports any change.
     pub(crate) fn review_health(&mut self) {
         let unclaimed = self.health.unclaimed.iter().take(VOLUMES_MAX);
@@ -107,6 +114,7 @@ impl Agent {
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
+            refused_files: self.health.refused_files.clone(),
         };
         self.review_conditions();
         if report != self.health.report.clone().unwrap_or_default() {

@@ -145,6 +145,8 @@ pub enum Input {
     VolumeTended(crate::VolumeWork, crate::VolumeOutcome),
     /// A launch has failed or hangs, possibly because of this part of the machine.
     LaunchSuspect(String),
+    /// The shell has read its files again, and has refused those of these flags.
+    Reloaded { refused: Vec<String> },
     /// A timer that was set with [`crate::Effect::Wake`] has fired.
     Timer(TimerKey),
     /// The agent received SIGUSR1, so it kills its executors, unregisters and exits.

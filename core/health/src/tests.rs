@@ -124,12 +124,14 @@ fn members_that_are_down_or_stalled_are_warnings_and_catching_up_is_not() {
         it.quorum.own.failure_tolerance = Some(0);
     });
     for (state, status, kinds) in [
-        ("snapshot", Ok, "member_behind!"),
-        ("stalled", Warning, "member_stalled!"),
+        (ReplicationState::Current, Ok, ""),
+        (ReplicationState::CatchingUp, Ok, "member_behind!"),
+        (ReplicationState::Snapshot, Ok, "member_behind!"),
+        (ReplicationState::Stalled, Warning, "member_stalled!"),
     ] {
         expect(status, kinds, |it| {
             it.quorum.own.members[1].replication = Some(Replication {
-                state: state.to_owned(),
+                state: state.name().to_owned(),
                 ..Replication::default()
             });
         });
@@ -177,6 +179,19 @@ fn agent_that_cannot_confine_a_team_is_a_warning() {
         let gap = ("node".to_owned(), caprock_model::Confinement::FULL);
         it.agents.as_mut().unwrap().unconfined.push(gap);
     });
+}
+
+#[test]
+fn file_that_an_agent_refused_to_reload_is_a_warning() {
+    let refuse = |it: &mut Facts| {
+        let refusal = |host: &str| (host.to_owned(), vec!["--acls".to_owned()]);
+        it.agents.as_mut().unwrap().refused_files = vec![refusal("a"), refusal("b")];
+    };
+    expect(Warning, "agents_reload_refused", refuse);
+    assert_eq!(
+        verdict(refuse).problems().next().unwrap().message,
+        "2 agents have refused to reload a file; a: --acls"
+    );
 }
 
 #[test]

@@ -7,9 +7,9 @@ use caprock_local_cluster::{Signal, signal_process};
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::binary;
 use caprock_tests::{Cluster, Process, eventually, wire};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{ANN, BEN, Login, World, acls, log_of};
+use super::{ANN, BEN, Login, OPS, World, acls, log_of};
 
 /// Returns the status with which the master and the agent both answer.
 async fn status(world: &World, who: Login) -> Result<u16> {
@@ -23,6 +23,23 @@ async fn status(world: &World, who: Login) -> Result<u16> {
     }
     ensure!(found[0] == found[1], "{found:?}");
     Ok(found[0])
+}
+
+/// Waits until the verdict's problem about the files of agents names these flags, or is absent.
+async fn reported(world: &World, expected: Option<&str>) {
+    eventually("the verdict", async || {
+        let verdict = world.ok(OPS, "GET /status", &Value::Null).await?;
+        let checks = verdict["checks"].as_array().context("no checks")?;
+        let agents = checks.iter().find(|it| it["name"] == "agents");
+        let agents = agents.context("no check of the agents")?;
+        let mut problems = agents["problems"].as_array().into_iter().flatten();
+        let problem = problems.find(|it| it["kind"] == "agents_reload_refused");
+        let flags = problem.and_then(|it| it["message"].as_str()?.rsplit(": ").next());
+        let is_offered = agents["detail"].to_string().starts_with("\"1 active");
+        ensure!(flags == expected && is_offered, "{agents}");
+        Ok(())
+    })
+    .await;
 }
 
 async fn logged(process: &Process, text: &str) {
@@ -63,6 +80,7 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
     let kept = "keeping its previous content";
     assert_eq!(log_of(master)?.matches(kept).count(), 1 + 2 + 3);
     logged(&world.cluster.agents[0], "invalid --acls").await;
+    reported(&world, Some("--acls, --http-credentials")).await;
 
     let login = json!({"principal": "ben", "password": "p"});
     let session = world.ok(BEN, "POST /console/session", &login).await?;
@@ -82,6 +100,9 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
         (401, 401)
     );
     assert_eq!(in_console().await?, 401);
+    reported(&world, Some("--acls")).await;
+    world.reload("acls", &acls(&[])).await?;
+    reported(&world, None).await;
     Ok(())
 }
 

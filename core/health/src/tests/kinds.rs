@@ -191,6 +191,13 @@ pub const WARNINGS: &[Kind] = &[
          for all teams.",
     ),
     kind(
+        "agents_reload_refused",
+        "After SIGHUP, some agents found one of their files invalid, and keep the previous \
+         content. They still receive tasks, but will not start with that file.",
+        "Search the agent's log for `cannot reload a file`. Correct the file, and send SIGHUP \
+         again.",
+    ),
+    kind(
         "volumes_unusable",
         "A persistent volume is missing, or cannot be created or deleted. Its disk may not be \
          mounted.",

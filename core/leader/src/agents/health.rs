@@ -15,6 +15,7 @@ use crate::state::LeaderState;
 
 /// Bounds on what the leader keeps of one report.
 const CONDITIONS_MAX: usize = 16;
+const FILES_MAX: usize = 16;
 const VOLUMES_MAX: usize = 256;
 const TEXT_CHARS_MAX: usize = 512;
 
@@ -90,10 +91,12 @@ fn bounded(health: &Health) -> Health {
     let conditions = health.conditions.iter().take(CONDITIONS_MAX);
     let volumes = health.unclaimed_volumes.iter().take(VOLUMES_MAX);
     let problems = health.volume_problems.iter().take(VOLUMES_MAX);
+    let files = health.refused_files.iter().take(FILES_MAX);
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
         volume_problems: problems.cloned().collect(),
+        refused_files: files.cloned().collect(),
         lending: health
             .lending
             .as_ref()
@@ -119,5 +122,6 @@ fn bounded(health: &Health) -> Health {
         clip(&mut problem.id);
         clip(&mut problem.message);
     }
+    bounded.refused_files.iter_mut().for_each(clip);
     bounded
 }
