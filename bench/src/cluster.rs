@@ -1,6 +1,7 @@
-//! The masters and the gateways, as child processes with their data in one directory.
+//! The masters, the gateways and any real agents, as child processes with their data in one
+//! directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -12,6 +13,7 @@ use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
 use caprock_tls::{Mode, Role, Tls};
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::threads::Threads;
@@ -20,15 +22,28 @@ use crate::{Fault, Options};
 const ELECTION_TIMEOUT: &str = "caprock/log/election_timeout_ms";
 /// The principal of the benchmark's clients.
 const OPERATOR: &str = "bench";
+/// The resources of a real agent. They are fixed, so that results do not depend on detection.
+const RESOURCES: &str = "cpus:8;mem:8192;disk:8192;ports:[31000-32000]";
+/// Tasks run as the current user and without limits, so that a benchmark needs no root.
+const AGENT_FLAGS: [&str; 3] = [
+    "--hostname=localhost",
+    "--isolation=posix/cpu,posix/mem",
+    "--switch-user=false",
+];
+/// How long an agent may take to kill its tasks at the end.
+const AGENT_SHUTDOWN: Duration = Duration::from_secs(10);
 
 /// The processes that the benchmark starts and injects faults into.
 #[derive(Debug)]
 pub struct Cluster {
     pub masters: Vec<Process>,
     pub gateways: Vec<Process>,
-    /// Where the masters and the gateways listen.
+    /// The real agents. Simulated ones are not part of the cluster.
+    pub agents: Vec<Process>,
+    /// Where the masters, the gateways and the agents listen.
     pub addresses: Vec<String>,
     pub gateway_addresses: Vec<String>,
+    pub agent_addresses: Vec<String>,
     /// The proxy network between the masters, if a fault isolates one.
     net: Option<Net>,
     /// The threads that run the proxies.
@@ -37,11 +52,18 @@ pub struct Cluster {
     certificates: Option<Certificates>,
     pub admin: Admin,
     timeout: Duration,
+    tls: Mode,
+    launcher: Launcher,
+    /// This field is the last, so that the directory is removed after the processes have exited.
+    _temporary: Option<TempDir>,
 }
 
 impl Cluster {
     /// Starts the masters, then the gateways, and waits for a leader.
-    pub async fn start(options: &Options, dir: &Path, proxies: bool) -> Result<Self> {
+    pub(crate) async fn start(options: &Options, proxies: bool) -> Result<Self> {
+        let (dir, temporary) = directory(options)?;
+        let (dir, count) = (dir.as_path(), options.masters);
+        (options.progress)(&format!("starting {count} masters in {}", dir.display()));
         let launcher = Launcher::new(options.program.clone(), dir);
         let masters = free_addresses(options.masters)?;
         let gateways = free_addresses(options.gateways)?;
@@ -49,13 +71,11 @@ impl Cluster {
         let list = addresses.join(",");
         let requires_tls = options.tls == Mode::Require;
         let certificates = requires_tls.then(|| Certificates::new(dir, &masters));
-        let tls_flags = |role| {
-            let token = certificates.as_ref().map(|it| it.join_flag(role));
-            std::iter::once(format!("--tls={}", options.tls)).chain(token)
-        };
         let mut cluster = Self {
             masters: Vec::new(),
             gateways: Vec::new(),
+            agents: Vec::new(),
+            agent_addresses: Vec::new(),
             addresses,
             gateway_addresses: gateways.iter().map(ToString::to_string).collect(),
             net: proxies.then(Net::default),
@@ -63,6 +83,9 @@ impl Cluster {
             certificates: certificates.clone(),
             admin: Admin::new(list.parse()?),
             timeout: options.timeout,
+            tls: options.tls,
+            launcher: launcher.clone(),
+            _temporary: temporary,
         };
         let mut fronts = masters.clone();
         if let Some(net) = &cluster.net {
@@ -78,7 +101,7 @@ impl Cluster {
         for (place, master) in launcher.masters(&masters, &fronts).into_iter().enumerate() {
             let master = master
                 .args([format!("--advertise={}", fronts[place])])
-                .args(tls_flags(Role::Master))
+                .args(cluster.tls_flags(Role::Master))
                 .args(&options.master_flags);
             cluster.masters.push(master.start()?);
             cluster.update_network(place);
@@ -93,7 +116,7 @@ impl Cluster {
             let gateway = launcher
                 .gateway(&name, address, &list)
                 .args([launcher.data_dir_flag(&name)])
-                .args(tls_flags(Role::Gateway))
+                .args(cluster.tls_flags(Role::Gateway))
                 .start()?;
             // Register the gateway, because identifying an unknown process requires scanning every
             // master's file descriptors.
@@ -106,6 +129,74 @@ impl Cluster {
             cluster.gateways.push(gateway);
         }
         Ok(cluster)
+    }
+
+    /// Starts the masters and real agents, but no gateways, and waits until all have joined.
+    pub async fn with_agents(options: &Options) -> Result<Self> {
+        let options = Options {
+            gateways: 0,
+            ..options.clone()
+        };
+        let mut cluster = Box::pin(Self::start(&options, false)).await?;
+        Box::pin(cluster.add_agents(options.agents, RESOURCES)).await?;
+        cluster.wait_until_whole().await?;
+        Ok(cluster)
+    }
+
+    /// Starts real agents with these resources each, and waits until they are active.
+    pub async fn add_agents(&mut self, count: usize, resources: &str) -> Result<()> {
+        if let Some(certificates) = &self.certificates {
+            certificates.invite(Role::Agent, count).await?;
+        }
+        for address in free_addresses(count)? {
+            let name = format!("agent-{}", self.agents.len() + 1);
+            let agent = (self.launcher)
+                .agent(&name, address, &self.addresses.join(","))
+                .args(AGENT_FLAGS)
+                .args([format!("--resources={resources}")])
+                .args(self.tls_flags(Role::Agent));
+            self.agents.push(agent.start()?);
+            self.agent_addresses.push(address.to_string());
+        }
+        let operator = self.operator()?;
+        wait_for("the agents to register", self.timeout, async || {
+            self.check_runs()?;
+            let response = operator.get(call::Type::GetAgents).await?;
+            let known = response.get_agents.unwrap_or_default().agents;
+            let active = known.iter().filter(|agent| agent.active).count();
+            Ok((active >= self.agents.len()).then_some(()))
+        })
+        .await
+    }
+
+    fn tls_flags(&self, role: Role) -> Vec<String> {
+        let token = self.certificates.as_ref().map(|it| it.join_flag(role));
+        let mode = format!("--tls={}", self.tls);
+        std::iter::once(mode).chain(token).collect()
+    }
+
+    /// Returns the directory with the data and logs of all processes.
+    pub fn dir(&self) -> &Path {
+        &self.launcher.dir
+    }
+
+    /// Returns the masters' addresses for a client.
+    pub(crate) fn target(&self) -> Result<Masters> {
+        Ok(self.addresses.join(",").parse()?)
+    }
+
+    /// Creates a client for operator calls, which finds the leader by itself.
+    pub(crate) fn operator(&self) -> Result<Operator> {
+        Ok(Operator::new(self.target()?, self.timeout))
+    }
+
+    /// Returns a `caprock` command that authenticates if the cluster requires it.
+    pub(crate) fn command(&self) -> tokio::process::Command {
+        let mut command = tokio::process::Command::new(&self.launcher.program);
+        if let Some(certificates) = &self.certificates {
+            command.env("CAPROCK_IDENTITY", certificates.of_first_master().path());
+        }
+        command
     }
 
     fn update_network(&self, place: usize) {
@@ -171,7 +262,7 @@ impl Cluster {
     /// Returns the leader's current election timeout.
     pub async fn election_timeout(&mut self) -> Result<Duration> {
         self.check_runs()?;
-        let operator = Operator::new(self.addresses.join(",").parse()?, self.timeout);
+        let operator = self.operator()?;
         let call = Call {
             r#type: Some(call::Type::GetMetrics as i32),
             get_metrics: Some(call::GetMetrics::default()),
@@ -255,7 +346,6 @@ impl Cluster {
 
     /// Sets the quota of a role.
     pub async fn set_quota(&self, role: &str, guarantee: f64, limit: f64) -> Result<()> {
-        let masters: Masters = self.addresses.join(",").parse()?;
         let cpus = |value: f64| {
             let some = (value > 0.0).then(|| ("cpus".to_owned(), Scalar { value }));
             some.into_iter().collect()
@@ -273,7 +363,7 @@ impl Cluster {
             }),
             ..Call::default()
         };
-        let operator = Operator::new(masters, self.timeout);
+        let operator = self.operator()?;
         operator.call(call).await.context("cannot set the quota")?;
         Ok(())
     }
@@ -284,17 +374,38 @@ impl Cluster {
         children.map(Process::log).collect()
     }
 
-    fn check_runs(&mut self) -> Result<()> {
-        let mut children = self.masters.iter_mut().chain(&mut self.gateways);
+    /// Fails if a process has exited.
+    pub fn check_runs(&mut self) -> Result<()> {
+        let servers = self.masters.iter_mut().chain(&mut self.gateways);
+        let mut children = servers.chain(&mut self.agents);
         children.try_for_each(Process::check_runs)
     }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // A killed agent would leave its executors running.
+        for agent in &mut self.agents {
+            agent.shut_down_agent(AGENT_SHUTDOWN);
+        }
+    }
+}
+
+/// Creates the directory of a cluster. A temporary one is removed when its handle is dropped.
+fn directory(options: &Options) -> Result<(PathBuf, Option<TempDir>)> {
+    let Some(dir) = &options.dir else {
+        let temporary = TempDir::with_prefix("caprock-bench-")?;
+        return Ok((temporary.path().to_owned(), Some(temporary)));
+    };
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok((dir.clone(), None))
 }
 
 /// Makes all clients of this process authenticate as an operator. It works once per process.
 ///
 /// # Errors
 /// Fails if no leader issues the certificate, or if a client has connected already.
-pub async fn log_in(certificates: &Certificates) -> Result<()> {
+async fn log_in(certificates: &Certificates) -> Result<()> {
     let mut issued = certificates
         .issue(Role::Operator, Some(OPERATOR), 1)
         .await?;

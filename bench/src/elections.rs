@@ -9,7 +9,8 @@ use anyhow::{Result, ensure};
 use caprock_local_cluster::{Launcher, Process, Signal};
 
 use crate::Options;
-use crate::run::{Bench, Directory};
+use crate::figures::{Figures, Times};
+use crate::run::Bench;
 
 /// How long the cluster runs before the stress starts.
 const QUIET: Duration = Duration::from_secs(10);
@@ -31,40 +32,26 @@ pub struct Stress {
     pub jitter: Duration,
 }
 
-/// The result of a measurement.
-#[derive(Debug, Clone)]
-pub struct Stability {
-    /// The number of terms that began under stress.
-    pub elections: u64,
-    /// The election timeout just before the stress.
-    pub quiet_timeout: Duration,
-    /// The election timeout in each second under stress.
-    pub timeouts: Vec<Duration>,
-    /// The number of short tasks that finished during the whole run.
-    pub tasks_finished: u64,
-}
-
 /// Runs the measurement. The faults in `options` are ignored.
 ///
 /// # Errors
 /// Fails if the cluster does not start, a process exits, or a task is lost or started twice.
-pub async fn count(options: Options, stress: &Stress) -> Result<Stability> {
-    let dir = Directory::of(&options)?;
+pub async fn count(options: Options, stress: &Stress) -> Result<Figures> {
     let delays = !(stress.round_trip + stress.jitter).is_zero();
-    let mut bench = Bench::start(options, &dir.path, delays).await?;
+    let mut bench = Bench::start(options, delays).await?;
     tokio::time::sleep(QUIET).await;
     let quiet_timeout = bench.cluster.election_timeout().await?;
     let first_term = bench.cluster.term().await?;
     bench.cluster.delay(stress.round_trip / 2, stress.jitter);
-    let shell = Launcher::new("/bin/sh".into(), &dir.path);
+    let shell = Launcher::new("/bin/sh".into(), bench.cluster.dir());
     let busy = (1..=stress.busy).map(|number| shell.process(&format!("busy-{number}")));
     let busy = busy.map(|spec| spec.args(["-c", &stress.busy_command]).start());
     let mut busy = busy.collect::<Result<Vec<_>>>()?;
-    let (began, mut timeouts) = (Instant::now(), Vec::new());
+    let (began, mut timeouts) = (Instant::now(), Times::default());
     while began.elapsed() < stress.duration {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         busy.iter_mut().try_for_each(Process::check_runs)?;
-        timeouts.push(bench.cluster.election_timeout().await?);
+        timeouts.record(bench.cluster.election_timeout().await?);
     }
     let elections = bench.cluster.term().await?.saturating_sub(first_term);
     stop(&mut busy).await?;
@@ -75,12 +62,14 @@ pub async fn count(options: Options, stress: &Stress) -> Result<Stability> {
         counts.lost,
         counts.doubled
     );
-    Ok(Stability {
-        elections,
-        quiet_timeout,
-        timeouts,
-        tasks_finished: counts.short_tasks_finished,
-    })
+    let mut figures = Figures::default();
+    let what = format!("elections in {} s", stress.duration.as_secs());
+    figures.push(what, elections as f64, "");
+    let quiet_ms = quiet_timeout.as_secs_f64() * 1e3;
+    figures.push("election timeout before the stress", quiet_ms, "ms");
+    figures.push_times("election timeout under stress", &timeouts);
+    figures.push("tasks finished", counts.short_tasks_finished as f64, "");
+    Ok(figures)
 }
 
 /// Sends SIGTERM, so that a command can stop its own children.

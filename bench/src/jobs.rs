@@ -4,11 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use caprock_client::Operator;
 use serde::Serialize;
 
 use crate::agent::TASKS_MAX;
-use crate::run::{Bench, Directory};
+use crate::run::Bench;
 use crate::{Fault, Options, task};
 
 /// The number of single jobs whose median is reported.
@@ -45,7 +44,7 @@ pub async fn measure(options: Options, agents: usize, tasks: usize) -> Result<Jo
         frameworks: 1,
         ..options
     };
-    let (dir, tasks) = (Directory::of(&options)?, tasks.min(agents * TASKS_MAX));
+    let tasks = tasks.min(agents * TASKS_MAX);
     ensure!(
         SAMPLES + options.kills < agents * TASKS_MAX / 3,
         "{agents} agents have no room for the jobs of {} kills",
@@ -54,7 +53,7 @@ pub async fn measure(options: Options, agents: usize, tasks: usize) -> Result<Jo
     let queued = tasks + SAMPLES + options.kills + 1;
     let limit = format!("--max-queued-tasks={queued}");
     options.master_flags.push(limit);
-    let mut bench = Bench::without_load(options, &dir.path, false).await?;
+    let mut bench = Bench::without_load(options, false).await?;
     // The first job also makes the job runner subscribe.
     bench.run_job(1).await?;
     let mut starts = Vec::new();
@@ -89,11 +88,7 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 impl Bench {
     /// Submits arrays with this many tasks in total, and waits until all of them run.
     async fn run_job(&self, tasks: usize) -> Result<()> {
-        let masters = self.cluster.addresses.join(",").parse()?;
-        let (operator, ledger) = (
-            Operator::new(masters, self.options.timeout),
-            &self.world.ledger,
-        );
+        let (operator, ledger) = (self.cluster.operator()?, &self.world.ledger);
         let before = ledger.running();
         for first in (0..tasks).step_by(ARRAY) {
             let (number, count) = (before + first, ARRAY.min(tasks - first));

@@ -14,8 +14,11 @@ pub struct Options {
     /// The program that masters and gateways are started from.
     #[serde(skip)]
     pub program: PathBuf,
+    /// The command line with which the running binary becomes the executor of real agents.
+    #[serde(skip)]
+    pub executor: &'static [&'static str],
     pub masters: usize,
-    /// Simulated agents.
+    /// The number of agents.
     pub agents: usize,
     /// The number of agents that share a connection to each master. Real agents have their own.
     pub agents_per_connection: usize,
@@ -73,6 +76,7 @@ impl Options {
     pub fn new(program: PathBuf) -> Self {
         Self {
             program,
+            executor: &["caprock", "bench", "executor"],
             masters: 3,
             agents: 50,
             rests: false,
@@ -92,6 +96,16 @@ impl Options {
             master_flags: Vec::new(),
             dir: None,
             progress: |_| {},
+        }
+    }
+
+    /// Returns these options with another number of masters and agents.
+    #[must_use]
+    pub fn sized(&self, masters: usize, agents: usize) -> Self {
+        Self {
+            masters,
+            agents,
+            ..self.clone()
         }
     }
 

@@ -1,14 +1,12 @@
 //! Runs the benchmark: starts the cluster, repeatedly injects faults into the leader, and verifies
 //! all tasks in between.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
@@ -35,25 +33,6 @@ const QUIET: Duration = Duration::from_secs(5);
 /// The interval between progress messages during a slow start.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The directory of a run. A temporary one is removed when this value is dropped.
-pub(crate) struct Directory {
-    pub(crate) path: PathBuf,
-    _temporary: Option<TempDir>,
-}
-
-impl Directory {
-    pub(crate) fn of(options: &Options) -> Result<Self> {
-        let (path, _temporary) = match &options.dir {
-            Some(dir) => (dir.clone(), None),
-            None => {
-                let dir = TempDir::with_prefix("caprock-bench-")?;
-                (dir.path().to_owned(), Some(dir))
-            }
-        };
-        Ok(Self { path, _temporary })
-    }
-}
-
 pub(crate) struct Bench {
     pub(crate) options: Options,
     // These fields come before the cluster so that they are dropped, and so stopped, first.
@@ -73,9 +52,8 @@ pub(crate) struct Bench {
 /// # Errors
 /// Fails if the options are invalid, or the cluster does not start or recover.
 pub async fn run(options: Options) -> Result<Report> {
-    let dir = Directory::of(&options)?;
     let isolates = options.faults.contains(&Fault::Isolate);
-    let mut bench = Bench::start(options, &dir.path, isolates).await?;
+    let mut bench = Bench::start(options, isolates).await?;
     for number in 1..=bench.options.kills {
         let fault = bench.options.faults[(number - 1) % bench.options.faults.len()];
         bench.round(number, fault).await?;
@@ -107,15 +85,13 @@ fn allow_open_files(options: &Options) -> Result<()> {
 impl Bench {
     /// Starts the masters and the agents. With `proxies`, the links between masters can be
     /// disturbed.
-    pub(crate) async fn without_load(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
+    pub(crate) async fn without_load(options: Options, proxies: bool) -> Result<Self> {
         options.validate()?;
         allow_open_files(&options)?;
         let began = Instant::now();
         let say = options.progress;
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let masters = options.masters;
-        say(&format!("starting {masters} masters in {}", dir.display()));
-        let cluster = Box::pin(Cluster::start(&options, dir, proxies)).await?;
+        let cluster = Box::pin(Cluster::start(&options, proxies)).await?;
         let certificates = cluster.agent_certificates(&options).await?;
         let world = Arc::new(World::new(options.agents, options.frameworks, say));
         let mut bench = Self {
@@ -148,8 +124,8 @@ impl Bench {
     }
 
     /// Starts the cluster and its frameworks.
-    pub(crate) async fn start(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
-        let mut bench = Self::without_load(options, dir, proxies).await?;
+    pub(crate) async fn start(options: Options, proxies: bool) -> Result<Self> {
+        let mut bench = Self::without_load(options, proxies).await?;
         bench.set_quotas().await?;
         bench.start_frameworks().await?;
         bench.wait_until_running().await?;

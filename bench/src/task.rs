@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use caprock_model::DurationMs;
-use caprock_proto::mesos::v1::{CommandInfo, Offer, Resource, TaskInfo, resource, value};
+use caprock_proto::mesos::v1::offer::{Operation, operation};
+use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::{
+    CommandInfo, Filters, Offer, OfferId, Resource, TaskInfo, resource, value,
+};
 
 /// The resources of one task.
 pub const CPUS: f64 = 0.1;
@@ -45,6 +49,27 @@ pub fn task(id: &str, command: String, offer: &Offer) -> TaskInfo {
             ..CommandInfo::default()
         }),
         ..TaskInfo::default()
+    }
+}
+
+/// Builds the call that launches tasks, and lets the rest of the offer be offered again.
+pub fn launch(offer: OfferId, task_infos: Vec<TaskInfo>) -> Call {
+    let launch = Operation {
+        r#type: Some(operation::Type::Launch as i32),
+        launch: Some(operation::Launch { task_infos }),
+        ..Operation::default()
+    };
+    let accept = call::Accept {
+        offer_ids: vec![offer],
+        operations: vec![launch],
+        filters: Some(Filters {
+            refuse_seconds: Some(0.0),
+        }),
+    };
+    Call {
+        r#type: Some(call::Type::Accept as i32),
+        accept: Some(accept),
+        ..Call::default()
     }
 }
 

@@ -3,14 +3,13 @@
 
 mod agent;
 pub mod aliases;
-mod bench;
 pub mod cluster;
 mod context;
 mod convert;
 pub mod diagnose;
 mod explain;
 mod gateway;
-mod help;
+pub mod help;
 mod identity;
 pub mod job;
 mod master;
@@ -34,12 +33,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use caprock_bench::cli::BenchFlags;
 use caprock_client::Masters;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub use agent::{AgentFlags, AgentVerb};
-pub use bench::{BenchCommand, BenchFlags, FailoverFlags, ScaleFlags};
 pub use context::{ContextCommand, ContextFlags, SetContextFlags};
 pub use convert::{ConvertFlags, ConvertFormat};
 pub use explain::{ExplainFlags, Kind, QuotaCommand, QuotaFlags, SimulateFlags};

@@ -87,7 +87,6 @@ fn with_environment(command: clap::Command) -> clap::Command {
         return command;
     }
     let is_dev = command.get_name() == "dev";
-    let is_benchmark = command.get_name() == "failover";
     let verb = command.get_name().to_owned();
     command
         .mut_args(|argument| match argument.get_long() {
@@ -105,7 +104,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
             // variables are meant for the other commands.
             Some("masters" | "tls") if is_dev => argument,
-            Some("masters") if is_benchmark => argument,
+            Some("masters") if is_count(&argument) => argument,
             Some(name) => {
                 let variable = variable(released_name(&verb, name).unwrap_or(name));
                 // An empty variable, such as `CAPROCK_HOSTNAME=` in a unit file, means unset.
@@ -119,6 +118,12 @@ fn with_environment(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_environment)
 }
 
+/// Returns whether a flag takes a number, as `--masters` of a benchmark does.
+fn is_count(argument: &clap::Arg) -> bool {
+    let names = argument.get_value_names().unwrap_or_default();
+    names.iter().any(|name| name.as_str() == "NUMBER")
+}
+
 /// Drops flags with an empty value, such as `--hostname=` or `--hostname ''`. Scripts pass these
 /// when a variable is unset.
 fn without_empty_flags(
@@ -126,6 +131,7 @@ fn without_empty_flags(
     arguments: impl Iterator<Item = OsString>,
 ) -> Vec<OsString> {
     let mut command = command;
+    let mut inherited = Vec::new();
     let mut kept: Vec<OsString> = Vec::new();
     // This is true if the previous argument was a flag that expects a value.
     let mut awaits_value = false;
@@ -143,11 +149,12 @@ fn without_empty_flags(
             break;
         } else if let Some(flag) = text.strip_prefix("--") {
             match flag.split_once('=') {
-                Some((name, "")) if may_be_empty(command, name) => continue,
+                Some((name, "")) if may_be_empty(command, &inherited, name) => continue,
                 Some(_) => {}
-                None => awaits_value = may_be_empty(command, flag),
+                None => awaits_value = may_be_empty(command, &inherited, flag),
             }
         } else if let Some(inner) = command.find_subcommand(text) {
+            inherited.extend(command.get_arguments().filter(|it| it.is_global_set()));
             command = inner;
         }
         kept.push(argument);
@@ -157,9 +164,9 @@ fn without_empty_flags(
 }
 
 /// Returns whether the flag takes a value and is dropped when that value is empty.
-fn may_be_empty(command: &clap::Command, flag: &str) -> bool {
+fn may_be_empty(command: &clap::Command, inherited: &[&clap::Arg], flag: &str) -> bool {
     let flag = flag.replace('_', "-");
-    let mut arguments = command.get_arguments();
+    let mut arguments = command.get_arguments().chain(inherited.iter().copied());
     let found = arguments.find(|argument| {
         let aliases = argument.get_all_aliases().unwrap_or_default();
         argument.get_long() == Some(flag.as_str()) || aliases.contains(&flag.as_str())
@@ -280,9 +287,18 @@ mod tests {
         let masters = dev.get_arguments().find(|a| a.get_id() == "masters");
         assert_eq!(masters.unwrap().get_env(), None, "those are addresses");
         let bench = command.find_subcommand("bench").unwrap();
-        let failover = bench.find_subcommand("failover").unwrap();
-        let masters = failover.get_arguments().find(|a| a.get_id() == "masters");
-        assert_eq!(masters.unwrap().get_env(), None);
+        for benchmark in bench.get_subcommands() {
+            let mut masters = benchmark
+                .get_arguments()
+                .filter(|a| a.get_id() == "masters");
+            assert!(masters.all(|it| it.get_env().is_none()), "{benchmark}");
+        }
+    }
+
+    #[test]
+    fn empty_flag_of_a_parent_command_is_dropped() {
+        let line = ["caprock", "bench", "scale", "--output="].map(OsString::from);
+        parse_with_file(line.into_iter()).unwrap();
     }
 
     #[test]

@@ -26,9 +26,20 @@ const PROCESSES: [&str; 3] = ["master", "agent", "gateway"];
 #[rustfmt::skip]
 const ALWAYS: &[(&str, &str)] = &[
     ("agent drain", "max-grace-period force-after mark-gone wait"),
+    ("bench all", "tls"),
+    ("bench commands", "agents tls master-flag data-dir tasks"),
+    ("bench elections", "tls master-flag data-dir seconds busy busy-command round-trip-ms \
+        jitter-ms"),
     ("bench failover", "agents agents-per-connection tasks frameworks gateways kills faults \
         launches away settle tls master-flag data-dir json svg"),
+    ("bench latency", "agents tls master-flag data-dir tasks"),
+    ("bench memory", "agents tls master-flag data-dir tasks"),
+    ("bench observers", "agents tls master-flag data-dir rounds seconds"),
+    ("bench placement", "jobs agents"),
+    ("bench queue", "tls jobs tasks"),
+    ("bench reoffer", "agents tls master-flag data-dir tasks"),
     ("bench scale", "agents agents-per-connection kills jobs baseline json"),
+    ("bench throughput", "agents tls master-flag data-dir in-flight seconds"),
     ("cert list", "authorities"),
     ("cert rotate-ca", "keep-old"),
     ("cluster audit", "since who what job follow"),

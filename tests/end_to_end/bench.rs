@@ -1,4 +1,4 @@
-//! Runs a small `caprock bench failover`, which also checks that the cluster loses nothing.
+//! Runs small benchmarks. `caprock bench failover` also checks that the cluster loses nothing.
 
 use std::process::Command;
 
@@ -100,5 +100,21 @@ fn scale_bench_measures_jobs() -> Result<()> {
     for figure in ["start_ms", "start_after_kill_ms", "tasks_per_second"] {
         assert!(sizes[0][figure].as_f64() > Some(0.0), "{}", sizes[0]);
     }
+    Ok(())
+}
+
+#[test]
+fn throughput_bench_launches_on_real_agents_that_require_tls() -> Result<()> {
+    let output = Command::new(binary())
+        .args(["bench", "throughput", "--masters=1", "--tls=require"])
+        .args(["--seconds=1", "-o=json"])
+        // This variable is meant for other commands, whose `--masters` are addresses.
+        .env("CAPROCK_MASTERS", "127.0.0.1:1")
+        .output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    let figures: Value = serde_json::from_slice(&output.stdout)?;
+    assert_eq!(figures[0]["unit"], "/s");
+    assert!(figures[0]["value"].as_f64() > Some(0.0), "{figures}");
     Ok(())
 }

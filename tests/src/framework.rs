@@ -1,8 +1,6 @@
-//! The scheduler that the end-to-end tests and the load generator share.
+//! The scheduler of the end-to-end tests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
@@ -24,17 +22,13 @@ pub enum Mode {
     Resilient,
     /// It fails if its stream breaks or an acknowledgement is rejected.
     Strict,
-    /// It resubscribes, but acknowledges in the background and keeps no statuses, so that it does
-    /// not limit a measurement.
-    Concurrent,
 }
 
 /// A scheduler whose events the test consumes one at a time. It acknowledges every update.
 #[derive(Debug)]
 pub struct Framework {
-    scheduler: Arc<Scheduler>,
+    scheduler: Scheduler,
     mode: Mode,
-    failures: Arc<AtomicUsize>,
     stream: Option<EventStream<Event>>,
     /// Offers that have been neither used nor rescinded.
     pub offers: Vec<Offer>,
@@ -63,9 +57,8 @@ impl Framework {
     /// Subscribes in the given mode.
     pub async fn subscribe_in(mode: Mode, scheduler: Scheduler) -> Result<Self> {
         let mut framework = Framework {
-            scheduler: Arc::new(scheduler),
+            scheduler,
             mode,
-            failures: Arc::default(),
             stream: None,
             offers: Vec::new(),
             statuses: BTreeMap::new(),
@@ -90,10 +83,10 @@ impl Framework {
 
     /// Opens the stream (again) and waits for SUBSCRIBED.
     pub async fn connect(&mut self) -> Result<()> {
-        let scheduler = Arc::make_mut(&mut self.scheduler);
+        let scheduler = &mut self.scheduler;
         self.stream = Some(match self.mode {
             Mode::Strict => subscribe_once(scheduler).await?,
-            Mode::Resilient | Mode::Concurrent => subscribe(scheduler).await?,
+            Mode::Resilient => subscribe(scheduler).await?,
         });
         self.offers.clear();
         Ok(())
@@ -119,7 +112,6 @@ impl Framework {
                     return Ok(event);
                 }
                 Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
-                    self.failures.fetch_add(1, Ordering::Relaxed);
                     self.stream = None;
                 }
                 Ok(None) => bail!("the stream ended"),
@@ -150,11 +142,6 @@ impl Framework {
     }
 
     async fn acknowledge(&mut self, status: TaskStatus) -> Result<()> {
-        if self.mode == Mode::Concurrent {
-            let scheduler = Arc::clone(&self.scheduler);
-            self.in_background(async move { scheduler.acknowledge(&status).await });
-            return Ok(());
-        }
         match self.scheduler.acknowledge(&status).await {
             // The agent sends the update again.
             Err(e) if is_lost(&e) && self.mode == Mode::Resilient => {}
@@ -243,27 +230,6 @@ impl Framework {
                 result => return Ok(result?),
             }
         }
-    }
-
-    /// Sends a call without waiting for the response. A failure is printed and counted.
-    pub fn send(&self, call: Call) {
-        let scheduler = Arc::clone(&self.scheduler);
-        self.in_background(async move { scheduler.call(call).await });
-    }
-
-    fn in_background(&self, call: impl Future<Output = Result<(), ClientError>> + Send + 'static) {
-        let failures = Arc::clone(&self.failures);
-        tokio::spawn(async move {
-            if let Err(error) = call.await {
-                failures.fetch_add(1, Ordering::Relaxed);
-                eprintln!("a call failed: {error}");
-            }
-        });
-    }
-
-    /// Returns how many streams broke and how many background calls failed, in total.
-    pub fn failures(&self) -> usize {
-        self.failures.load(Ordering::Relaxed)
     }
 
     /// Sends an ACCEPT with one LAUNCH.

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use caprock_client::{ClientError, Scheduler};
-use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, OfferId, TaskInfo, TaskStatus};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::task;
 use crate::world::{World, count};
 
 /// The maximum number of launches and reconciliations in flight.
@@ -68,21 +68,7 @@ impl Caller {
 
     /// Launches the tasks, whose IDs are `ids`.
     pub fn accept(&self, offer: OfferId, tasks: Vec<TaskInfo>, ids: Vec<String>) {
-        let launch = Operation {
-            r#type: Some(operation::Type::Launch as i32),
-            launch: Some(operation::Launch { task_infos: tasks }),
-            ..Operation::default()
-        };
-        let accept = call::Accept {
-            offer_ids: vec![offer],
-            operations: vec![launch],
-            filters: Some(refuse(0.0)),
-        };
-        let call = Call {
-            r#type: Some(call::Type::Accept as i32),
-            accept: Some(accept),
-            ..Call::default()
-        };
+        let call = task::launch(offer, tasks);
         let (scheduler, world) = (Arc::clone(&self.scheduler), Arc::clone(&self.world));
         let (permits, outcomes) = (Arc::clone(&self.calls), self.outcomes.clone());
         tokio::spawn(async move {

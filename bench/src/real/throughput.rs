@@ -5,24 +5,18 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
-use caprock_tls::Mode;
 
-use crate::bench::{Bench, Kind};
+use super::{Kind, Testbed};
+use crate::Options;
 use crate::figures::Figures;
 
 /// Executors are running and caches are warm after this many tasks.
 const WARM_UP_TASKS: usize = 200;
 
-pub async fn measure(
-    masters: usize,
-    agents: usize,
-    in_flight: usize,
-    duration: Duration,
-    tls: Option<Mode>,
-) -> Result<Figures> {
-    let cluster = Box::pin(crate::tls::cluster(masters, agents, tls)).await?;
-    let bench = Bench::on(cluster, Kind::Custom).await?;
-    let mut load = Load::start(bench, in_flight).await?;
+pub async fn measure(options: &Options, in_flight: usize, duration: Duration) -> Result<Figures> {
+    let (masters, agents) = (options.masters, options.agents);
+    let testbed = Testbed::start(options, Kind::Custom).await?;
+    let mut load = Load::start(testbed, in_flight).await?;
     let (finished, took) = load.run_for(duration).await?;
     let mut figures = Figures::default();
     let what = format!(
@@ -34,7 +28,7 @@ pub async fn measure(
 
 /// The load generator, which launches on every offer while it may.
 pub struct Load {
-    pub bench: Bench,
+    pub testbed: Testbed,
     in_flight_max: usize,
     in_flight: usize,
     finished: usize,
@@ -44,9 +38,9 @@ pub struct Load {
 
 impl Load {
     /// Creates a generator that launches at most `tasks` tasks.
-    pub fn new(bench: Bench, in_flight_max: usize, tasks: usize) -> Self {
+    pub fn new(testbed: Testbed, in_flight_max: usize, tasks: usize) -> Self {
         Self {
-            bench,
+            testbed,
             in_flight_max,
             in_flight: 0,
             finished: 0,
@@ -55,8 +49,8 @@ impl Load {
     }
 
     /// Starts launching without a limit, and returns when the cluster is warm.
-    pub async fn start(bench: Bench, in_flight_max: usize) -> Result<Self> {
-        let mut load = Self::new(bench, in_flight_max, usize::MAX);
+    pub async fn start(testbed: Testbed, in_flight_max: usize) -> Result<Self> {
+        let mut load = Self::new(testbed, in_flight_max, usize::MAX);
         load.run_until(WARM_UP_TASKS).await?;
         Ok(load)
     }
@@ -79,7 +73,7 @@ impl Load {
     }
 
     async fn step(&mut self) -> Result<()> {
-        let state = self.bench.next().await?.map(|status| status.state());
+        let state = self.testbed.next().await?.map(|status| status.state());
         if let Some(state) = state.filter(|state| is_terminal(*state)) {
             anyhow::ensure!(
                 state == TaskState::TaskFinished,
@@ -89,14 +83,14 @@ impl Load {
             self.in_flight -= 1;
         }
         while let wanted @ 1.. = self.left.min(self.in_flight_max - self.in_flight)
-            && let Some(offer) = self.bench.usable_offer()
+            && let Some(offer) = self.testbed.usable_offer()
         {
-            let count = self.bench.room(&offer).min(wanted);
+            let count = self.testbed.room(&offer).min(wanted);
             self.in_flight += count;
             self.left -= count;
-            self.bench.launch(&offer, count);
+            self.testbed.launch(&offer, count);
         }
-        self.bench.decline_all();
+        self.testbed.decline_all();
         Ok(())
     }
 }

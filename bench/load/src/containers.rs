@@ -6,12 +6,12 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use caprock_bench::figures::{Figures, Times};
+use caprock_bench::{Cluster, Options};
 use caprock_images::testing::{Access, TestImage, TestRegistry};
-use caprock_tests::{Cluster, wire};
+use caprock_tests::wire;
 use serde_json::{Value, json};
 use tokio::process::Command;
-
-use crate::figures::{Figures, Times};
 
 /// The first containers pull the image, and fill the caches of the system.
 const WARM_UP: usize = 5;
@@ -21,14 +21,14 @@ const IDLE: usize = 20;
 const UNIFIED: &str = "/sys/fs/cgroup/unified";
 
 /// Runs `true` this many times with each method, alternating between them.
-pub async fn measure(rounds: usize) -> Result<Figures> {
-    let cluster = Cluster::start(1, 1).await?;
+pub async fn measure(base: &Options, rounds: usize) -> Result<Figures> {
+    let cluster = Cluster::with_agents(&base.sized(1, 1)).await?;
     let registry = TestRegistry::start(Access::Everybody);
     let image = registry.push("bench/busybox:1", &TestImage::busybox());
     let agent = Agent {
-        address: cluster.agents[0].address(),
+        address: cluster.agent_addresses[0].clone(),
     };
-    let peers = Peers::prepare(cluster.dir.path(), &image).await?;
+    let peers = Peers::prepare(cluster.dir(), &image).await?;
     let in_image = json!({"type": "MESOS", "mesos": {
         "image": {"type": "DOCKER", "docker": {"name": image}},
     }});
@@ -64,7 +64,7 @@ pub async fn measure(rounds: usize) -> Result<Figures> {
     for (name, times) in names.iter().zip(&times) {
         figures.push_times(name, times);
     }
-    let median = |place: usize| times[place].at(0.5);
+    let median = |place: usize| times[place].at(50);
     figures.push(
         "container of a warm image / `crun run`",
         median(0) / median(2),

@@ -1,18 +1,15 @@
 //! The commands `failover` and `transfer`, which are aliases of `caprock bench failover`.
 
-use std::path::PathBuf;
-
 use anyhow::{Result, ensure};
+use caprock_bench::cli::ClusterFlags;
+use caprock_bench::figures::Figures;
 use caprock_bench::{Fault, Options};
 use clap::{Args, ValueEnum};
 
-use crate::figures::Figures;
-
 #[derive(Debug, Args)]
 pub struct Kills {
-    /// Number of masters
-    #[arg(long, default_value_t = 3)]
-    masters: usize,
+    #[command(flatten)]
+    cluster: ClusterFlags,
     /// Number of times to kill the leader
     #[arg(long, default_value_t = 20)]
     kills: usize,
@@ -20,9 +17,8 @@ pub struct Kills {
 
 #[derive(Debug, Args)]
 pub struct Transfers {
-    /// Number of masters
-    #[arg(long, default_value_t = 3)]
-    masters: usize,
+    #[command(flatten)]
+    cluster: ClusterFlags,
     /// Number of times to stop the leader
     #[arg(long, default_value_t = 20)]
     transfers: usize,
@@ -38,31 +34,28 @@ enum Behind {
 }
 
 impl Kills {
-    pub fn options(&self, program: PathBuf) -> Options {
+    pub fn options(&self, base: Options) -> Options {
         Options {
-            masters: self.masters,
             kills: self.kills,
             faults: vec![Fault::Kill],
-            ..Options::new(program)
+            ..self.cluster.to_options(base)
         }
     }
 }
 
 impl Transfers {
-    pub fn options(&self, program: PathBuf) -> Options {
+    pub fn options(&self, base: Options) -> Options {
         Options {
-            masters: self.masters,
             kills: self.transfers,
             faults: vec![Fault::Stop],
             behind_follower: self.behind == Behind::Follower,
-            ..Options::new(program)
+            ..self.cluster.to_options(base)
         }
     }
 }
 
 /// Runs the benchmark, and fails if it lost a task or a stream.
-pub async fn measure(mut options: Options) -> Result<Figures> {
-    options.progress = |line| eprintln!("{line}");
+pub async fn measure(options: Options) -> Result<Figures> {
     let report = Box::pin(caprock_bench::run(options)).await?;
     let mut figures = Figures::default();
     for phase in report.phases.iter().filter(|phase| phase.rounds > 0) {
@@ -91,9 +84,10 @@ mod tests {
     use crate::{Cli, Command};
 
     fn options(line: &str) -> (usize, usize, Vec<Fault>, bool) {
+        let base = Options::new("caprock".into());
         let it = match Cli::try_parse_from(line.split(' ')).unwrap().command {
-            Command::Failover(flags) => flags.options(PathBuf::new()),
-            Command::Transfer(flags) => flags.options(PathBuf::new()),
+            Command::Failover(flags) => flags.options(base),
+            Command::Transfer(flags) => flags.options(base),
             other => panic!("{other:?}"),
         };
         it.validate().unwrap();

@@ -1,6 +1,19 @@
-//! A cluster, a subscribed framework, and the tasks that the measurements launch.
+//! Measurements with real agents, which launch tasks through one framework.
+//!
+//! ```text
+//!   a file per measurement ──► Testbed (cluster + framework) ──► Figures
+//!   executor: runs on the agents, and reports RUNNING and FINISHED immediately
+//! ```
 
-use std::path::PathBuf;
+pub mod executor;
+mod framework;
+pub mod latency;
+pub(crate) mod memory;
+pub(crate) mod observers;
+pub(crate) mod reoffer;
+pub(crate) mod throughput;
+
+use std::time::Duration;
 
 use anyhow::Result;
 use caprock_client::Scheduler;
@@ -8,10 +21,12 @@ use caprock_proto::mesos::v1::{
     CommandInfo, ExecutorInfo, FrameworkInfo, Offer, Resource, TaskId, TaskInfo, TaskStatus,
     executor_info, value,
 };
-use caprock_tests::framework::Mode;
-use caprock_tests::scheduler::{accept, decline, launch};
-use caprock_tests::{Cluster, Framework};
 
+pub use self::framework::Framework;
+use crate::{Cluster, Options};
+
+/// How long the framework waits for an event or for a task.
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The resources of one task.
 const TASK_CPUS: f64 = 0.01;
 const TASK_MEM_MB: f64 = 1.0;
@@ -26,28 +41,43 @@ pub enum Kind {
 }
 
 /// A cluster and a subscribed scheduler.
-pub struct Bench {
-    pub cluster: Cluster,
+#[derive(Debug)]
+pub struct Testbed {
     pub framework: Framework,
+    pub cluster: Cluster,
     kind: Kind,
+    /// The command of each task, or of its executor.
+    command: CommandInfo,
     /// If this is set, tasks use only the resources that are reserved for it.
     role: Option<&'static str>,
     next_task: usize,
 }
 
-impl Bench {
+impl Testbed {
     /// Starts masters and agents, and subscribes.
-    pub async fn start(masters: usize, agents: usize, kind: Kind) -> Result<Self> {
-        Self::on(Cluster::start(masters, agents).await?, kind).await
+    pub async fn start(options: &Options, kind: Kind) -> Result<Self> {
+        Self::on(Cluster::with_agents(options).await?, options, kind, None).await
     }
 
-    /// Subscribes to a running cluster.
-    pub async fn on(cluster: Cluster, kind: Kind) -> Result<Self> {
-        Self::in_role(cluster, kind, None).await
-    }
-
-    /// Subscribes in a role, whose reserved resources its tasks then use.
-    pub async fn in_role(cluster: Cluster, kind: Kind, role: Option<&'static str>) -> Result<Self> {
+    /// Subscribes to a running cluster. In a role, tasks use the resources reserved for it.
+    pub async fn on(
+        cluster: Cluster,
+        options: &Options,
+        kind: Kind,
+        role: Option<&'static str>,
+    ) -> Result<Self> {
+        let command = match kind {
+            Kind::Custom => CommandInfo {
+                value: Some(std::env::current_exe()?.display().to_string()),
+                shell: Some(false),
+                arguments: options.executor.iter().map(ToString::to_string).collect(),
+                ..Default::default()
+            },
+            Kind::Command => CommandInfo {
+                value: Some("true".to_owned()),
+                ..Default::default()
+            },
+        };
         let info = FrameworkInfo {
             user: "root".to_owned(),
             name: "load".to_owned(),
@@ -56,11 +86,12 @@ impl Bench {
             failover_timeout: Some(3600.0),
             ..Default::default()
         };
-        let scheduler = Scheduler::new(cluster.target(), info);
-        Ok(Bench {
-            framework: Framework::subscribe_in(Mode::Concurrent, scheduler).await?,
+        let scheduler = Scheduler::new(cluster.target()?, info);
+        Ok(Self {
+            framework: Framework::subscribe(scheduler).await?,
             cluster,
             kind,
+            command,
             role,
             next_task: 0,
         })
@@ -68,7 +99,7 @@ impl Bench {
 
     /// Waits for the next event, and returns its status if it is an update.
     pub async fn next(&mut self) -> Result<Option<TaskStatus>> {
-        Ok(self.framework.next().await?.update.map(|it| it.status))
+        self.framework.next().await
     }
 
     /// Waits until the framework holds an offer.
@@ -102,18 +133,13 @@ impl Bench {
 
     fn task(&mut self, offer: &Offer) -> TaskInfo {
         self.next_task += 1;
+        let command = self.command.clone();
         let (executor, command) = match self.kind {
-            Kind::Custom => (Some(executor(&offer.agent_id.value, self.role)), None),
-            Kind::Command => {
-                let value = Some("true".to_owned());
-                (
-                    None,
-                    Some(CommandInfo {
-                        value,
-                        ..Default::default()
-                    }),
-                )
-            }
+            Kind::Custom => (
+                Some(executor(&offer.agent_id.value, self.role, command)),
+                None,
+            ),
+            Kind::Command => (None, Some(command)),
         };
         TaskInfo {
             name: "load".to_owned(),
@@ -129,7 +155,7 @@ impl Bench {
     /// Launches `count` tasks in the background, and returns the ID of the last one.
     pub fn launch(&mut self, offer: &Offer, count: usize) -> TaskId {
         let tasks = (0..count).map(|_| self.task(offer)).collect();
-        self.framework.send(accept(offer, vec![launch(tasks)]));
+        self.framework.launch(offer.id.clone(), tasks);
         self.latest_task()
     }
 
@@ -140,7 +166,7 @@ impl Bench {
     /// Declines all held offers in the background, without a filter.
     pub fn decline_all(&mut self) {
         for offer in std::mem::take(&mut self.framework.offers) {
-            self.framework.send(decline(&[offer]));
+            self.framework.decline(offer.id);
         }
     }
 
@@ -152,14 +178,7 @@ impl Bench {
     }
 }
 
-fn executor(agent: &str, role: Option<&str>) -> ExecutorInfo {
-    let this = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("caprock-load"));
-    let command = CommandInfo {
-        value: Some(this.display().to_string()),
-        shell: Some(false),
-        arguments: vec!["caprock-load".to_owned(), "executor".to_owned()],
-        ..Default::default()
-    };
+fn executor(agent: &str, role: Option<&str>, command: CommandInfo) -> ExecutorInfo {
     ExecutorInfo {
         r#type: Some(executor_info::Type::Custom as i32),
         executor_id: format!("load-{agent}").as_str().into(),

@@ -12,9 +12,9 @@ use caprock_jobs::{Jobs, Spec, Submission};
 use caprock_model::{Millis, Resources};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::bench::{Bench, Kind};
+use crate::Options;
 use crate::figures::{Figures, Times};
-use crate::latency;
+use crate::real::{Kind, Testbed, latency};
 
 const NOW: Millis = Millis(1_000_000);
 /// The number of repetitions of each measurement. The shortest time counts.
@@ -38,7 +38,7 @@ const OPERATIONS: [&str; 13] = [
 
 /// Measures a queue of `jobs` jobs and one a quarter as long. If the cost is linear, the ratio of
 /// their times is 4.
-pub async fn measure(jobs: usize, tasks: usize) -> Result<Figures> {
+pub async fn measure(options: &Options, jobs: usize, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
     let sizes = [jobs / 4, jobs];
     let mut shortest = [[Duration::MAX; OPERATIONS.len()]; 2];
@@ -54,7 +54,7 @@ pub async fn measure(jobs: usize, tasks: usize) -> Result<Figures> {
         figures.push(format!("{operation}, {jobs} jobs, CPU"), large, "ms");
         figures.push(format!("  against {} jobs", sizes[0]), large / small, "x");
     }
-    figures.append(other_framework(jobs, tasks).await?);
+    figures.append(other_framework(options, jobs, tasks).await?);
     Ok(figures)
 }
 
@@ -150,21 +150,22 @@ fn drain(specs: Vec<Spec>, order: Order) -> Result<Duration> {
 
 /// Launches tasks on two clusters in turn, one of which has jobs that are too large to start. That
 /// is the worst case: the runner has no share, so it has the first turn on all free resources.
-async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
-    let mut benches = Vec::new();
+async fn other_framework(options: &Options, jobs: usize, tasks: usize) -> Result<Figures> {
+    let options = options.sized(1, 1);
+    let mut testbeds = Vec::new();
     for count in [0, jobs] {
-        let bench = Bench::start(1, 1, Kind::Custom).await?;
+        let testbed = Testbed::start(&options, Kind::Custom).await?;
         if count > 0 {
             let body = serde_json::to_string(&specs(count, 1000.0))?;
-            bench.cluster.operator().post_path("/jobs", body).await?;
+            testbed.cluster.operator()?.post_path("/jobs", body).await?;
         }
-        benches.push((bench, [Times::default(), Times::default()]));
+        testbeds.push((testbed, [Times::default(), Times::default()]));
     }
     for number in 0..tasks + latency::WARM_UP_TASKS {
-        for (bench, [running, cycle]) in &mut benches {
+        for (testbed, [running, cycle]) in &mut testbeds {
             let started = Instant::now();
-            let (until_running, _) = latency::one_task(bench).await?;
-            bench.wait_for_offer().await?;
+            let (until_running, _) = latency::one_task(testbed).await?;
+            testbed.wait_for_offer().await?;
             if number >= latency::WARM_UP_TASKS {
                 running.record(until_running);
                 cycle.record(started.elapsed());
@@ -176,7 +177,7 @@ async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
         .into_iter()
         .enumerate()
     {
-        let [empty, full] = [0, 1].map(|bench| benches[bench].1[at].at(0.5));
+        let [empty, full] = [0, 1].map(|case| testbeds[case].1[at].at(50));
         figures.push(format!("{what}, {jobs} jobs queued, p50"), full, "ms");
         figures.push("  against an empty queue", full / empty, "x");
     }

@@ -3,8 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
 use serde::Serialize;
+
+use crate::output;
+use crate::report::quantile;
 
 /// One measured number.
 #[derive(Debug, Clone, Serialize)]
@@ -15,8 +17,8 @@ pub struct Figure {
 }
 
 /// The rows of one or several measurements.
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct Figures(Vec<Figure>);
+#[derive(Debug, Clone, Default)]
+pub struct Figures(pub(crate) Vec<Figure>);
 
 impl Figures {
     /// Adds a row.
@@ -31,9 +33,9 @@ impl Figures {
     /// Adds p50, p99 and the maximum of some times.
     pub fn push_times(&mut self, what: &str, times: &Times) {
         for (name, value) in [
-            ("p50", times.at(0.5)),
-            ("p99", times.at(0.99)),
-            ("max", times.at(1.0)),
+            ("p50", times.at(50)),
+            ("p99", times.at(99)),
+            ("max", times.at(100)),
         ] {
             self.push(format!("{what}, {name}"), value, "ms");
         }
@@ -47,39 +49,24 @@ impl Figures {
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for figure in &self.0 {
-            writeln!(
-                f,
-                "| {} | {:.1} {} |",
-                figure.what, figure.value, figure.unit
-            )?;
-        }
-        Ok(())
+        f.write_str(&output::figures(&self.0))
     }
 }
 
-/// The maximum recorded time, which is ten minutes.
-const MAX_US: u64 = 600_000_000;
-
-/// A distribution of times, in microseconds.
-#[derive(Debug)]
-pub struct Times(Histogram<u64>);
-
-impl Default for Times {
-    fn default() -> Self {
-        Times(Histogram::new_with_max(MAX_US, 3).expect("the range and three digits are valid"))
-    }
-}
+/// A distribution of times, in milliseconds.
+#[derive(Debug, Default)]
+pub struct Times(Vec<f64>);
 
 impl Times {
     /// Records one time.
     pub fn record(&mut self, time: Duration) {
-        self.0
-            .saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        self.0.push(time.as_secs_f64() * 1e3);
     }
 
-    /// Returns a quantile in milliseconds.
-    pub fn at(&self, quantile: f64) -> f64 {
-        self.0.value_at_quantile(quantile) as f64 / 1000.0
+    /// Returns a percentile in milliseconds.
+    pub fn at(&self, percent: usize) -> f64 {
+        let mut sorted = self.0.clone();
+        sorted.sort_by(f64::total_cmp);
+        quantile(&sorted, percent)
     }
 }

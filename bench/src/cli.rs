@@ -1,22 +1,51 @@
-//! Flags of `caprock bench`.
+//! The commands and flags of `caprock bench`, which `caprock-load` shares.
+
+mod measurement;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use caprock_bench::{Fault, Options};
-use clap::{Args, Subcommand};
+use caprock_tls::Mode;
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, Subcommand, ValueEnum};
 
-use super::duration;
-use crate::output::Format;
+pub use self::measurement::Measurement;
+use crate::{Fault, Options};
 
 #[derive(Debug, Args)]
 pub struct BenchFlags {
     #[command(subcommand)]
-    pub command: BenchCommand,
+    pub command: Command,
+    #[command(flatten)]
+    pub format: FormatFlag,
+}
+
+#[derive(Debug, Args)]
+pub struct FormatFlag {
+    /// Output format
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        global = true,
+        display_order = 100
+    )]
+    pub output: Format,
+}
+
+/// The values of `-o`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Columns for a terminal.
+    #[default]
+    Table,
+    /// One JSON document on stdout.
+    Json,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum BenchCommand {
+pub enum Command {
     /// Fail the leader repeatedly and measure the impact on frameworks
     ///
     /// Starts the masters and several gateways with default settings on real disks, connects
@@ -41,6 +70,61 @@ pub enum BenchCommand {
     ///   caprock bench scale --agents 1000,5000,20000 --svg scale.svg
     #[command(verbatim_doc_comment)]
     Scale(ScaleFlags),
+    #[command(flatten)]
+    Measure(Measurement),
+    /// Run the executor of the benchmarks with real agents (internal)
+    #[command(hide = true)]
+    Executor,
+}
+
+/// The flags of every benchmark that starts a single cluster.
+#[derive(Debug, Args)]
+pub struct ClusterFlags {
+    /// Number of masters
+    #[arg(long, default_value_t = 3, value_parser = positive(), value_name = "NUMBER")]
+    pub masters: usize,
+    /// TLS mode between masters, gateways and agents: off (plaintext), allow (TLS) or require (TLS
+    /// with certificates of the cluster)
+    #[arg(long, default_value = "allow", value_name = "off|allow|require")]
+    pub tls: Mode,
+    /// Extra flag for the masters, such as --master-flag=--heartbeat-interval=25ms; may be repeated
+    #[arg(long = "master-flag", value_name = "FLAG", allow_hyphen_values = true)]
+    pub master_flags: Vec<String>,
+    /// Directory in which to keep the cluster's data and logs; by default they are deleted on exit
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+impl ClusterFlags {
+    /// Applies the flags to these options.
+    pub fn to_options(&self, base: Options) -> Options {
+        Options {
+            masters: self.masters,
+            tls: self.tls,
+            master_flags: self.master_flags.clone(),
+            dir: self.data_dir.clone(),
+            ..base
+        }
+    }
+}
+
+/// `--tls` for a benchmark with several clusters, or with clients that have no certificate.
+#[derive(Debug, Args)]
+pub struct TlsFlag {
+    /// TLS mode between masters and agents: off (plaintext) or allow (TLS)
+    #[arg(long, default_value = "allow", value_name = "off|allow")]
+    #[arg(value_parser = without_certificates)]
+    pub tls: Mode,
+}
+
+impl TlsFlag {
+    /// Applies the flag to these options.
+    pub fn to_options(&self, base: Options) -> Options {
+        Options {
+            tls: self.tls,
+            ..base
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -69,31 +153,27 @@ pub struct ScaleFlags {
     /// Write a plot to this file
     #[arg(long, value_name = "FILE")]
     pub svg: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t)]
-    pub output: Format,
 }
 
 impl ScaleFlags {
     /// Returns the options shared by runs of all sizes. The launch rate is low enough that the
     /// cluster is nearly idle.
-    pub fn to_options(&self, program: PathBuf) -> Options {
+    pub fn to_options(&self, base: Options) -> Options {
         Options {
             agents_per_connection: self.agents_per_connection,
             kills: self.kills,
             faults: vec![Fault::Kill],
             launches_per_second: 1.0,
             rests: true,
-            ..Options::new(program)
+            ..base
         }
     }
 }
 
 #[derive(Debug, Args)]
 pub struct FailoverFlags {
-    /// Number of masters
-    #[arg(long, default_value_t = 3, value_name = "NUMBER")]
-    pub masters: usize,
+    #[command(flatten)]
+    pub cluster: ClusterFlags,
     /// Number of simulated agents, each with 8 CPUs and a session to every master
     #[arg(long, default_value_t = 50)]
     pub agents: usize,
@@ -125,32 +205,18 @@ pub struct FailoverFlags {
     /// Delay between a recovery and the next fault
     #[arg(long, default_value = "1secs", value_parser = duration, value_name = "DURATION")]
     pub settle: Duration,
-    /// TLS mode between masters, gateways and agents: off (plaintext), allow (TLS) or require (TLS
-    /// with certificates of the cluster)
-    #[arg(long, default_value = "allow", value_name = "off|allow|require")]
-    pub tls: caprock_tls::Mode,
-    /// Extra flag for the masters, such as --master-flag=--heartbeat-interval=25ms; may be repeated
-    #[arg(long = "master-flag", value_name = "FLAG", allow_hyphen_values = true)]
-    pub master_flags: Vec<String>,
-    /// Directory in which to keep the cluster's data and logs; by default they are deleted on exit
-    #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
     /// Write the report as JSON to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Write a plot to this file
     #[arg(long, value_name = "FILE")]
     pub svg: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t)]
-    pub output: Format,
 }
 
 impl FailoverFlags {
-    /// Returns the options of the run. Masters and gateways are started from `program`.
-    pub fn to_options(&self, program: PathBuf) -> Options {
+    /// Returns the options of the run.
+    pub fn to_options(&self, base: Options) -> Options {
         Options {
-            masters: self.masters,
             agents: self.agents,
             tasks: self.tasks,
             frameworks: self.frameworks,
@@ -161,10 +227,25 @@ impl FailoverFlags {
             launches_per_second: self.launches,
             away: self.away,
             settle: self.settle,
-            tls: self.tls,
-            master_flags: self.master_flags.clone(),
-            dir: self.data_dir.clone(),
-            ..Options::new(program)
+            ..self.cluster.to_options(base)
         }
+    }
+}
+
+fn positive() -> RangedU64ValueParser<usize> {
+    (1..).into()
+}
+
+fn duration(text: &str) -> anyhow::Result<Duration> {
+    let ms = u64::try_from(caprock_model::parse_duration(text)?.0);
+    let ms = ms.map_err(|_| anyhow::anyhow!("a duration cannot be negative"))?;
+    Ok(Duration::from_millis(ms))
+}
+
+fn without_certificates(text: &str) -> anyhow::Result<Mode> {
+    match text {
+        "off" => Ok(Mode::Off),
+        "allow" => Ok(Mode::Allow),
+        _ => anyhow::bail!("this benchmark uses no certificates: expected off or allow"),
     }
 }

@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use caprock_bench::cli::TlsFlag;
+use caprock_bench::figures::{Figures, Times};
+use caprock_bench::real::latency::{WARM_UP_TASKS, one_task};
+use caprock_bench::real::{Kind, Testbed};
+use caprock_bench::{Cluster, Options};
 use caprock_tests::misbehave::Misbehaviour;
-use caprock_tests::{Cluster, wire};
 use clap::Args;
-use serde_json::Value;
-
-use crate::bench::{Bench, Kind};
-use crate::figures::{Figures, Times};
-use crate::latency::{WARM_UP_TASKS, one_task};
 
 /// The pause between two tasks of the well-behaved framework.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -25,6 +24,8 @@ const ROLE: &str = "measured";
 
 #[derive(Debug, Args)]
 pub struct Flags {
+    #[command(flatten)]
+    tls: TlsFlag,
     /// How long the clients misbehave
     #[arg(long, default_value_t = 600)]
     seconds: u64,
@@ -45,32 +46,36 @@ fn misbehaviour(name: &str) -> Result<Misbehaviour> {
     found.with_context(|| format!("expected one of {:?}", Misbehaviour::ALL))
 }
 
-pub async fn measure(flags: Flags) -> Result<Figures> {
+pub async fn measure(flags: Flags, base: Options) -> Result<Figures> {
+    let options = flags.tls.to_options(base).sized(3, 2);
     // The cgroups are declared first, because they can be removed only after the masters exit.
     let mut cgroups = Vec::new();
-    let mut cluster = Cluster::start(3, 2).await?;
+    let mut cluster = Cluster::with_agents(&options).await?;
     for number in 0..cluster.masters.len() {
         let cgroup = Cgroup::create(number, flags.megabytes << 20);
         let cgroup = cgroup.context("cannot limit a master's memory; this needs root")?;
         // A master derives its default limits from the memory that it has when it starts.
         let master = &mut cluster.masters[number];
-        master.prepare_with(&format!("echo $$ > '{}/cgroup.procs'", cgroup.0.display()));
+        let procs = cgroup.0.join("cgroup.procs");
+        let enter = format!("echo $$ > '{}' && exec \"$0\" \"$@\"", procs.display());
+        master.spec.wrap(&["/bin/sh", "-c", &enter]);
         cgroups.push(cgroup);
-        master.kill();
+        master.kill()?;
         master.start_again()?;
-        cluster.wait_until_caught_up(number).await;
+        cluster.wait_until_whole().await?;
     }
     let role = (!flags.shared_agents).then_some(ROLE);
     if role.is_some() {
         let all = format!("cpus({ROLE}):8;mem({ROLE}):8192;disk({ROLE}):8192");
-        cluster.start_agent(&[&format!("--resources={all};ports({ROLE}):[31000-32000]")])?;
-        cluster.wait_for_agents(cluster.agents.len()).await;
+        let all = format!("{all};ports({ROLE}):[31000-32000]");
+        cluster.add_agents(1, &all).await?;
     }
-    let mut bench = Bench::in_role(cluster, Kind::Custom, role).await?;
-    let leader = bench.cluster.masters[bench.cluster.leader().await].address();
-    launch(&mut bench, |done| done < WARM_UP_TASKS).await?;
-    let quiet = launch(&mut bench, |done| done < QUIET_TASKS).await?;
-    let term = term_at(&leader).await?;
+    let leader = cluster.leader().await?;
+    let leader = cluster.addresses[leader].clone();
+    let mut testbed = Testbed::on(cluster, &options, Kind::Custom, role).await?;
+    launch(&mut testbed, |done| done < WARM_UP_TASKS).await?;
+    let quiet = launch(&mut testbed, |done| done < QUIET_TASKS).await?;
+    let term = testbed.cluster.term().await?;
 
     // The clients have their own threads, so that they do not delay the measuring framework.
     let careless = tokio::runtime::Runtime::new()?;
@@ -79,17 +84,17 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
         careless.spawn(misbehaviour.run(leader.clone()));
     }
     let end = Instant::now() + Duration::from_secs(flags.seconds);
-    let loaded = launch(&mut bench, |_| Instant::now() < end).await;
+    let loaded = launch(&mut testbed, |_| Instant::now() < end).await;
     careless.shutdown_background();
 
     let mut figures = Figures::default();
     figures.push_times("ACCEPT to RUNNING, quiet", &quiet);
     if let Ok(loaded) = &loaded {
         figures.push_times("ACCEPT to RUNNING, overloaded", loaded);
-        let ratio = loaded.at(0.99) / quiet.at(0.99);
+        let ratio = loaded.at(99) / quiet.at(99);
         figures.push("p99 overloaded / p99 quiet", ratio, "x");
     }
-    let peaks = bench
+    let peaks = testbed
         .cluster
         .masters
         .iter()
@@ -97,13 +102,11 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
     let peak_mb = peaks.max().unwrap_or(0) as f64 / 1024.0;
     figures.push("peak memory of a master", peak_mb, "MB");
     let verdict = async {
-        for master in &mut bench.cluster.masters {
-            master.check_runs()?;
-        }
-        let elections = term_at(&leader).await? - term;
-        ensure!(elections == 0.0, "there were {elections} elections");
+        testbed.cluster.check_runs()?;
+        let elections = testbed.cluster.term().await?.saturating_sub(term);
+        ensure!(elections == 0, "there were {elections} elections");
         loaded?;
-        let lost = bench.framework.failures();
+        let lost = testbed.framework.failures();
         ensure!(lost == 0, "the framework lost {lost} calls or streams");
         anyhow::Ok(())
     };
@@ -114,21 +117,15 @@ pub async fn measure(flags: Flags) -> Result<Figures> {
 }
 
 /// Runs one task after another while `continues` accepts the number of finished ones.
-async fn launch(bench: &mut Bench, continues: impl Fn(usize) -> bool) -> Result<Times> {
+async fn launch(testbed: &mut Testbed, continues: impl Fn(usize) -> bool) -> Result<Times> {
     let mut times = Times::default();
     for _ in (0..).take_while(|done| continues(*done)) {
-        times.record(one_task(bench).await?.0);
+        times.record(one_task(testbed).await?.0);
         // Leave the other agents to the misbehaving frameworks, which also need offers.
-        bench.decline_all();
+        testbed.decline_all();
         tokio::time::sleep(PAUSE).await;
     }
     Ok(times)
-}
-
-async fn term_at(address: &str) -> Result<f64> {
-    let metrics = wire::get(address, "/metrics/snapshot").await?;
-    let metrics: Value = serde_json::from_slice(&metrics.body)?;
-    metrics["caprock/log/term"].as_f64().context("no term")
 }
 
 fn peak_kb(pid: u32) -> Option<u64> {

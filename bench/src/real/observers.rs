@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use caprock_client::Operator;
-use caprock_tests::process::binary;
 
-use crate::bench::{Bench, Kind};
+use super::throughput::Load;
+use super::{Kind, TIMEOUT, Testbed};
+use crate::Options;
 use crate::figures::Figures;
-use crate::throughput::Load;
 
 /// The paths that a browser polls with the console's overview in one tab and its tasks in another.
 const POLLED: [&str; 4] = [
@@ -20,7 +20,6 @@ const POLLED: [&str; 4] = [
     "/console/tasks",
 ];
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Total {
@@ -29,16 +28,11 @@ struct Total {
     cpu_seconds: f64,
 }
 
-pub async fn measure(
-    masters: usize,
-    agents: usize,
-    rounds: usize,
-    phase: Duration,
-) -> Result<Figures> {
-    let mut load = Load::start(Bench::start(masters, agents, Kind::Custom).await?, 64).await?;
+pub async fn measure(options: &Options, rounds: usize, phase: Duration) -> Result<Figures> {
+    let mut load = Load::start(Testbed::start(options, Kind::Custom).await?, 64).await?;
     // Measure the leader, because it is the bottleneck.
-    let leader = load.bench.cluster.leader().await;
-    let address = load.bench.cluster.masters[leader].address();
+    let leader = load.testbed.cluster.leader().await?;
+    let address = load.testbed.cluster.addresses[leader].clone();
     let mut totals = [Total::default(); 2];
     // Alternate the phases as off, on, on, off, so that a steady drift of the rate cancels out.
     for is_observed in [false, true, true, false]
@@ -47,9 +41,10 @@ pub async fn measure(
         .take(rounds * 2)
     {
         let cpu_before = cpu_seconds(&load)?;
+        let caprock = load.testbed.cluster.command();
         let (tasks, took) = tokio::select! {
             done = load.run_for(phase) => done?,
-            Err(error) = observe(&address), if is_observed => return Err(error),
+            Err(error) = observe(caprock, &address), if is_observed => return Err(error),
         };
         let total = &mut totals[usize::from(is_observed)];
         total.tasks += tasks as f64;
@@ -75,13 +70,13 @@ pub async fn measure(
 }
 
 fn cpu_seconds(load: &Load) -> Result<f64> {
-    let masters = load.bench.cluster.masters.iter();
+    let masters = load.testbed.cluster.masters.iter();
     masters.map(|master| Ok(master.usage()?.cpu_seconds)).sum()
 }
 
 /// Runs the real command, and sends the requests of a console. Returns only with an error.
-async fn observe(address: &str) -> Result<()> {
-    let mut command = tokio::process::Command::new(binary())
+async fn observe(mut caprock: tokio::process::Command, address: &str) -> Result<()> {
+    let mut command = caprock
         .args(["events", "-f", "--masters", address])
         .stdout(Stdio::null())
         .kill_on_drop(true)

@@ -4,26 +4,26 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_tests::wait::WAIT_TIMEOUT;
 
-use crate::bench::{Bench, Kind};
+use super::{Kind, TIMEOUT, Testbed};
+use crate::Options;
 use crate::figures::{Figures, Times};
 
 /// The first tasks start the executor.
 pub const WARM_UP_TASKS: usize = 20;
 
 /// Measures the time from ACCEPT to RUNNING with an executor that is already running.
-pub async fn custom(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
+pub async fn custom(options: &Options, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
-    let run = run(masters, agents, tasks, Kind::Custom).await?;
+    let run = run(options, tasks, Kind::Custom).await?;
     figures.push_times("ACCEPT to RUNNING, custom executor", &run.running);
     Ok(figures)
 }
 
 /// Measures the time from ACCEPT to RUNNING and to FINISHED for the command `true`.
-pub async fn command(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
+pub async fn command(options: &Options, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
-    let run = run(masters, agents, tasks, Kind::Command).await?;
+    let run = run(options, tasks, Kind::Command).await?;
     figures.push_times("ACCEPT to RUNNING, command `true`", &run.running);
     figures.push_times("ACCEPT to FINISHED, command `true`", &run.finished);
     figures.push("command tasks/s, one at a time", run.per_second, "/s");
@@ -36,8 +36,8 @@ struct Run {
     per_second: f64,
 }
 
-async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<Run> {
-    let mut bench = Bench::start(masters, agents, kind).await?;
+async fn run(options: &Options, tasks: usize, kind: Kind) -> Result<Run> {
+    let mut testbed = Testbed::start(options, kind).await?;
     let mut run = Run {
         running: Times::default(),
         finished: Times::default(),
@@ -48,7 +48,7 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
         if number == WARM_UP_TASKS {
             started = Instant::now();
         }
-        let (running, finished) = one_task(&mut bench).await?;
+        let (running, finished) = one_task(&mut testbed).await?;
         if number >= WARM_UP_TASKS {
             run.running.record(running);
             run.finished.record(finished);
@@ -59,21 +59,21 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
 }
 
 /// Runs one task, and returns the times from ACCEPT to RUNNING and to FINISHED.
-pub async fn one_task(bench: &mut Bench) -> Result<(Duration, Duration)> {
+pub async fn one_task(testbed: &mut Testbed) -> Result<(Duration, Duration)> {
     // Other frameworks may have left too little of an agent.
     let offer = loop {
-        if let Some(offer) = bench.usable_offer() {
+        if let Some(offer) = testbed.usable_offer() {
             break offer;
         }
-        bench.decline_all();
-        bench.wait_for_offer().await?;
+        testbed.decline_all();
+        testbed.wait_for_offer().await?;
     };
     let sent = Instant::now();
-    let task_id = bench.launch(&offer, 1);
+    let task_id = testbed.launch(&offer, 1);
     let mut running = None;
     loop {
-        let status = bench.next().await?;
-        anyhow::ensure!(sent.elapsed() < WAIT_TIMEOUT, "a task did not finish");
+        let status = testbed.next().await?;
+        anyhow::ensure!(sent.elapsed() < TIMEOUT, "a task did not finish");
         let Some(status) = status else { continue };
         match status.state() {
             // An update of an earlier task is sent again if its acknowledgement was slow.
