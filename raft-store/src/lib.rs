@@ -111,6 +111,7 @@ mod transfer;
 mod types;
 mod usable;
 
+pub use caprock_quorum::ReplicationState;
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
 pub use departure::{Departure, LastContact};
 pub use epoch::Witnesses;
@@ -121,7 +122,7 @@ pub use latencies::Latencies;
 pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
 pub use readiness::NotReady;
-pub use replication::{Replication, ReplicationState};
+pub use replication::Replication;
 pub use resignation::Resignation;
 pub use snapshot::CHUNK_BYTES_MAX;
 pub use space::wait_for_free_space;

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis};
-use caprock_quorum::LogEnds;
+use caprock_quorum::{LogEnds, ReplicationState};
 use tokio::time::Instant;
 
 use crate::MemberId;
@@ -46,35 +46,6 @@ pub(crate) enum Heartbeat {
         confirms_pieces: bool,
     },
     Failed(String),
-}
-
-/// How the log reaches a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ReplicationState {
-    /// The member has all but the newest entries.
-    #[default]
-    Current,
-    /// The member is behind, and is receiving entries.
-    CatchingUp,
-    /// The member is receiving or installing a snapshot.
-    Snapshot,
-    /// The member responds to heartbeats, but is behind and receives nothing.
-    Stalled,
-    /// The member does not respond.
-    Unreachable,
-}
-
-impl ReplicationState {
-    /// Returns the name for metrics and JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Current => "current",
-            Self::CatchingUp => "catching_up",
-            Self::Snapshot => "snapshot",
-            Self::Stalled => "stalled",
-            Self::Unreachable => "unreachable",
-        }
-    }
 }
 
 /// The leader's report on one member. It prints as a phrase, such as `is catching up: ...`.

@@ -16,6 +16,7 @@ mod work;
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 pub use agents::{AgentState, Agents, Amount, Capacity};
+pub use caprock_quorum::ReplicationState;
 pub use held::Held;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use upkeep::{Backup, Certificates, Migration, StateSize};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+use caprock_quorum::ReplicationState::{self, CatchingUp, Current, Snapshot, Stalled, Unreachable};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
 use crate::{Check, Problem};
@@ -87,8 +88,10 @@ impl Quorum {
         let members = &self.own.members;
         let voters = members.iter().filter(|member| member.voter);
         let count = voters.clone().count();
-        let up = voters.filter(|it| self.answers(it) && replication(it).0 != "stalled");
-        let up = up.count();
+        let is_stalled = |it: &Member| matches!(replication(it), Some((Stalled, _)));
+        let up = voters
+            .filter(|it| self.answers(it) && !is_stalled(it))
+            .count();
         let tolerance = self.own.failure_tolerance.unwrap_or(0);
         let detail = format!(
             "{up} of {count} voters up, member {} leads, failure tolerance {tolerance}",
@@ -149,13 +152,15 @@ impl Quorum {
             let problem = Problem::new("member_lacks_key", Warning, message);
             check.report(problem.about(id).with_alarm());
         }
-        let (state, description) = replication(member);
+        let Some((state, description)) = replication(member) else {
+            return;
+        };
         let (kind, status) = match state {
-            "catching_up" | "snapshot" => ("member_behind", Ok),
-            "stalled" => ("member_stalled", Warning),
+            CatchingUp | Snapshot => ("member_behind", Ok),
+            Stalled => ("member_stalled", Warning),
             // A learner is not covered by `member_down`.
-            "unreachable" if !member.voter => ("member_stalled", Warning),
-            _ => return,
+            Unreachable if !member.voter => ("member_stalled", Warning),
+            Unreachable | Current => return,
         };
         let problem = Problem::new(kind, status, format!("member {id} {description}"));
         check.report(problem.about(id).with_alarm());
@@ -180,7 +185,7 @@ impl Quorum {
 }
 
 /// Returns the state of the replication to a member, and its description.
-fn replication(member: &Member) -> (&str, &str) {
-    let report = member.replication.as_ref();
-    report.map_or(("", ""), |it| (&it.state, &it.description))
+fn replication(member: &Member) -> Option<(ReplicationState, &str)> {
+    let report = member.replication.as_ref()?;
+    Some((ReplicationState::named(&report.state)?, &report.description))
 }

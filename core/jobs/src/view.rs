@@ -30,6 +30,7 @@ pub use timeline::{Attempt, Crashes, Ending};
 /// How many upcoming start times of a schedule are shown.
 const NEXT_STARTS: usize = 3;
 const SERVICE: &str = "service";
+const SCHEDULED: &str = "scheduled";
 const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
 
 /// The state of a job.
@@ -116,6 +117,11 @@ impl Summary {
     /// Returns whether the job is a service.
     pub fn is_service(&self) -> bool {
         self.kind == SERVICE
+    }
+
+    /// Returns whether the job starts others on a schedule.
+    pub fn is_scheduled(&self) -> bool {
+        self.kind == SCHEDULED
     }
 }
 
@@ -386,7 +392,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
     let state = state(job, &tasks);
     let kind = match (job.is_service(), job.is_scheduled()) {
         (true, _) => SERVICE,
-        (_, true) => "scheduled",
+        (_, true) => SCHEDULED,
         _ => "batch",
     };
     let (reason, crashes) = (reason(job, explainer), Crashes::of(job, explainer.now()));

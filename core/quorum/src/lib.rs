@@ -13,6 +13,7 @@ pub mod epochs;
 pub mod faults;
 mod keys;
 mod log_ends;
+mod replication;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use std::collections::BTreeSet;
 pub use digests::{Finding, compare};
 pub use keys::{HeldKeys, Key, KeyId, Keys, MissingKey, Purpose, Remedy};
 pub use log_ends::LogEnds;
+pub use replication::ReplicationState;
 pub use survey::{Member, Obstacle, Survey, Unusable};
 
 /// Identifies a member permanently. The ID of a removed member is never reused.

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use caprock_client::{AccessProblem, ClientError};
+use caprock_health::ReplicationState;
 use caprock_master::peer_identity::Mismatch;
 use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse, Replication};
 use serde::Serialize;
@@ -125,7 +126,9 @@ impl MemberRow {
         if let Some(key) = &self.missing_key {
             return key.clone();
         }
-        if let Some(report) = self.replication.as_ref().filter(|it| it.state != "current") {
+        if let Some(report) = &self.replication
+            && report.state != ReplicationState::Current.name()
+        {
             return report.description.clone();
         }
         let remark = match (self.voter, self.vote_changes) {

@@ -1,5 +1,6 @@
 //! Collects the facts from masters that have no `/status`, and judges them as a master would.
 
+use anyhow::Context;
 use caprock_client::{Admin, ClientError, Operator};
 use caprock_health::{
     Backup, Capacity, Certificates, Check, Facts, Migration, Quorum, StateSize, Verdict, Work,
@@ -130,38 +131,46 @@ async fn from_metrics(operator: &Operator, facts: &mut Facts) -> anyhow::Result<
         ..Call::default()
     };
     let metrics = operator.call(call).await?.get_metrics.unwrap_or_default();
-    let metric = |name: &str| {
+    let find = |name: &str| {
         let metric = metrics.metrics.iter().find(|metric| metric.name == name);
-        metric.map_or(0, |metric| metric.value() as usize)
+        metric.map(|metric| metric.value() as usize)
     };
+    let metric =
+        |name: &str| find(name).with_context(|| format!("the leader has no metric {name}"));
     if let Some(agents) = &mut facts.agents {
         (agents.states).insert(
             caprock_health::AgentState::Unreachable,
-            metric("master/slaves_unreachable"),
+            metric("master/slaves_unreachable")?,
         );
-        agents.mass_loss = Some(metric("caprock/alarm_agents_missing")).filter(|it| *it > 0);
+        agents.mass_loss = Some(metric("caprock/alarm_agents_missing")?).filter(|it| *it > 0);
     }
+    // The first metric of each feature shows whether the leader's release has that feature.
     let leader = facts.quorum.own.member.as_ref();
-    facts.backup = Some(Backup {
-        member: leader.map_or(0, |it| it.member_id),
-        interval_ms: metric("caprock/snapshots/interval_secs") as i64 * 1000,
-        last_ms: metric("caprock/snapshots/last_success_secs") as i64 * 1000,
-        ..Backup::default()
-    });
-    // The metrics do not have the addresses.
-    let old_masters = metric("caprock/migration/old_masters").min(1);
-    facts.migration = Migration {
-        awaits_import: metric("caprock/migration/awaits_import") > 0,
-        old_masters: vec!["(address unknown)".to_owned(); old_masters],
-        old_master_leads: metric("caprock/migration/old_master_leads") > 0,
-    };
-    // The verdict does not depend on the owners, which the caller may not be allowed to see.
-    let rows = crate::cmd::clients::fetch(operator).await;
-    let owners = rows.into_iter().flatten().filter_map(|row| row.owner);
-    facts.state = Some(StateSize {
-        used: metric("caprock/state/size_bytes"),
-        quota: metric("caprock/state/quota_bytes"),
-        owners: owners.map(|it| (it.name, it.state_bytes)).collect(),
-    });
+    let backup = facts.backup.insert(Backup::default());
+    backup.member = leader.map_or(0, |it| it.member_id);
+    if let Some(interval) = find("caprock/snapshots/interval_secs") {
+        backup.interval_ms = interval as i64 * 1000;
+        backup.last_ms = metric("caprock/snapshots/last_success_secs")? as i64 * 1000;
+    }
+    if let Some(old_masters) = find("caprock/migration/old_masters") {
+        facts.migration = Migration {
+            awaits_import: metric("caprock/migration/awaits_import")? > 0,
+            // The metrics do not have the addresses.
+            old_masters: vec!["(address unknown)".to_owned(); old_masters.min(1)],
+            old_master_leads: metric("caprock/migration/old_master_leads")? > 0,
+        };
+    }
+    let mut state = StateSize::default();
+    if let Some(quota) = find("caprock/state/quota_bytes") {
+        // The verdict does not depend on the owners, which the caller may not be allowed to see.
+        let rows = crate::cmd::clients::fetch(operator).await;
+        let owners = rows.into_iter().flatten().filter_map(|row| row.owner);
+        state = StateSize {
+            used: metric("caprock/state/size_bytes")?,
+            quota,
+            owners: owners.map(|it| (it.name, it.state_bytes)).collect(),
+        };
+    }
+    facts.state = Some(state);
     Ok(())
 }

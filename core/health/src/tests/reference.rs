@@ -16,8 +16,6 @@ const ALERTS_FROM_OUTSIDE: [(&str, &str); 2] = [
     ("no_leader", "CaprockNoLeader"),
     ("member_down", "CaprockMasterDown"),
 ];
-/// Strings in the checks that look like a kind, but are something else.
-const OTHER_NAMES: [&str; 1] = ["catching_up"];
 
 fn path(name: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
@@ -91,8 +89,7 @@ fn every_kind_in_the_checks_is_explained() {
         if file.is_file() && !file.ends_with("tests.rs") {
             let code = std::fs::read_to_string(file).expect("a readable source");
             let names = code.split('"').filter(is_name);
-            let kinds = names.filter(|it| !OTHER_NAMES.contains(it));
-            reported.extend(kinds.map(str::to_owned));
+            reported.extend(names.map(str::to_owned));
         }
     }
     let differing = Vec::from_iter(reported.symmetric_difference(&explained()).cloned());
