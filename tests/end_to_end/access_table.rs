@@ -99,10 +99,18 @@ fn expected(
     }
 }
 
-async fn walk(security: Security) -> Result<()> {
+/// Who sends a row to each process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Senders {
+    All,
+    /// The callers take turns.
+    One,
+}
+
+async fn walk(security: Security, senders: Senders) -> Result<()> {
     let (reference, world) = (Reference::read(), World::start(security).await?);
     let mut wrong = Vec::new();
-    for caller in &world.callers {
+    for (turn, caller) in world.callers.iter().enumerate() {
         for (to, sections) in [
             (Role::Master, &["Master"][..]),
             (Role::Gateway, &["Master", "Gateway"]),
@@ -110,7 +118,12 @@ async fn walk(security: Security) -> Result<()> {
         ] {
             let link = world.link(caller, to)?;
             let is_served = |row: &&Row| sections.iter().any(|it| row.section.starts_with(it));
-            for row in reference.rows.iter().filter(is_served) {
+            for (number, row) in reference.rows.iter().filter(is_served).enumerate() {
+                // Each process receives a row from another caller.
+                let sender = (number + to as usize) % world.callers.len();
+                if senders == Senders::One && sender != turn {
+                    continue;
+                }
                 let mut sample = samples::of(row, &world.work_dir());
                 let expected = expected(&reference, security, (row, &sample), (caller, to));
                 if expected == Outcome::Allowed && sample.is_destructive {
@@ -130,11 +143,11 @@ async fn walk(security: Security) -> Result<()> {
 }
 
 async fn walk_with(flags: &'static [&'static str]) -> Result<()> {
-    walk(Security {
+    let security = Security {
         flags,
         ..Security::default()
-    })
-    .await
+    };
+    walk(security, Senders::All).await
 }
 
 #[tokio::test]
@@ -157,24 +170,30 @@ async fn table_holds_with_authentication_of_frameworks() -> Result<()> {
     walk_with(&[FRAMEWORKS, EXECUTORS]).await
 }
 
+const PASSWORDS_AND_ROLES: Security = Security {
+    flags: &[READONLY, READWRITE, FRAMEWORKS, EXECUTORS],
+    has_roles: true,
+    requires_tls: false,
+};
+
 #[tokio::test]
 async fn table_holds_with_passwords_and_roles() -> Result<()> {
-    walk(Security {
-        flags: &[READONLY, READWRITE, FRAMEWORKS, EXECUTORS],
-        has_roles: true,
-        requires_tls: false,
-    })
-    .await
+    walk(PASSWORDS_AND_ROLES, Senders::All).await
+}
+
+#[tokio::test]
+async fn every_row_holds_for_one_caller_with_passwords_and_roles() -> Result<()> {
+    walk(PASSWORDS_AND_ROLES, Senders::One).await
 }
 
 #[tokio::test]
 async fn table_holds_with_tls_and_roles() -> Result<()> {
-    walk(Security {
+    let security = Security {
         flags: &[READONLY, READWRITE, FRAMEWORKS],
         has_roles: true,
         requires_tls: true,
-    })
-    .await
+    };
+    walk(security, Senders::All).await
 }
 
 #[tokio::test]

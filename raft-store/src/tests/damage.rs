@@ -131,8 +131,9 @@ fn refuses_with_a_cure(error: &str) -> bool {
     error.contains("quorum add") && error.contains("quorum recover")
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn damage_never_causes_silent_data_loss() {
+/// Damages each file in every way: at this many offsets of the write-ahead log, and at that many of
+/// the others, which have checksums over larger blocks.
+async fn damage_every_file(log_offsets: usize, other_offsets: usize) {
     let place = place();
     let files = Files::read(&killed(place.path()).await.data_dir);
     opening_many(move || {
@@ -151,16 +152,15 @@ async fn damage_never_causes_silent_data_loss() {
             }
         };
         for (name, bytes) in &files.0 {
-            // Damage every offset of the write-ahead log. Other files have checksums over larger
-            // blocks.
             let is_log = name.ends_with(".log");
-            let step = if is_log { 1 } else { 1 + bytes.len() / 40 };
-            for at in (0..bytes.len()).step_by(step) {
+            let step = 1 + bytes.len() / if is_log { log_offsets } else { other_offsets };
+            // The last byte belongs to the newest write, so it is always among them.
+            for at in (0..bytes.len()).rev().step_by(step) {
                 let mut flipped = bytes.clone();
                 flipped[at] ^= 0x10;
                 check(&format!("a flip at {at}"), name, Some(&flipped));
                 check(&format!("a cut at {at}"), name, Some(&bytes[..at]));
-                if at % 8 == 0 {
+                if step > 1 || at % 8 == 0 {
                     let mut zeroed = bytes.clone();
                     let end = bytes.len().min(at + 64);
                     zeroed[at..end].fill(0);
@@ -169,8 +169,18 @@ async fn damage_never_causes_silent_data_loss() {
             }
             check("the loss", name, None);
         }
-        assert!(refused > 100, "only {refused} were refused");
+        assert!(refused > 3 * other_offsets, "only {refused} were refused");
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_never_causes_silent_data_loss() {
+    damage_every_file(usize::MAX, 40).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_damage_to_each_file_is_harmless_or_refused() {
+    damage_every_file(16, 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
