@@ -50,3 +50,41 @@ impl Witnesses {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use caprock_raft_store::LogIndex;
+
+    use super::*;
+    use crate::event::View;
+
+    fn leads(member: MemberId, term: u64, last_log: u64, ready: bool) -> What {
+        let view = View {
+            term,
+            role: Role::Leader,
+            last_log: LogIndex(last_log),
+            committed: LogIndex(if ready { last_log } else { 0 }),
+            ready,
+            ..View::default()
+        };
+        let life = 1;
+        What::Status { member, life, view }
+    }
+
+    #[test]
+    fn rollback_is_a_fork_only_without_a_witness_and_with_lost_entries() {
+        let is_fork = |crashed: &[MemberId], next_last_log| {
+            let mut witnesses = Witnesses::default();
+            assert!(!witnesses.is_fork(&leads(1, 1, 10, true), vec![1, 2, 3]));
+            for member in crashed.iter().copied() {
+                let disk = String::new();
+                assert!(!witnesses.is_fork(&What::Crashed { member, disk }, Vec::new()));
+            }
+            witnesses.note_rollback(3);
+            witnesses.is_fork(&leads(3, 2, next_last_log, false), vec![2, 3])
+        };
+        assert!(is_fork(&[1, 2], 8));
+        assert!(!is_fork(&[1], 8), "member 2 remembers");
+        assert!(!is_fork(&[1, 2], 11), "no entry is lost");
+    }
+}

@@ -16,6 +16,8 @@ mod progress;
 mod replaced;
 mod sound;
 mod stable_leader;
+#[cfg(test)]
+mod tests;
 mod unexpected_stop;
 
 use std::collections::BTreeMap;

@@ -2,7 +2,8 @@
 //! of changes, and that no agent sleeps while a cycle would grant something on it.
 
 use proptest::prelude::*;
-use proptest::test_runner::TestCaseResult;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::{TestCaseResult, TestRunner};
 
 use super::*;
 use crate::{Allocator, Placement, Sorter, Surroundings, allocate_within};
@@ -451,6 +452,23 @@ fn role_at_its_limit_wakes_agents_only_when_it_may_take_more() {
     assert_eq!(set_usage("b", "cpus:3"), (0, 0), "another role's task");
     assert_eq!(set_usage("a", "cpus:2"), (0, 0), "a replaced task");
     assert_eq!(set_usage("a", "cpus:1").0, 3);
+}
+
+#[test]
+fn allocators_agree_after_a_role_without_frameworks_has_released_its_resources() {
+    // There is one agent and one grant, so any index selects them.
+    let index = any::<prop::sample::Index>().new_tree(&mut TestRunner::deterministic());
+    let which = index.unwrap().current();
+    let steps = vec![
+        Step::Join { agent: 0, total: 0 },
+        Step::Occupy { which, role: 0 },
+        Step::Release { which },
+        Step::Cycle {
+            agents: BTreeSet::new(),
+            seed: 0,
+        },
+    ];
+    equal(&Options::default(), steps).unwrap();
 }
 
 proptest! {

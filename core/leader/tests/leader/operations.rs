@@ -1,6 +1,8 @@
 //! Operations on resources, from ACCEPT or an operator to the agent and back.
 
-use caprock_leader::{AgentSessionId, Config, Reply};
+use std::collections::VecDeque;
+
+use caprock_leader::{AgentSessionId, Config, Input, Reply};
 use caprock_model::Resources;
 use caprock_proto::caprock::session::{ApplyOperation, OperationUpdate, from_agent, order::Order};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -107,9 +109,18 @@ fn applied(harness: &Harness, agent: AgentSessionId) -> Vec<ApplyOperation> {
 
 /// Makes the agent report that it has applied an operation.
 fn report(harness: &mut Harness, agent: AgentSessionId, order: &ApplyOperation) {
+    report_as(harness, agent, order, OperationState::OperationFinished);
+}
+
+fn report_as(
+    harness: &mut Harness,
+    agent: AgentSessionId,
+    order: &ApplyOperation,
+    state: OperationState,
+) {
     let status = OperationStatus {
         operation_id: order.operation.as_ref().and_then(|info| info.id.clone()),
-        state: OperationState::OperationFinished as i32,
+        state: state as i32,
         uuid: Some(Uuid {
             value: "0123456789abcdef".into(),
         }),
@@ -309,6 +320,51 @@ fn failed_operation_is_skipped_and_reported_if_it_has_an_id() {
     assert!(failed[1].message().contains("only has roles '{ eng }'"));
     assert_eq!(applied(&harness, agent).len(), 1);
     assert_eq!(total(&harness).reserved_to("eng").cpus().to_f64(), 1.0);
+}
+
+#[test]
+fn operation_on_a_disconnected_agent_is_reported_as_failed() {
+    let (mut harness, agent, scheduler) = pair();
+    let offer = harness.offers(scheduler.session).remove(0);
+    harness.step(Input::AgentDisconnected(agent));
+    harness.accept(&scheduler, &[&offer], vec![reserve("cpus:1", "op")]);
+    let statuses = pending_status(&harness, &scheduler);
+    let states = Vec::from_iter(statuses.iter().map(OperationStatus::state));
+    assert_eq!(states, [OperationState::OperationError]);
+    assert_eq!(pending(&harness), 0);
+}
+
+#[test]
+fn agent_is_withheld_until_a_failed_operation_is_rolled_back() {
+    let (mut harness, agent, scheduler) = pair();
+    let is_shown_as_offerable = |harness: &Harness| {
+        let view = harness.leader.cluster_view(&harness.registry, harness.now);
+        let agents = &view.as_ref().unwrap().agents;
+        agents[&harness.only_agent()].condition.may_be_offered()
+    };
+    let offered_reservations = |harness: &Harness| {
+        let offers = harness.offers(scheduler.session).into_iter();
+        let offered = offers.map(|offer| Resources::from_protos(&offer.resources).unwrap());
+        Vec::from_iter(offered.map(|it| it.unallocated().reserved_to("eng").cpus().to_f64()))
+    };
+    let offer = harness.offers(scheduler.session).remove(0);
+    harness.take();
+    harness.accept(&scheduler, &[&offer], vec![reserve("cpus:1", "op")]);
+    let order = applied(&harness, agent).remove(0);
+    harness.pass(1_000);
+    assert_eq!(offered_reservations(&harness), [1.0]);
+
+    harness.take();
+    harness.held = Some(VecDeque::new());
+    report_as(&mut harness, agent, &order, OperationState::OperationFailed);
+    harness.pass(1_000);
+    assert_eq!(harness.kinds(scheduler.session), [event::Type::Rescind]);
+    assert!(!is_shown_as_offerable(&harness));
+
+    harness.let_go();
+    harness.pass(1_000);
+    assert!(is_shown_as_offerable(&harness));
+    assert_eq!(offered_reservations(&harness), [0.0]);
 }
 
 #[test]
