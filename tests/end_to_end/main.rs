@@ -30,7 +30,6 @@ mod environments;
 mod events;
 mod every_command;
 mod explain;
-mod failover;
 mod first_cluster;
 mod first_hour;
 mod fixtures;

@@ -1,4 +1,6 @@
 //! Tests that nothing accepted is lost when the leader dies.
+//!
+//! They are not part of `end_to_end`, so that `script/test --quick` need not compile all of that.
 
 use anyhow::Result;
 use caprock_proto::mesos::v1::TaskState;
