@@ -7,9 +7,7 @@ mod case;
 mod oracle;
 mod simulation;
 
-use caprock_model::faults;
 use proptest::prelude::*;
-use proptest::test_runner::{RngAlgorithm, TestError, TestRng, TestRunner};
 
 proptest! {
     #[test]
@@ -18,8 +16,12 @@ proptest! {
     }
 }
 
+#[cfg(debug_assertions)]
 #[test]
 fn every_promise_detects_its_fault() {
+    use caprock_model::faults;
+    use proptest::test_runner::{RngAlgorithm, TestError, TestRng, TestRunner};
+
     for (fault, text) in [
         ("IgnoreBookings", "was announced for"),
         ("NeverBackfill", "could start without delaying"),
