@@ -1,5 +1,6 @@
 //! Enforces the project's style rules.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const MAX_COLUMNS: usize = 100;
@@ -13,8 +14,8 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// Returns all Rust sources with their paths relative to the workspace.
-fn sources() -> Vec<(String, String)> {
+/// Returns the paths of all files, relative to the workspace.
+fn files() -> Vec<String> {
     let mut found = Vec::new();
     let mut directories = vec![root()];
     while let Some(directory) = directories.pop() {
@@ -22,19 +23,32 @@ fn sources() -> Vec<(String, String)> {
         for path in entries.map(|e| e.expect("a readable entry").path()) {
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
             let name = name.unwrap_or_default();
-            if path.is_dir() {
-                if !name.starts_with('.') && name != "target" {
-                    directories.push(path);
-                }
-            } else if name.ends_with(".rs") {
-                let text = std::fs::read_to_string(&path).expect("a readable source");
+            if !path.is_dir() {
                 let relative = path.strip_prefix(root()).expect("below the workspace");
-                found.push((relative.display().to_string(), text));
+                found.push(relative.display().to_string());
+            } else if !name.starts_with('.') && name != "target" {
+                directories.push(path);
             }
         }
     }
-    assert!(found.len() > 100, "only {} sources were found", found.len());
     found.sort();
+    found
+}
+
+fn read(path: &str) -> String {
+    let text = std::fs::read_to_string(root().join(path));
+    text.unwrap_or_else(|error| panic!("cannot read {path}: {error}"))
+}
+
+/// Returns all Rust sources with their paths relative to the workspace.
+fn sources() -> Vec<(String, String)> {
+    let paths = files().into_iter().filter(|path| path.ends_with(".rs"));
+    let with_text = |path: String| {
+        let text = read(&path);
+        (path, text)
+    };
+    let found: Vec<_> = paths.map(with_text).collect();
+    assert!(found.len() > 100, "only {} sources were found", found.len());
     found
 }
 
@@ -102,20 +116,67 @@ fn lines_are_short() {
     assert_none(&problems, "lines too long");
 }
 
+/// Returns the lines of a list without its comments.
+fn listed(path: &str) -> Vec<String> {
+    let text = read(path);
+    let lines = text
+        .lines()
+        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+    lines.map(str::to_owned).collect()
+}
+
+fn declares(sources: &[(String, String)], function: &str) -> bool {
+    let declaration = format!("fn {function}(");
+    sources.iter().any(|(_, text)| text.contains(&declaration))
+}
+
 #[test]
-fn every_long_test_exists() {
+fn every_listed_test_exists() {
     let sources = sources();
-    let is_declared = |name: &str| {
-        let declaration = format!("fn {name}(");
-        sources.iter().any(|(_, text)| text.contains(&declaration))
-    };
-    let names = include_str!("long.txt").lines();
-    let names = names.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let missing: Vec<String> = names
-        .filter(|it| !is_declared(it))
-        .map(Into::into)
-        .collect();
-    assert_none(&missing, "tests/long.txt names tests that do not exist");
+    for list in ["tests/long.txt", "tests/not-quick.txt"] {
+        let mut missing = listed(list);
+        missing.retain(|name| !declares(&sources, name));
+        assert_none(&missing, &format!("{list} names tests that do not exist"));
+    }
+}
+
+#[test]
+fn every_regression_names_a_test_or_a_mark_and_every_mark_is_named() {
+    let sources = sources();
+    let code = sources.iter().filter(|(path, _)| !is_test(path));
+    let calls = code.flat_map(|(_, text)| text.split("marks::reach").skip(1));
+    let marks: BTreeSet<&str> = calls.filter_map(|call| call.split('"').nth(1)).collect();
+    let (mut unnamed, mut problems) = (marks.clone(), Vec::new());
+    for list in [
+        "chaos/sim/regressions.txt",
+        "chaos/raft-sim/regressions.txt",
+    ] {
+        for line in listed(list) {
+            let name = line.split(' ').nth(1).unwrap_or_default();
+            unnamed.remove(name);
+            let exists = match line.starts_with("test ") {
+                true => declares(&sources, name),
+                false => marks.contains(name),
+            };
+            if !exists {
+                problems.push(format!("{list}: {line}"));
+            }
+        }
+    }
+    assert_none(&problems, "regressions whose test or mark does not exist");
+    let unnamed = Vec::from_iter(unnamed.into_iter().map(str::to_owned));
+    assert_none(&unnamed, "marks that no regression names");
+}
+
+/// Such a file has only a seed, which gives another input as soon as the strategy changes.
+#[test]
+fn failures_of_property_tests_are_kept_as_tests() {
+    let mut kept = files();
+    kept.retain(|path| path.contains("proptest-regressions"));
+    assert_none(
+        &kept,
+        "write a test with the input after 'shrinks to', and then delete these files",
+    );
 }
 
 #[test]

@@ -18,6 +18,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use caprock_model::marks;
 use openraft::ServerState;
 
 use crate::blocking::blocking;
@@ -121,6 +122,7 @@ pub(crate) async fn run(node: Arc<Node>, db: Weak<Db>) {
         // The engine postpones a purge while a follower needs the entries, and does not resume it
         // after this member has stopped leading. It accepts only a request for a later entry.
         let is_forgotten = due > purged && metrics.state != ServerState::Leader;
+        marks::reach_if("follower_resumes_a_postponed_purge", is_forgotten);
         if is_forgotten && node.raft.trigger().purge_log(due + 1).await.is_err() {
             return;
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use caprock_model::marks;
 use caprock_proto::caprock::raft as pb;
 use openraft::errors::{InitializeError, RaftError};
 use pb::join_response::Verdict;
@@ -81,6 +82,7 @@ async fn become_admitted(node: &Node) -> anyhow::Result<()> {
     if initialized || node.identity.is_admitted() {
         let is_alone = node.metrics().membership_config.voter_ids().eq([node.id()]);
         if !is_alone {
+            marks::reach("restarted_member_outlasts_leases");
             outlast_leases(node).await;
         }
         admit(node).await?;

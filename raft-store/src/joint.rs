@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_model::marks;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::MutexGuard;
@@ -74,6 +75,10 @@ impl Node {
         // A repeated request must not take it as done.
         let is_committed =
             |metrics: &Metrics| *metrics.membership_config.log_id() <= metrics.last_applied;
+        marks::reach_if(
+            "change_follows_an_uncommitted_one",
+            !is_committed(&self.metrics()),
+        );
         let wait = self.raft.wait(Some(limit));
         let committed = wait.metrics(is_committed, "the previous change").await;
         committed.map_err(|_| MemberError::InProgress)?;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use caprock_model::marks;
 use caprock_quorum::{Obstacle, Survey, Unusable};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
@@ -32,7 +33,10 @@ impl Node {
         }
         let membership = self.metrics().membership_config;
         match membership.get_node(&member_id) {
-            Some(node) if node.addr == address => return Ok(()),
+            Some(node) if node.addr == address => {
+                marks::reach("addition_of_a_member_is_repeated");
+                return Ok(());
+            }
             Some(_) => return refuse("it is already a member, with another address"),
             None => {}
         }

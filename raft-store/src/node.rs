@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::marks;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -273,16 +274,15 @@ impl Node {
         let lease = Duration::from_millis(self.options.lease_ms());
         let unstored = self.unstored_leader.lock();
         let mut unstored = unstored.unwrap_or_else(PoisonError::into_inner);
-        if self
-            .storage
-            .syncs
-            .in_flight()
-            .is_some_and(|took| took >= lease)
-        {
+        let in_flight = self.storage.syncs.in_flight();
+        let hangs = in_flight.is_some_and(|took| took >= lease);
+        if hangs {
             let newest = self.contact.departures.last(Duration::ZERO);
             *unstored = newest.map(|it| (it.term, it.leader));
         }
         if let Some((term, leader)) = unstored.filter(|(term, _)| *term > metrics.current_term) {
+            marks::reach("unstored_term_is_reported");
+            marks::reach_if("unstored_term_is_reported_between_two_syncs", !hangs);
             (metrics.current_term, metrics.current_leader) = (term, Some(leader));
             if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
                 (metrics.state, metrics.replication) = (ServerState::Follower, None);

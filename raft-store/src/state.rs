@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use caprock_model::marks;
 use caprock_proto::caprock::raft as pb;
 use futures::{Stream, StreamExt};
 use openraft::EntryPayload;
@@ -358,7 +359,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
                 .await?;
         }
         if let Some(world) = &self.world {
-            tokio::time::sleep(world.sync_time()).await;
+            let sync_time = world.sync_time();
+            marks::reach_if("snapshot_arrives_at_a_hung_disk", sync_time.as_secs() > 0);
+            tokio::time::sleep(sync_time).await;
         }
         let machine = self
             .machine

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use caprock_model::marks;
 use caprock_quorum::{Survey, Unusable};
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -112,6 +113,8 @@ impl Node {
                 if self.metrics().current_term == term {
                     let ask = self.raft.trigger().transfer_leader(target).await;
                     ask.map_err(|_| TransferError::Stopped)?;
+                } else {
+                    marks::reach("transfer_outlasts_its_term");
                 }
                 let other = tokio::time::timeout(ask_again, async {
                     loop {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use caprock_model::marks;
 use caprock_raft_sim::{Batch, Choices, Report};
 use clap::{Parser, Subcommand, ValueEnum};
 
@@ -155,13 +156,14 @@ fn tell(report: &Report) -> ExitCode {
         None => {
             println!(
                 "{} operations, {} terms, {} crashes, {} snapshots restored, at rest after {} ms, \
-                 trace {:016x}",
+                 trace {:016x}, reaches: {}",
                 report.answered,
                 report.terms,
                 report.crashes,
                 report.restored,
                 report.rest_at_ms,
-                report.trace_hash
+                report.trace_hash,
+                Vec::from_iter(marks::take()).join(" ")
             );
             ExitCode::SUCCESS
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use caprock_model::marks;
 use caprock_raft_store::MemberId;
 
 use crate::call::{Request, Response, ask};
@@ -111,6 +112,8 @@ impl Operator {
         let id = self.next_id;
         self.next_id += 1;
         self.note(format!("operator: add m{id}"));
+        let has_founders = (1..=self.world.plan().members).all(|it| self.voters.contains(&it));
+        marks::reach_if("member_joins_after_a_founder_was_removed", !has_founders);
         let start_first = self.rng.chance(50);
         if start_first {
             self.world.wish(OperatorRequest::Start(id));
@@ -125,6 +128,7 @@ impl Operator {
         }
         for _ in 0..60 {
             if self.world.wiped().contains(&id) {
+                marks::reach("learner_loses_its_disk");
                 return Box::pin(self.replace(id)).await;
             }
             match self.insist(&Request::Promote { id }, 5).await {

@@ -1,5 +1,9 @@
 //! Runs a few seeds, and checks that runs are deterministic.
 
+#[cfg(debug_assertions)]
+#[path = "../../regressions.rs"]
+mod regressions;
+
 use std::process::Command;
 
 use caprock_raft_sim::Batch;
@@ -31,18 +35,24 @@ fn fixed_seeds_violate_no_property() {
     run(1, 14);
 }
 
+#[cfg(debug_assertions)]
 #[test]
-fn seeds_that_have_failed_pass() {
-    let lines = include_str!("../regressions.txt").lines();
-    for line in lines.filter(|line| !line.starts_with('#')) {
-        let seed = line.split(' ').next().and_then(|seed| seed.parse().ok());
-        run(seed.expect("each line starts with a seed"), 1);
-    }
-}
-
-#[test]
-fn stream_whose_end_is_lost_does_not_stop_replication() {
-    run(9_200_781, 1);
+fn regressions_reach_their_marks_and_pass() {
+    regressions::check(30, |seed, flags| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["one", "--seed", &seed.to_string()]);
+        let output = command.args(flags).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success(),
+            "caprock-raft-sim replay --seed {seed} {}: {}: {text}{}",
+            flags.join(" "),
+            output.status,
+            String::from_utf8_lossy(&output.stderr)
+        );
+        let (_, reached) = text.split_once("reaches:").unwrap();
+        reached.split_whitespace().map(str::to_owned).collect()
+    });
 }
 
 #[test]

@@ -57,7 +57,6 @@ pub struct Cut {
 impl Case {
     pub fn of(seed: u64) -> Self {
         let mut case = Self::without_lending(seed);
-        // This stream selects none of the seeds that had failed before the workload was added.
         jobs::plan_time_limits(&mut case, &mut Rng::new(seed, 400));
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
         jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
@@ -67,7 +66,7 @@ impl Case {
     }
 
     /// Returns the scenario of a seed without guarantees, GPUs or revocable resources.
-    pub fn without_lending(seed: u64) -> Self {
+    fn without_lending(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
         let pace = if rng.chance(75) {
             Pace::Dense

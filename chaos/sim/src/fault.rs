@@ -1,5 +1,7 @@
 //! Faults. Each is planned from the seed, starts at its scheduled time, and ends some time later.
 
+use caprock_model::marks;
+
 use crate::case::{Case, Planned};
 use crate::event::Event;
 use crate::network::End;
@@ -325,6 +327,7 @@ impl World {
                     self.agents[agent].has_lost_reservations = true;
                 }
                 if damaged == Some(caprock_agent_core::Key::Fence) {
+                    marks::reach("record_of_the_term_is_damaged");
                     self.oracles.terms.forget(agent);
                 }
             }

@@ -1,7 +1,7 @@
 //! Simulated operators: their requests and retries.
 
 use caprock_leader::Reply;
-use caprock_model::Resources;
+use caprock_model::{Resources, marks};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::resource::{DiskInfo, ReservationInfo, disk_info, reservation_info};
@@ -334,6 +334,7 @@ impl World {
         }
         if self.quiet {
             // Do not retry operations that would disturb the cluster after the faults have stopped.
+            marks::reach_if("retry_of_an_operation_is_due_after_the_faults", attempt > 0);
             return;
         }
         let planned = self.case.operations.iter();

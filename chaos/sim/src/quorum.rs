@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use caprock_leader::{Input, ProposalFailure, ProposalId, Term};
+use caprock_model::marks;
 use caprock_proto::caprock::registry::Entry;
 
 use crate::event::Event;
@@ -362,6 +363,9 @@ impl World {
 
     /// Adds a learner with an empty disk.
     pub fn add_learner(&mut self, member: usize) {
+        let mut voters = self.quorum.voters.iter();
+        let lacks_log = voters.any(|voter| !self.members[*voter].caught_up);
+        marks::reach_if("member_joins_while_a_voter_lacks_the_log", lacks_log);
         self.members[member].present = true;
         self.members_changed();
     }

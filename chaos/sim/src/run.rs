@@ -4,6 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use caprock_model::marks;
+
 use crate::case::{Case, Cut};
 use crate::oracle::{Violation, property};
 use crate::trace::Trace;
@@ -27,8 +29,10 @@ pub fn run_traced(case: Case, trace: Trace) -> (Result<Stats, Violation>, Trace)
     (result, std::mem::take(&mut world.trace))
 }
 
-/// Runs one world like `run_traced`, but also returns the final world.
+/// Runs one world like `run_traced`, but also returns the final world. Afterwards, `marks::take`
+/// returns the marks of this run.
 pub fn run_world(case: Case, trace: Trace) -> (Result<Stats, Violation>, World) {
+    marks::take();
     let mut world = World::new(case, trace);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
     let result = result.unwrap_or_else(|panic| {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_leader::{Leader, RequestId};
+use caprock_model::marks;
 use caprock_registry::{Limits, Registry};
 
 use crate::agent::AgentHost;
@@ -148,6 +149,7 @@ impl World {
             if present.all(|member| member.applied >= self.quorum.committed) {
                 break;
             }
+            marks::reach("entry_is_in_flight_at_the_end");
             self.run_until(end + later);
         }
         self.judge_end();

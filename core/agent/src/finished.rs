@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::{ExecutorId, FrameworkId, TaskId};
+use caprock_model::{ExecutorId, FrameworkId, TaskId, marks};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::TaskStatus;
 
@@ -158,6 +158,7 @@ impl Agent {
             Some(id) => ExecutorId::from(id),
             None => ExecutorId::from(task.as_str()),
         };
+        marks::reach("finished_task_is_reported_again");
         self.enqueue_update(framework, &executor, status);
         true
     }

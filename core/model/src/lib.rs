@@ -32,6 +32,7 @@ pub mod ids;
 pub mod inventory;
 pub mod job_runner;
 pub mod lending;
+pub mod marks;
 pub mod operation;
 pub mod owner;
 pub mod random;

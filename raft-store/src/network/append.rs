@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::marks;
 use caprock_proto::caprock::raft as pb;
 use futures::channel::mpsc::{self, UnboundedSender};
 use futures::stream::{self, BoxStream};
@@ -173,6 +174,9 @@ impl Session {
                             false => Err(Failure::Closed),
                         };
                     };
+                    let sender = &self.sender;
+                    let has_ended = sender.unanswered.is_empty() && sender.out.is_closed();
+                    marks::reach_if("receipt_arrives_after_the_end_of_the_requests", has_ended);
                     if let Some(outcome) = self.receive(&response)? {
                         return Ok(Some(outcome));
                     }

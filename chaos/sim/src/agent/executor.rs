@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use caprock_agent_core::{ConnectionId, Input, LaunchSpec, Reply, RequestId};
-use caprock_model::{ContainerId, ExecutorId, FrameworkId, task::is_terminal};
+use caprock_model::{ContainerId, ExecutorId, FrameworkId, marks, task::is_terminal};
 use caprock_proto::mesos::v1::executor::{self, Call, call, event};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState, TaskStatus};
 
@@ -226,6 +226,7 @@ impl World {
                     .connections
                     .insert(connection.0, id.clone());
                 for status in since {
+                    marks::reach("executor_creates_an_update_while_it_subscribes");
                     let update = Some(call::Update { status });
                     self.executor_calls(agent, id, call::Type::Update, update);
                 }

@@ -1,7 +1,7 @@
 //! Starts and exits of an agent's process, and the state that each leaves behind.
 
 use caprock_agent_core::{Agent, ContainerProbe, Input, Recovered, containers_in};
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, marks};
 
 use super::container::State;
 use crate::event::Event;
@@ -19,6 +19,10 @@ impl World {
         let records = self.agents[agent].disk.records();
         // A crash may have lost the write that discarded the ID, so take the ID from the disk.
         if let Some(id) = records.iter().find_map(|(_, value)| super::id_in(value)) {
+            marks::reach_if(
+                "agent_starts_with_an_id_that_it_had_discarded",
+                self.agents[agent].id != id,
+            );
             self.agents[agent].id = id;
         }
         self.harm(agent);

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use caprock_model::marks;
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
 use caprock_sim::{Cut, Violation};
 use clap::Args;
@@ -31,6 +32,9 @@ pub struct Run {
     /// Stop at the first failure
     #[arg(long)]
     fail_fast: bool,
+    /// Print the marks that each seed reaches; a release build has none
+    #[arg(long)]
+    marks: bool,
 }
 
 /// The interval between progress reports.
@@ -65,6 +69,10 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
         prepare: &|| {},
         on_run: &|seed, result| {
             let count = done.fetch_add(1, Ordering::Relaxed) + 1;
+            if args.marks {
+                let reached = Vec::from_iter(marks::take());
+                println!("seed {seed} reaches: {}", reached.join(" "));
+            }
             if let Err(violation) = result {
                 tell(seed, violation);
                 if let Some(directory) = &args.failures

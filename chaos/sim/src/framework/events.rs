@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_leader::Reply;
+use caprock_model::marks;
 use caprock_model::scheduler_view::SUMMARY_DIFFERS;
 use caprock_proto::mesos::v1::scheduler::{self, call, event};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -25,6 +26,11 @@ impl World {
             return;
         }
         // Events can arrive after the response to TEARDOWN. They do not concern the next framework.
+        let is_late = framework.id.is_none() && event.subscribed.is_none();
+        marks::reach_if(
+            "event_arrives_after_teardown",
+            is_late && framework.transparent.is_some(),
+        );
         if let Some(transparent) = &mut framework.transparent
             && framework.id.is_some()
         {

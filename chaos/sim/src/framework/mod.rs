@@ -42,6 +42,8 @@ pub struct Framework {
     /// The framework's previous IDs, each of which was removed.
     pub previous: Vec<String>,
     pub stream: Option<u64>,
+    /// When a stream that no current leader had opened last started to close.
+    pub uncounted_end_at: i64,
     /// The stream that the leader opened last, until it starts to close.
     pub opened: Option<u64>,
     /// The time at which the framework disconnected.
@@ -104,6 +106,7 @@ impl Framework {
             id: None,
             previous: Vec::new(),
             stream: None,
+            uncounted_end_at: 0,
             opened: None,
             left_at: 0,
             subscribing: None,

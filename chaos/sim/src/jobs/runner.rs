@@ -10,7 +10,7 @@ use caprock_jobs::{JobId, Jobs, Refusal};
 use caprock_leader::{
     Caller, Effect, Input, JobCall, Leader, LeaderView, Reply, RequestId, SessionId,
 };
-use caprock_model::{DurationMs, Millis};
+use caprock_model::{DurationMs, Millis, marks};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 use caprock_proto::mesos::v1::scheduler::{self, Call, call};
@@ -137,6 +137,15 @@ impl World {
                         Reply::Accepted | Reply::Ok => {}
                         reply if reply.session().is_some() => {}
                         _ if runner.core.is_subscribed() => {
+                            let has_failed = !matches!(reply, Reply::Conflict(_));
+                            marks::reach_if(
+                                "call_of_the_job_runner_fails",
+                                has_failed && tasks.is_empty(),
+                            );
+                            marks::reach_if(
+                                "launch_of_the_job_runner_fails",
+                                has_failed && !tasks.is_empty(),
+                            );
                             runner.core.answered(now, &tasks, reply);
                             refused.extend(matches!(reply, Reply::Conflict(_)).then_some(tasks));
                         }

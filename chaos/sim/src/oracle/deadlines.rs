@@ -1,6 +1,6 @@
 //! Property: a framework is removed if and only if it stays disconnected past its deadline.
 
-use caprock_model::DurationMs;
+use caprock_model::{DurationMs, marks};
 use caprock_proto::caprock::registry::RemoveFramework;
 
 use super::property::DEADLINES;
@@ -50,6 +50,10 @@ impl World {
         let Some(framework) = found.find(|one| one.id.as_ref() == Some(id)) else {
             return;
         };
+        marks::reach_if(
+            "framework_expires_after_a_stream_that_does_not_count",
+            framework.uncounted_end_at > framework.left_at,
+        );
         let timeout = framework.info.failover_timeout();
         let timeout = DurationMs::from_seconds_f64(timeout).unwrap_or_default().0;
         let away = self.now - framework.left_at;
@@ -105,10 +109,13 @@ impl World {
     /// Records that a pipe starts to close. Only the most recently opened stream counts, because an
     /// unfinished attempt to resubscribe is not a reconnection.
     pub fn note_pipe_ends(&mut self, client: Node, pipe: u64) {
-        if let Node::Scheduler(number) = client
-            && self.frameworks[number].opened == Some(pipe)
-        {
+        let Node::Scheduler(number) = client else {
+            return;
+        };
+        if self.frameworks[number].opened == Some(pipe) {
             self.note_left(number);
+        } else {
+            self.frameworks[number].uncounted_end_at = self.now;
         }
     }
 }

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::view::{Detail, RolloutState, State};
 use caprock_jobs::{Index, JobId, Refusal, Spec};
 use caprock_leader::JobCall;
-use caprock_model::{FrameworkId, Resources, Scalar};
+use caprock_model::{FrameworkId, Resources, Scalar, marks};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Call;
 
@@ -321,6 +321,7 @@ impl World {
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
         // A deposed leader cannot commit a kill, and its runner no longer receives updates.
         if !self.is_in_office(member) {
+            marks::reach_if("deposed_job_runner_kills_a_task", call.kill.is_some());
             return;
         }
         let state = &self.members[member];
@@ -347,8 +348,14 @@ impl World {
                 && one.is_alive()
                 && one.program() == Some(Program::Serves)
         });
-        let is_replaced =
-            self.oracles.jobs.replaced.contains(task) || self.has_replacement(member, task);
+        let was_replaced = self.oracles.jobs.replaced.contains(task);
+        let has_replacement = self.has_replacement(member, task);
+        marks::reach_if("kill_was_decided_beside_a_replacement", was_replaced);
+        marks::reach_if(
+            "replacement_is_lost_before_the_kill",
+            was_replaced && !has_replacement,
+        );
+        let is_replaced = was_replaced || has_replacement;
         let victim = framework.tasks.values().find(|one| one.id.as_str() == task);
         let is_available = victim.is_some_and(|victim| {
             victim.state == TaskState::TaskRunning

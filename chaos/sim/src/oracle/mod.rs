@@ -25,6 +25,7 @@ mod volumes;
 
 use caprock_agent_core::{Effect as AgentEffect, LaunchSpec};
 use caprock_leader::{Effect, Reply, RequestId};
+use caprock_model::marks;
 use caprock_proto::caprock::registry::Entry;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::session::from_master;
@@ -152,6 +153,10 @@ impl World {
     pub fn observe_step(&mut self, member: usize, effects: &[Effect]) {
         self.note_notifications(effects);
         if !self.is_in_office(member) {
+            marks::reach_if(
+                "reelected_leader_acts_for_its_earlier_term",
+                self.quorum.leader == Some(member) && self.members[member].office.is_some(),
+            );
             return;
         }
         let fresh: Vec<&Offer> = effects.iter().flat_map(offers_in).collect();

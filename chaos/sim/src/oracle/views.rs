@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use caprock_model::task::is_terminal;
-use caprock_model::{FrameworkId, TaskId};
+use caprock_model::{FrameworkId, TaskId, marks};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Event;
@@ -83,7 +83,9 @@ impl Beliefs {
             // As in Mesos, reconciling any task ID on an unreachable agent returns
             // TASK_UNREACHABLE, even if the launch never reached a leader.
             let may_not_exist = !self.confirmed.contains(id) && !self.started.contains(id);
+            marks::reach_if("scheduler_knows_an_unconfirmed_launch", may_not_exist);
             if may_not_exist && *believed == TaskState::TaskUnreachable {
+                marks::reach("unconfirmed_launch_is_reported_as_unreachable");
                 continue;
             }
             let id = TaskId::from(id);

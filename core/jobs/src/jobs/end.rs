@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use caprock_model::exit::ExitReport;
-use caprock_model::{DurationMs, Millis};
+use caprock_model::{DurationMs, Millis, marks};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::{Jobs, gangs};
@@ -188,7 +188,9 @@ impl Job {
                 (false, true) => batch_backoff(spec, of_gang),
                 (false, false) => batch_backoff(spec, run.failures),
             };
-            run.not_before = run.not_before.map(|at| at.min(now + longest.max(PAUSE)));
+            let limit = now + longest.max(PAUSE);
+            marks::reach_if("restored_backoff_is_too_long", run.not_before > Some(limit));
+            run.not_before = run.not_before.map(|at| at.min(limit));
         }
     }
 }

@@ -6,7 +6,7 @@ use caprock_jobs::changes::{Change, Write};
 use caprock_jobs::view::{Detail, State};
 use caprock_jobs::{Jobs, Order, Record, Spec};
 use caprock_leader::JobCall;
-use caprock_model::Millis;
+use caprock_model::{Millis, marks};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_registry::Registry;
 
@@ -42,6 +42,9 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
                 && !evicts(job)
         })
     };
+    let mut queued = jobs.iter().filter(|job| job.summary.state == State::Queued);
+    let passes_a_hold = queued.any(|job| is_held_only_against(&job.spec));
+    marks::reach_if("preemptible_task_passes_a_hold", passes_a_hold);
     jobs.iter().find(|job| {
         job.summary.state == State::Queued
             && !job.spec.gang

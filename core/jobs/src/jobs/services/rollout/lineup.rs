@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use caprock_model::marks;
+
 use crate::job::{Index, Job, Live, Run};
 
 /// The tasks that a run keeps.
@@ -127,6 +129,8 @@ impl Live {
         let was_healthy = self.running_since.is_some()
             && self.healthy != Some(false)
             && self.failing_sidecars.is_empty();
-        self.is_healthy() || (is_silent && was_healthy && !self.overdue && self.killed.is_none())
+        let is_presumed = is_silent && was_healthy && !self.overdue && self.killed.is_none();
+        marks::reach_if("instance_of_unknown_health_may_serve", is_presumed);
+        self.is_healthy() || is_presumed
     }
 }
