@@ -75,7 +75,8 @@ async fn expect_loss(scheduler: &mut WireScheduler, agent: &AgentId) -> Result<(
 async fn paused_gateway_delivers_the_events_of_the_next_leader() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&[]).await?;
-    let (mut scheduler, agent) = take_over(&cluster, &gateway.address(), MediaType::Json).await?;
+    let (mut scheduler, agent) =
+        Box::pin(take_over(&cluster, &gateway.address(), MediaType::Json)).await?;
     gateway.signal(Signal::STOP);
     cluster.kill_leader().await;
     mark_gone(&cluster, &agent).await;
@@ -88,7 +89,8 @@ async fn paused_follower_delivers_the_events_of_the_next_leader() -> Result<()> 
     let mut cluster = Cluster::start(5, 1).await?;
     let home = cluster.follower().await;
     let address = cluster.masters[home].address();
-    let (mut scheduler, agent) = take_over(&cluster, &address, MediaType::Protobuf).await?;
+    let (mut scheduler, agent) =
+        Box::pin(take_over(&cluster, &address, MediaType::Protobuf)).await?;
     let leader = cluster.leader().await;
     cluster.pause(home);
     cluster.masters[leader].kill();
@@ -102,7 +104,7 @@ async fn paused_leader_delivers_the_events_of_the_next_leader() -> Result<()> {
     let cluster = Cluster::start(3, 1).await?;
     let home = cluster.leader().await;
     let address = cluster.masters[home].address();
-    let (mut scheduler, agent) = take_over(&cluster, &address, MediaType::Json).await?;
+    let (mut scheduler, agent) = Box::pin(take_over(&cluster, &address, MediaType::Json)).await?;
     cluster.pause(home);
     mark_gone(&cluster, &agent).await;
     cluster.resume(home);
