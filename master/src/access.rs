@@ -9,13 +9,12 @@
 //! Handlers receive a [`Caller`], and never the rules of other principals. They reach jobs through
 //! `caprock_jobs::access`. The rules themselves are in `caprock-access`.
 //!
-//! `bearer` turns a token into a principal. `members` checks the names in a change of a team.
+//! `members` checks the names in a change of a team.
 //! `frameworks` authorizes the calls of schedulers, with `users`, `secrets` and `operations`.
 //! `service` gives agents the teams for their own decisions.
 
 mod acls;
 mod authenticator;
-mod bearer;
 mod caller;
 mod changes;
 pub mod frameworks;
@@ -32,12 +31,14 @@ mod viewer;
 
 pub use acls::Acls;
 pub use authenticator::Authenticator;
-pub(crate) use bearer::admit;
+pub(crate) use authenticator::Bearer;
 pub use caller::Caller;
 pub use changes::{Approved, SecretName};
+pub(crate) use secrets::disown_references;
 pub use selection::{Selection, check_exists};
 pub(crate) use service::AccessService;
 pub(crate) use table::Access;
+pub(crate) use table::is_own;
 pub use table::{
     check_agent, check_call, check_grpc, check_mesos_agent, check_peer, check_registration,
 };

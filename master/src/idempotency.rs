@@ -17,11 +17,43 @@ use caprock_master_api::headers::idempotency_key;
 use caprock_master_api::route;
 use caprock_proto::caprock::registry::{Entry, Receipt};
 use caprock_registry::{KEY_REUSED, Remembered, request_digest};
+use http::request::Parts;
 use http::{HeaderMap, StatusCode};
+use serde_json::Value;
 
-use crate::api::{Request, Retry};
 use crate::published::Published;
-use crate::secrets::environments::without_environments;
+
+/// What an idempotency key does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// Nothing, because the request can be repeated safely.
+    Unkeyed,
+    /// It only keeps two attempts from running concurrently.
+    Exclusive,
+    /// A retry with the same body gets the first response. The handler must log the receipt.
+    SameBody,
+    /// The same, but the environments of scripts are not compared.
+    SameJobs,
+    /// The same, but the body is a secret, whose plain digest must not reach the log.
+    SameSecret,
+}
+
+/// One attempt of a request, with what its route declares.
+pub(crate) struct Attempt<'a> {
+    pub retry: Retry,
+    /// The status of a successful response without a body.
+    pub status: StatusCode,
+    pub principal: Option<&'a str>,
+    pub parts: &'a Parts,
+    pub body: &'a Bytes,
+}
+
+/// Omits the request, which may hold a password or a secret.
+impl std::fmt::Debug for Attempt<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Attempt").finish_non_exhaustive()
+    }
+}
 
 /// A key for which a request is in progress.
 #[derive(Debug)]
@@ -45,10 +77,15 @@ impl Claim {
     pub fn of(
         open_keys: &Tally<String>,
         published: &Published,
-        request: &Request,
+        attempt: &Attempt<'_>,
     ) -> Result<Option<Self>, Box<Reply>> {
-        let Request { parts, body, .. } = request;
-        let (retry, principal) = (request.route.retry, request.caller.principal());
+        let Attempt {
+            retry,
+            status,
+            principal,
+            parts,
+            body,
+        } = *attempt;
         if retry == Retry::Unkeyed {
             return Ok(None);
         }
@@ -74,7 +111,7 @@ impl Claim {
             secret: is_secret.then(|| body.clone()),
             keys_expired_to: published.view().keys_expired_to,
             key,
-            status: request.route.signature.status,
+            status,
             _place: place,
         }))
     }
@@ -139,5 +176,36 @@ impl Claim {
         let registry = published.registry();
         let first = registry.remembered(&self.key)?;
         (first.index > self.keys_expired_to).then(|| Remembered::clone(first))
+    }
+}
+
+/// Returns a submission without its environments, if it has any. They differ between two shells
+/// that repeat one request, and a digest of them would let a reader of the log test guesses.
+fn without_environments(body: &[u8]) -> Option<Vec<u8>> {
+    let text = str::from_utf8(body).ok();
+    let mut all: Value = serde_json::from_str(text.filter(|it| it.contains("slurm"))?).ok()?;
+    let jobs = match &mut all {
+        Value::Array(jobs) => jobs.as_mut_slice(),
+        job => std::slice::from_mut(job),
+    };
+    let sections = jobs.iter_mut().filter_map(|job| job.get_mut("slurm"));
+    let removed = sections.filter_map(|it| it.as_object_mut()?.remove("environment"));
+    (removed.count() > 0).then(|| all.to_string().into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn submissions_that_differ_only_in_their_environments_are_the_same_request() {
+        let body = |command: &str, seed: &str| {
+            let slurm = serde_json::json!({"environment": {"SEED": seed}});
+            let jobs = serde_json::json!([{"command": command, "slurm": slurm}]);
+            without_environments(jobs.to_string().as_bytes()).unwrap()
+        };
+        assert_eq!(body("a", "1"), body("a", "2"));
+        assert_ne!(body("a", "1"), body("b", "1"));
+        assert_eq!(without_environments(br#"{"name":"slurm"}"#), None);
     }
 }

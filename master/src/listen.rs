@@ -130,7 +130,7 @@ impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
         let requester = Requester::of(&request, self.member);
         let (mut parts, body) = request.into_parts();
-        access::admit(&self.http.secrets, &mut parts).await;
+        crate::bearer::admit(&self.http.secrets, &mut parts).await;
         let principal = match access::check_grpc(&self.access, &parts) {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),

@@ -16,9 +16,28 @@ use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 
-use super::bearer::Bearer;
+use crate::audit::Run;
 use crate::config::MasterConfig;
 use crate::published::Published;
+
+/// What the bearer token of a request proves. `bearer::admit` adds it to the request.
+#[derive(Debug, Clone)]
+pub(crate) struct Bearer {
+    pub principal: Result<String, Refusal>,
+    /// Why its holder may lack rights.
+    pub warning: Option<String>,
+    pub run: Option<Run>,
+}
+
+impl From<Refusal> for Bearer {
+    fn from(refusal: Refusal) -> Self {
+        Self {
+            principal: Err(refusal),
+            warning: None,
+            run: None,
+        }
+    }
+}
 
 /// Finds the principal of a request.
 #[derive(Debug, Default)]

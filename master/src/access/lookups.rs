@@ -11,7 +11,7 @@ impl Caller {
     /// Returns the secrets that the caller may use or manage. The environments of scripts are not
     /// among them.
     pub fn secrets<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a SecretRecord> {
-        crate::secrets::named(registry).filter(|it| self.sees_secret(&it.name))
+        crate::secret_names::named(registry).filter(|it| self.sees_secret(&it.name))
     }
 
     /// Returns the teams that the caller may see, without the default team.

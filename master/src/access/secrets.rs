@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use caprock_auth::acl::{Action, Rights};
 use caprock_model::secrets::HasSecrets;
-use caprock_model::{TaskId, team};
+use caprock_model::{FrameworkId, TaskId, team};
+use caprock_proto::caprock::session::Attach;
 use caprock_proto::mesos::v1::Secret;
 use caprock_proto::mesos::v1::offer::Operation;
+use caprock_registry::Registry;
 
 /// Makes the secrets of an ACCEPT refer to those of the framework's team. Returns the tasks
 /// with a secret that this principal may not use there, and why.
@@ -47,6 +49,33 @@ pub(super) fn resolve(
         }
     }
     denied
+}
+
+/// Clears the secret references of reported tasks that are not in the log. The leader adopts such
+/// tasks without an ACL check, so an agent could otherwise obtain any secret by reporting an
+/// invented task.
+pub(crate) fn disown_references(registry: &Registry, attach: &mut Attach) {
+    for reported in &mut attach.tasks {
+        let Some(info) = &mut reported.info else {
+            continue;
+        };
+        if info.secret_names().is_empty() {
+            continue;
+        }
+        let framework = registry.framework(&FrameworkId::from(reported.framework_id.as_str()));
+        let id = TaskId::from(&info.task_id);
+        let known = framework.and_then(|it| it.tasks.get(&id).or(it.unreachable_tasks.get(&id)));
+        let is_same = known.is_some_and(|task| task.agent_id.as_str() == attach.agent_id);
+        let logged = known.filter(|_| is_same);
+        let logged = logged.map(|it| it.info.without_resources()).secret_names();
+        info.visit_secrets(&mut |secret| {
+            if let Some(reference) = &mut secret.reference
+                && !logged.contains(&reference.name)
+            {
+                reference.name.clear();
+            }
+        });
+    }
 }
 
 #[cfg(test)]

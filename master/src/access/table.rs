@@ -180,7 +180,7 @@ pub fn check_agent(access: &Access, peer: Option<&Peer>, id: &str) -> Result<(),
     let known = registry.agent(&AgentId::from(id));
     let host = known.map(|agent| agent.info.hostname.to_ascii_lowercase());
     // The cluster's own CA certifies the host name that an agent asks for, which proves nothing.
-    let is_external = !crate::pki::is_own(&access.published, identity);
+    let is_external = !is_own(&access.published, identity);
     if is_external && host.is_some_and(|host| certificate.hosts.contains(&host)) {
         return Ok(());
     }
@@ -190,6 +190,12 @@ pub fn check_agent(access: &Access, peer: Option<&Peer>, id: &str) -> Result<(),
     };
     access.tls.note_refusal(peer, &refused.to_string());
     Err(Status::permission_denied(refused.to_string()))
+}
+
+/// Returns whether the cluster's own CA issued this identity, rather than an external PKI.
+pub(crate) fn is_own(published: &Published, identity: &Identity) -> bool {
+    let registry = published.registry();
+    !registry.pki().authorities().is_empty() && registry.cluster_id() == Some(identity.cluster())
 }
 
 #[cfg(test)]

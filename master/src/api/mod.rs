@@ -29,6 +29,7 @@ mod route;
 
 use caprock_http::Reply;
 
+pub(crate) use crate::idempotency::Retry;
 pub(crate) use axum::extract::{FromRef, State};
 pub(crate) use condition::{Condition, MayCreate, Tagged, refuse_conditions};
 pub(crate) use input::{
@@ -37,7 +38,7 @@ pub(crate) use input::{
 pub(crate) use operation::{Document, Operation};
 pub(crate) use output::{Accepted, Done, Json, Output, Text};
 pub(crate) use parameters::value as parse_parameter;
-pub(crate) use route::{Confirmation, Declaration, Retry, Route, leader, local};
+pub(crate) use route::{Confirmation, Declaration, Route, leader, local};
 
 /// The result of a handler, or the response that rejects its request.
 pub(crate) type Answer<T> = Result<T, Box<Reply>>;

@@ -8,7 +8,7 @@ use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 
-use super::{Answer, Input, Operation, Output, Request};
+use super::{Answer, Input, Operation, Output, Request, Retry};
 use crate::admission::Kind;
 
 /// Everything about a route except its handler.
@@ -39,21 +39,6 @@ pub(crate) struct Signature {
     /// The status of success.
     pub status: StatusCode,
     pub describe: fn(Operation<'_>) -> Operation<'_>,
-}
-
-/// What an idempotency key does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retry {
-    /// Nothing, because the request can be repeated safely.
-    Unkeyed,
-    /// It only keeps two attempts from running concurrently.
-    Exclusive,
-    /// A retry with the same body gets the first response. The handler must log the receipt.
-    SameBody,
-    /// The same, but the environments of scripts are not compared.
-    SameJobs,
-    /// The same, but the body is a secret, whose plain digest must not reach the log.
-    SameSecret,
 }
 
 /// How a member makes sure that it may answer a route of the leader.

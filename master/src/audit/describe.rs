@@ -17,7 +17,7 @@ use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{FrameworkInfo, MachineId, Resource, WeightInfo, value};
 use clap::ValueEnum;
 
-use crate::secrets::environments::is_environment;
+use crate::secret_names::is_environment;
 
 /// What a record of the audit trail is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -195,7 +195,7 @@ async fn read(
                 }
                 if let from_agent::Message::Attach(attach) = &mut *message {
                     attach.certified_id = certified_id(&service, peer.as_ref());
-                    crate::secrets::disown_references(&service.published.registry(), attach);
+                    access::disown_references(&service.published.registry(), attach);
                 }
                 if let Some(version) = &origin.version {
                     note_version(&service, &message, version);

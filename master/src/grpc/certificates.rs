@@ -28,7 +28,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
-use crate::pki::{self, Pki, enrollment, names};
+use crate::pki::{Pki, enrollment, names};
 use crate::secrets::{self, SecretError, SecretStore};
 
 /// The maximum lifetime of a join token.
@@ -173,7 +173,7 @@ impl identities_server::Identities for CertificateService {
             Some(record) if record.revoked_ms.is_none() => {}
             // Masters sign their first certificates themselves.
             None if role == Role::Master => {}
-            None if pki::is_own(&pki.published, identity) => {
+            None if crate::access::is_own(&pki.published, identity) => {
                 enrollment::adopt(pki, identity, certificate).await?;
             }
             _ => {

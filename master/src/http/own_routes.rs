@@ -19,7 +19,7 @@ use super::server::{RequestBody, Server, has_parameter, wants_local_copy};
 use crate::access::Acls;
 use crate::api::{self, Answer, Confirmation, Declaration, Request, Retry};
 use crate::audit::Requester;
-use crate::idempotency::Claim;
+use crate::idempotency::{Attempt, Claim};
 use crate::secrets::{self, identity};
 
 /// The query parameter with which only the leader answers `/status`.
@@ -155,7 +155,14 @@ async fn run(routes: &Arc<OwnRoutes>, acls: &Arc<Acls>, accepted: &Accepted) -> 
     if permit.is_none() && declared.retry == Retry::Unkeyed {
         return Ok(route.answer(routes, request).await);
     }
-    let claim = Claim::of(&routes.open_keys, &routes.published, &request)?.map(Arc::new);
+    let attempt = Attempt {
+        retry: declared.retry,
+        status: declared.signature.status,
+        principal: request.caller.principal(),
+        parts,
+        body,
+    };
+    let claim = Claim::of(&routes.open_keys, &routes.published, &attempt)?.map(Arc::new);
     if let Some(claim) = &claim
         && let Some(first) = replay(routes, claim, &parts.headers).await
     {

@@ -79,7 +79,7 @@ impl Server {
         adopt_standard_key(&mut parts.headers);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
-        crate::access::admit(&self.secrets, &mut parts).await;
+        crate::bearer::admit(&self.secrets, &mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)

@@ -7,6 +7,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::parts::Master;
 use super::settings::limits;
+use crate::secrets::environments::InUse;
 use crate::{alarm_checks, backups, consistency, discovery, events, freshness};
 use crate::{keys, leader_health, pki, secrets, watchdog};
 
@@ -47,12 +48,19 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
     }));
     chores.spawn(restarting("keys", &master.keys, keys::keep));
     chores.spawn(restarting("certificates", &master.pki, pki::keep));
-    chores.spawn(restarting(
-        "keys of secrets",
-        &master.secrets,
-        secrets::keep,
-    ));
+    chores.spawn(restarting("keys of secrets", master, |master| {
+        secrets::keep(Arc::clone(&master.secrets), environments_in_use(&master))
+    }));
     chores
+}
+
+/// Lets the cleanup of secrets ask the job runner.
+fn environments_in_use(master: &Master) -> InUse {
+    let jobs = master.job_context.jobs.clone();
+    Arc::new(move || {
+        let jobs = jobs.clone();
+        Box::pin(async move { jobs.environments().await.flatten() })
+    })
 }
 
 /// Starts DNS and the tasks that service discovery needs. They run until the event loop has ended.

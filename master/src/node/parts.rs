@@ -160,7 +160,7 @@ pub(super) async fn assemble(
     let keys = part! { Keys: config, store, tls, keyring, needs };
     let pki = part! { Pki: config, store, published, authenticator, keys, keystore = keystore };
     let secrets = part! {
-        SecretStore: config, store, published, tls, access, jobs, keys,
+        SecretStore: config, store, published, tls, access, keys,
         submitting = tokio::sync::RwLock::default(), signing_keys = KeyCache::default()
     };
     let admin = part! {
@@ -200,7 +200,7 @@ pub(super) async fn assemble(
     let migration = part! { Migration: store, published, driver, agent_versions, takeover };
     let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
-        OwnRoutes: admission, console, discovery, driver, job_context, migration,
+        OwnRoutes: admission, console, discovery, driver, job_context, jobs, migration,
         operator_api, published, secrets, timeline, team_changes = Arc::default(),
         open_keys = Tally::default()
     };

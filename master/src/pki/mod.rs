@@ -33,7 +33,7 @@ use caprock_pki::{
     AnyToken, Applicant, Authority, CertificateDir, JoinToken, LocalCertificate, Masters,
     NewCluster, Request, UnlockKey,
 };
-use caprock_tls::{Identity, Material, Mode, Role, Tls};
+use caprock_tls::{Material, Mode, Role, Tls};
 use rustls::pki_types::CertificateDer;
 
 use crate::access::Authenticator;
@@ -271,10 +271,4 @@ impl Keystore {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Returns whether the cluster's own CA issued this identity, rather than an external PKI.
-pub(crate) fn is_own(published: &Published, identity: &Identity) -> bool {
-    let registry = published.registry();
-    !registry.pki().authorities().is_empty() && registry.cluster_id() == Some(identity.cluster())
 }

@@ -3,6 +3,9 @@
 //! Jobs of one principal with the same environment share a secret, so a sweep stores one. The
 //! leader deletes it when no job can start a task with it any more.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use caprock_http::{Reply, reply};
 use caprock_jobs::Spec;
 use caprock_jobs::access::owns_environment;
@@ -12,41 +15,27 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
 use caprock_registry::SLURM_REVISION;
 use caprock_tls::Mode;
+use futures::future::BoxFuture;
 use http::StatusCode;
-use serde_json::Value;
 use tokio::sync::RwLockReadGuard;
 
 use super::{SecretError, SecretStore, cipher, propose};
 use crate::machine::Leading;
+use crate::secret_names::is_environment;
 
 /// Submissions wait for one batch of deletions.
 const DELETIONS_MAX: usize = 256;
 const NO_TLS: &str = "the masters do not run with --tls require, so the script's environment \
                       crosses the network unencrypted: pass --export=NONE if it holds tokens";
 
+/// Asks the job runner which environments its jobs use. It gives `None` if that is not known.
+pub(crate) type InUse = Arc<dyn Fn() -> BoxFuture<'static, Option<BTreeSet<String>>> + Send + Sync>;
+
 /// Keeps new environments from being deleted before their jobs exist.
+#[derive(Debug)]
 pub(crate) struct Stored<'a> {
     pub warning: Option<String>,
     _submitting: Option<RwLockReadGuard<'a, ()>>,
-}
-
-/// Returns whether a secret holds an environment.
-pub(crate) fn is_environment(name: &str) -> bool {
-    name.starts_with(ENVIRONMENT_PREFIX)
-}
-
-/// Returns a submission without its environments, if it has any. They differ between two shells
-/// that repeat one request, and a digest of them would let a reader of the log test guesses.
-pub(crate) fn without_environments(body: &[u8]) -> Option<Vec<u8>> {
-    let text = str::from_utf8(body).ok();
-    let mut all: Value = serde_json::from_str(text.filter(|it| it.contains("slurm"))?).ok()?;
-    let jobs = match &mut all {
-        Value::Array(jobs) => jobs.as_mut_slice(),
-        job => std::slice::from_mut(job),
-    };
-    let sections = jobs.iter_mut().filter_map(|job| job.get_mut("slurm"));
-    let removed = sections.filter_map(|it| it.as_object_mut()?.remove("environment"));
-    (removed.count() > 0).then(|| all.to_string().into_bytes())
 }
 
 fn refuse(status: StatusCode, spec: &Spec, text: &dyn std::fmt::Display) -> Box<Reply> {
@@ -107,7 +96,7 @@ async fn put(
         let text = "a master runs an older release: try again when all masters are upgraded";
         return Err(refuse(StatusCode::CONFLICT, spec, &text));
     }
-    let failed = |error: SecretError| refuse(super::http::status_of(&error), spec, &error);
+    let failed = |error: SecretError| refuse(super::status_of(&error), spec, &error);
     let _writing = secrets.keys.keyring.writing.lock().await;
     let key = cipher::current_key(secrets).await.map_err(failed)?;
     let fingerprint = cipher::fingerprint(&key, format!("{principal}\0{value}").as_bytes());
@@ -117,7 +106,7 @@ async fn put(
         return Ok(name);
     }
     let owner = caprock_model::account::of_secret(&name, principal);
-    super::http::admit_size(secrets, &registry, &owner, value.len())?;
+    super::admit_size(secrets, &registry, &owner, value.len())?;
     let mut secret = cipher::seal(&key, &name, value.as_bytes()).map_err(failed)?;
     secret.updated_ms = clock::wall().0;
     principal.clone_into(&mut secret.principal);
@@ -128,15 +117,14 @@ async fn put(
 }
 
 /// Returns some of the environments that no job needs.
-async fn unused(secrets: &SecretStore) -> Vec<String> {
+async fn unused(secrets: &SecretStore, in_use: &InUse) -> Vec<String> {
     let registry = secrets.published.registry_to_keep();
     let names = registry.secrets().map(|it| &it.name);
     let names: Vec<_> = names.filter(|it| is_environment(it)).collect();
     if names.is_empty() {
         return Vec::new();
     }
-    let used = secrets.jobs.environments();
-    let Some(used) = used.await.flatten() else {
+    let Some(used) = in_use().await else {
         return Vec::new();
     };
     let unused = names.into_iter().filter(|name| !used.contains(*name));
@@ -144,34 +132,20 @@ async fn unused(secrets: &SecretStore) -> Vec<String> {
 }
 
 /// Deletes unused environments, if this master is the leader.
-pub(super) async fn delete_unused(secrets: &SecretStore) -> Result<(), SecretError> {
-    if !secrets.store.leads() || unused(secrets).await.is_empty() {
+pub(super) async fn delete_unused(
+    secrets: &SecretStore,
+    in_use: &InUse,
+) -> Result<(), SecretError> {
+    if !secrets.store.leads() || unused(secrets, in_use).await.is_empty() {
         return Ok(());
     }
     let _submitting = secrets.submitting.write().await;
     let _writing = secrets.keys.keyring.writing.lock().await;
-    let deletions = unused(secrets).await.into_iter().map(|name| {
+    let deletions = unused(secrets, in_use).await.into_iter().map(|name| {
         let command = Command::DeleteSecret(DeleteSecret { name });
         propose(secrets, caprock_registry::entry(clock::now(), command))
     });
     // All must have finished when the lock is released, also after an error.
     let results = futures::future::join_all(deletions).await;
     results.into_iter().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn submissions_that_differ_only_in_their_environments_are_the_same_request() {
-        let body = |command: &str, seed: &str| {
-            let slurm = serde_json::json!({"environment": {"SEED": seed}});
-            let jobs = serde_json::json!([{"command": command, "slurm": slurm}]);
-            without_environments(jobs.to_string().as_bytes()).unwrap()
-        };
-        assert_eq!(body("a", "1"), body("a", "2"));
-        assert_ne!(body("a", "1"), body("b", "1"));
-        assert_eq!(without_environments(br#"{"name":"slurm"}"#), None);
-    }
 }

@@ -4,22 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_model::AgentId;
 use caprock_model::secrets::{HasSecrets, IDENTITY_PREFIX};
-use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
     FetchKeyResponse, HoldKeyResponse, KeyRequest, ResolveRequest, ResolveResponse,
 };
-use caprock_proto::caprock::session::Attach;
 use caprock_registry::Registry;
 use caprock_tls::Peer;
 use tonic::{Request, Response, Status};
 
-use super::environments::is_environment;
 use super::{SecretStore, cipher, identity};
 use crate::access;
 use crate::keys::{KeyError, Wanted};
 use crate::pki::names::member_hosts;
+use crate::secret_names::{is_environment, is_signing_keys};
 
 /// Serves `caprock.secrets.Secrets`.
 #[derive(Debug, Clone)]
@@ -40,33 +39,6 @@ fn granted(registry: &Registry, request: &ResolveRequest) -> Option<BTreeSet<Str
         tasks.filter(|it| it.executor_id.as_str() == request.executor_id && !it.has_ended());
     let names = tasks.map(|task| task.info.without_resources().secret_names());
     names.reduce(|all, more| &all | &more)
-}
-
-/// Clears the secret references of reported tasks that are not in the log. The leader adopts such
-/// tasks without an ACL check, so an agent could otherwise obtain any secret by reporting an
-/// invented task.
-pub(crate) fn disown_references(registry: &Registry, attach: &mut Attach) {
-    for reported in &mut attach.tasks {
-        let Some(info) = &mut reported.info else {
-            continue;
-        };
-        if info.secret_names().is_empty() {
-            continue;
-        }
-        let framework = registry.framework(&FrameworkId::from(reported.framework_id.as_str()));
-        let id = TaskId::from(&info.task_id);
-        let known = framework.and_then(|it| it.tasks.get(&id).or(it.unreachable_tasks.get(&id)));
-        let is_same = known.is_some_and(|task| task.agent_id.as_str() == attach.agent_id);
-        let logged = known.filter(|_| is_same);
-        let logged = logged.map(|it| it.info.without_resources()).secret_names();
-        info.visit_secrets(&mut |secret| {
-            if let Some(reference) = &mut secret.reference
-                && !logged.contains(&reference.name)
-            {
-                reference.name.clear();
-            }
-        });
-    }
 }
 
 impl SecretService {
@@ -124,7 +96,7 @@ impl Secrets for SecretService {
             }
             // A framework can refer to any name.
             let record = registry.secret(name);
-            let record = record.filter(|_| !identity::is_signing_keys(name));
+            let record = record.filter(|_| !is_signing_keys(name));
             let is_job = || registry.is_job_runner(&request.framework_id.as_str().into());
             if is_environment(name) && (record.is_none() || !is_job()) {
                 let text = "the environment of the script is not available: submit it again";

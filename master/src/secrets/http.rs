@@ -17,14 +17,15 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{SecretError, SecretStore, cipher};
+use super::{SecretError, SecretStore, admit_size, cipher, status_of};
 use crate::access::{self, Approved, Caller, Selection};
 use crate::api::{
     self, Condition, FromRef, Head, Input, Json, LooseQuery, MayCreate, Operation, Path,
 };
 use crate::audit::{self, Requester};
-use crate::keys::KeyError;
+use crate::jobs::JobsHandle;
 use crate::machine::Leading;
+use crate::secret_names::named;
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
@@ -115,34 +116,6 @@ fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
     Box::new(reply::text(status, text.into()))
 }
 
-/// Checks that an owner's share of the state has space for a new secret.
-pub(super) fn admit_size(
-    secrets: &SecretStore,
-    registry: &Registry,
-    owner: &str,
-    size: usize,
-) -> Answered<()> {
-    let quota = secrets.config.sizes.max_state_size;
-    let share = registry.accounts().share(owner, quota);
-    caprock_model::sizes::admit(owner, share, size, Work::New).map_err(|full| {
-        let term = secrets.store.status().term;
-        secrets.published.state_refusals.add(term, 1);
-        let text = format!("No space for a new secret: {full}");
-        refuse(StatusCode::CONFLICT, text)
-    })
-}
-
-pub(super) fn status_of(error: &SecretError) -> StatusCode {
-    match error {
-        SecretError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
-        SecretError::Sharing(error) if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
-        SecretError::Rejected(_) | SecretError::Sharing(KeyError::Refused(_)) => {
-            StatusCode::CONFLICT
-        }
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    }
-}
-
 fn failed(name: &str, error: &SecretError) -> Box<Reply> {
     refuse(
         status_of(error),
@@ -153,6 +126,7 @@ fn failed(name: &str, error: &SecretError) -> Box<Reply> {
 /// A request about secrets. Its public methods are the handlers.
 pub(crate) struct Request {
     secrets: Arc<SecretStore>,
+    jobs: JobsHandle,
     caller: Caller,
     parts: Head,
     selection: Selection,
@@ -163,6 +137,7 @@ pub(crate) struct Request {
 impl<S> Input<S> for Request
 where
     Arc<SecretStore>: FromRef<S>,
+    JobsHandle: FromRef<S>,
 {
     const HAS_CALLER: bool = true;
 
@@ -171,6 +146,7 @@ where
         let term = secrets.store.current_leadership().leading_term();
         Ok(Self {
             secrets,
+            jobs: FromRef::from_ref(state),
             caller: Caller::extract(state, request)?,
             parts: Head::extract(state, request)?,
             selection: Selection::extract(state, request)?,
@@ -192,7 +168,7 @@ impl Request {
                 readable.push(id);
             }
         }
-        let jobs = &self.secrets.jobs;
+        let jobs = &self.jobs;
         let outdated = jobs.ask_as(&self.caller, |jobs, _| jobs.outdated_services(), |_| None);
         let outdated = tokio::time::timeout(RUNNER_TIMEOUT, outdated).await;
         let outdated = outdated.ok().flatten();
@@ -277,8 +253,8 @@ impl Request {
     fn admit(&self, registry: &Registry, name: &str, size: usize) -> Answered<()> {
         let secrets = &*self.secrets;
         let owner = account::of_secret(name, self.caller.principal().unwrap_or_default());
-        let owners = super::named(registry).map(|it| account::of_secret(&it.name, &it.principal));
-        let (used, limit) = (super::named(registry).count(), SECRETS_MAX);
+        let owners = named(registry).map(|it| account::of_secret(&it.name, &it.principal));
+        let (used, limit) = (named(registry).count(), SECRETS_MAX);
         let own = owners.filter(|other| *other == owner).count();
         if !(Share { own, used, limit }).fits(1, Work::New) {
             let text = format!(
@@ -332,7 +308,7 @@ impl Request {
     }
 
     async fn check_unused(&self, secret: &Approved<access::SecretName>) -> Answered<()> {
-        let (name, users) = (&secret.0, self.secrets.jobs.users_of_secret(secret));
+        let (name, users) = (&secret.0, self.jobs.users_of_secret(secret));
         let users = users.await.ok_or_else(|| {
             refuse(
                 StatusCode::SERVICE_UNAVAILABLE,

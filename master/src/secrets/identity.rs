@@ -23,30 +23,17 @@ use tokio::task::JoinHandle;
 
 use super::{SecretError, SecretStore, cipher, propose};
 use crate::machine::Leading;
+use crate::secret_names::{ALGORITHMS, secret_name};
 use keys::SigningKeys;
 pub(super) use tokens::issue;
 pub(crate) use tokens::{TaskCaller, authenticate, is_task_token, verify_task};
 
-const ALGORITHMS: [Algorithm; 2] = [Algorithm::Es256, Algorithm::Rs256];
 /// Unreadable keys are replaced after this long. Until then, a slow member may deliver their key.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
 /// Returns the seconds since the Unix epoch.
 fn now() -> u64 {
     u64::try_from(clock::wall().0 / 1000).unwrap_or_default()
-}
-
-/// Returns the name of a secret. Users cannot set, delete or use it, because it is not a valid one.
-fn secret_name(algorithm: Algorithm) -> &'static str {
-    match algorithm {
-        Algorithm::Es256 => "caprock:signing-keys",
-        Algorithm::Rs256 => "caprock:rsa-signing-keys",
-    }
-}
-
-/// Returns whether the secret with this name holds signing keys.
-pub(crate) fn is_signing_keys(name: &str) -> bool {
-    ALGORITHMS.into_iter().any(|it| secret_name(it) == name)
 }
 
 /// What a master keeps in memory about the signing keys.

@@ -21,22 +21,24 @@ mod rotation;
 
 use std::sync::Arc;
 
+use ::http::StatusCode;
+use caprock_http::{Reply, reply};
+use caprock_model::account::Work;
 use caprock_pki::IdentityError;
-use caprock_proto::caprock::registry::{Entry, SecretRecord};
+use caprock_proto::caprock::registry::Entry;
 use caprock_raft_store::ProposeError;
 use caprock_registry::Registry;
 use caprock_tls::Tls;
 
 use crate::access::Access;
 use crate::config::MasterConfig;
-use crate::jobs::JobsHandle;
 use crate::keys::{KeyError, Keys};
 use crate::machine::RegistryStore;
 use crate::published::Published;
+use crate::secret_names::of_users;
 
 pub use crate::keys::key_id;
 pub(crate) use cipher::keys_for_backup;
-pub(crate) use grpc::disown_references;
 pub(crate) use rotation::{keep, rotate_key};
 
 /// The parts of the master that secrets use.
@@ -47,7 +49,6 @@ pub(crate) struct SecretStore {
     pub published: Arc<Published>,
     pub tls: Tls,
     pub access: Arc<Access>,
-    pub jobs: JobsHandle,
     pub keys: Arc<Keys>,
     pub signing_keys: identity::KeyCache,
     /// Submissions share this lock until their jobs exist, so their environments are not deleted.
@@ -76,17 +77,6 @@ pub(crate) enum SecretError {
     Rejected(String),
 }
 
-/// Returns the secrets that users have set.
-pub(crate) fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
-    let secrets = registry.secrets();
-    secrets.filter(|it| !identity::is_signing_keys(&it.name))
-}
-
-/// Returns the secrets of `caprock secret`, which are those of users without the environments.
-pub(crate) fn named(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
-    of_users(registry).filter(|it| !environments::is_environment(&it.name))
-}
-
 /// Returns the number of secrets whose key this master lacks.
 pub(crate) fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();
@@ -111,4 +101,33 @@ async fn propose(secrets: &SecretStore, entry: Entry) -> Result<(), SecretError>
     let entry = crate::audit::encode(&secrets.store, entry);
     let rejection = secrets.store.propose(entry).await?.outcome.rejection();
     rejection.map_or(Ok(()), |text| Err(SecretError::Rejected(text)))
+}
+
+/// Checks that an owner's share of the state has space for a new secret.
+pub(crate) fn admit_size(
+    secrets: &SecretStore,
+    registry: &Registry,
+    owner: &str,
+    size: usize,
+) -> Result<(), Box<Reply>> {
+    let quota = secrets.config.sizes.max_state_size;
+    let share = registry.accounts().share(owner, quota);
+    caprock_model::sizes::admit(owner, share, size, Work::New).map_err(|full| {
+        let term = secrets.store.status().term;
+        secrets.published.state_refusals.add(term, 1);
+        let text = format!("No space for a new secret: {full}");
+        Box::new(reply::text(StatusCode::CONFLICT, text))
+    })
+}
+
+/// Returns the status of a response that reports this error.
+pub(crate) fn status_of(error: &SecretError) -> StatusCode {
+    match error {
+        SecretError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
+        SecretError::Sharing(error) if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
+        SecretError::Rejected(_) | SecretError::Sharing(KeyError::Refused(_)) => {
+            StatusCode::CONFLICT
+        }
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
 }

@@ -8,6 +8,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ResealSecrets, SecretRecord};
 
+use super::environments::{InUse, delete_unused};
 use super::{SecretError, SecretStore, cipher, identity, key_id, propose};
 use crate::keys::Holders;
 use crate::machine::Leading;
@@ -18,7 +19,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const BATCH_BYTES: usize = 256 * 1024;
 
 /// Runs until the task is aborted.
-pub(crate) async fn keep(secrets: Arc<SecretStore>) {
+pub(crate) async fn keep(secrets: Arc<SecretStore>, in_use: InUse) {
     let mut warned_at: Option<Instant> = None;
     let mut signing_keys = identity::Upkeep::default();
     loop {
@@ -26,7 +27,7 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
         // A member that is still replaying its log would act on keys that were replaced long ago.
         let maintained = async {
             let reconciled = reconcile(&secrets).await;
-            let reconciled = reconciled.and(super::environments::delete_unused(&secrets).await);
+            let reconciled = reconciled.and(delete_unused(&secrets, &in_use).await);
             reconciled.and(signing_keys.run(&secrets).await)
         };
         if is_ready

@@ -25,7 +25,7 @@ use crate::console::Console;
 use crate::discovery::Discovery;
 use crate::driver::DriverHandle;
 use crate::events::http::Timeline;
-use crate::jobs::JobContext;
+use crate::jobs::{JobContext, JobsHandle};
 use crate::published::Published;
 use crate::secrets::SecretStore;
 use crate::teams::TeamChanges;
@@ -73,6 +73,7 @@ parts! {
     discovery: Arc<Discovery>,
     driver: DriverHandle,
     job_context: Arc<JobContext>,
+    jobs: JobsHandle,
     migration: Arc<Migration>,
     operator_api: Arc<OperatorApi>,
     published: Arc<Published>,

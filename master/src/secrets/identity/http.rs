@@ -12,8 +12,9 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::keys::CACHE_SECONDS;
-use super::{ALGORITHMS, SecretError, SecretStore, published_keys, tokens};
+use super::{SecretError, SecretStore, published_keys, tokens};
 use crate::api::{Answer, Json, State};
+use crate::secret_names::ALGORITHMS;
 
 /// The OpenID discovery document of the issuer of the tokens of tasks.
 #[derive(Debug, Serialize, JsonSchema)]

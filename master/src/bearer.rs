@@ -8,6 +8,7 @@ use caprock_model::team::DEFAULT;
 use http::Method;
 use http::request::Parts;
 
+use crate::access::Bearer;
 use crate::audit::Run;
 use crate::machine::Leading;
 use crate::secrets::SecretStore;
@@ -16,25 +17,6 @@ use crate::secrets::identity::{self, is_task_token};
 /// What a person whom the cluster does not know may read. These paths show nothing but the caller's
 /// own objects, whereas others describe the machines to every principal.
 const OPEN_TO_STRANGERS: [&str; 4] = ["/login", "/console/session", "/jobs", "/teams"];
-
-/// What the bearer token of a request proves.
-#[derive(Debug, Clone)]
-pub(super) struct Bearer {
-    pub principal: Result<String, Refusal>,
-    /// Why its holder may lack rights.
-    pub warning: Option<String>,
-    run: Option<Run>,
-}
-
-impl From<Refusal> for Bearer {
-    fn from(refusal: Refusal) -> Self {
-        Self {
-            principal: Err(refusal),
-            warning: None,
-            run: None,
-        }
-    }
-}
 
 /// Verifies the bearer token of a request, if it has one, and notes the result in the request.
 pub(crate) async fn admit(secrets: &SecretStore, parts: &mut Parts) {
