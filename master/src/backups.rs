@@ -76,14 +76,6 @@ impl Backups {
     }
 }
 
-impl BackupFlags {
-    /// Returns the interval of scheduled snapshots, or 0 if there are none.
-    pub(crate) fn interval_ms(&self) -> i64 {
-        let interval = i64::try_from(self.snapshot_interval_ms).unwrap_or(i64::MAX);
-        self.snapshot_dir.as_ref().map_or(0, |_| interval)
-    }
-}
-
 /// The snapshot files of one member of one cluster. Other files in the directory are never touched.
 #[derive(Debug, Clone)]
 struct Series {

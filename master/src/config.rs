@@ -152,7 +152,7 @@ pub struct MasterConfig {
     #[arg(long = "digest-check-interval", default_value = "1mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub digest_check_interval_ms: u64,
-    /// The binary that runs [`crate::watchdog::run`]. If unset, the leader has no watchdog.
+    /// The binary that runs `watchdog::run`. If unset, the leader has no watchdog.
     #[arg(skip)]
     pub watchdog_program: Option<PathBuf>,
     /// The flags that the process was started with, including defaults, for `/flags`. It holds no

@@ -10,23 +10,11 @@ use caprock_process::metrics::{Family, Values};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_registry::{Framework, Registry};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::access::Caller;
+use crate::admission::encoded;
 use crate::published::Published;
 use crate::reads::Snapshot;
-
-/// The characters that are percent-encoded in a framework's name.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
-/// Encodes a text that a client chose, for use in the name of a metric.
-pub fn encoded(text: &str) -> impl std::fmt::Display {
-    utf8_percent_encode(text, ENCODED)
-}
 
 static CALLS: Family = Family {
     name: "master_framework_calls",
@@ -275,7 +263,7 @@ struct FrameworkWriter<'a> {
 
 impl<'a> FrameworkWriter<'a> {
     fn new(framework: &'a Framework, values: &'a mut Values) -> Self {
-        let name = utf8_percent_encode(&framework.info.name, ENCODED);
+        let name = encoded(&framework.info.name);
         Self {
             framework,
             prefix: format!("master/frameworks/{name}/{}/", framework.id),

@@ -24,9 +24,9 @@ use crate::grpc::AdminService;
 use crate::jobs::JobsHandle;
 use crate::leader_health;
 use crate::machine::RegistryStore;
-use crate::mesos_agents::takeover::{self, Takeover};
 use crate::published::Published;
 use crate::reads::Snapshot;
+use crate::takeover::{self, Takeover};
 
 /// How long a damaged snapshot is reported, although it is replaced immediately.
 const DAMAGE_REPORTED: Duration = Duration::from_secs(3_600);

@@ -79,6 +79,7 @@ pub mod secrets;
 mod snapshot_file;
 mod state_size;
 mod subscribers;
+mod takeover;
 pub mod teams;
 mod timer;
 pub mod watchdog;

@@ -28,10 +28,10 @@ use crate::health_facts::HealthSources;
 use crate::jobs::JobsHandle;
 use crate::leader_health::Health;
 use crate::machine::{Leading, RegistryStore};
-use crate::mesos_agents::takeover::Takeover;
 use crate::published::Published;
 use crate::reads::{Snapshot, role_uses};
 use crate::requests::Requests;
+use crate::takeover::Takeover;
 
 static TASK_ENDS: Family = Family {
     name: "master_task_ends",
@@ -220,7 +220,7 @@ fn gauges(from: &MetricSources, caller: &Caller) -> Values {
     open_files::gauges(&mut values);
     values.set("caprock/certificate_end_secs", from.tls.certificate_end());
     from.jobs.gauges(&mut values);
-    crate::mesos_agents::takeover::gauges(
+    crate::takeover::gauges(
         &from.takeover,
         &from.published,
         from.store.leads(),

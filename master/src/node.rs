@@ -163,7 +163,7 @@ async fn run_until_disk_full(
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
     let mut chores = chores::start(&master);
     let driver = tokio::spawn(supervise::essential("event loop", driver.run()));
-    let jobs = jobs::run(Arc::clone(&master.job_context), job_requests);
+    let jobs = jobs::run(Arc::clone(&master.job_runner), job_requests);
     let jobs = tokio::spawn(supervise::essential("job runner", jobs));
     let mut discovery = chores::start_discovery(&master, dns);
     let watchdog = chores::start_watchdog(&master);

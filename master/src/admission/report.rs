@@ -7,6 +7,7 @@ use caprock_admission::Source;
 use caprock_model::FrameworkId;
 use caprock_process::metrics::{Family, Values};
 use caprock_registry::Registry;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +140,7 @@ impl Admission {
                 ("processed", &PROCESSED, &messages.processed),
             ] {
                 let count = count.load(Ordering::Relaxed) as f64;
-                let encoded = crate::framework_metrics::encoded(principal);
+                let encoded = encoded(principal);
                 values.set(format!("frameworks/{encoded}/messages_{name}"), count);
                 values.set_labelled(family, &[("principal", &**principal)], count);
             }
@@ -163,4 +164,16 @@ impl Admission {
             values.set_labelled(&LOAD, &labels, row.load);
         }
     }
+}
+
+/// The characters that are percent-encoded in the name of a metric.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// Encodes a text that a client chose, for use in the name of a metric.
+pub fn encoded(text: &str) -> impl std::fmt::Display {
+    utf8_percent_encode(text, ENCODED)
 }

@@ -23,6 +23,14 @@ pub struct BackupFlags {
     pub snapshot_retain: u32,
 }
 
+impl BackupFlags {
+    /// Returns the interval of scheduled snapshots, or 0 if there are none.
+    pub(crate) fn interval_ms(&self) -> i64 {
+        let interval = i64::try_from(self.snapshot_interval_ms).unwrap_or(i64::MAX);
+        self.snapshot_dir.as_ref().map_or(0, |_| interval)
+    }
+}
+
 fn interval(text: &str) -> anyhow::Result<u64> {
     match milliseconds(text)? {
         0..1_000 => Err(anyhow!("the interval must be at least 1secs")),

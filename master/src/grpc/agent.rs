@@ -23,9 +23,12 @@ use crate::agent_versions::AgentVersions;
 use crate::driver::DriverHandle;
 use crate::epochs::{NewerSession, Witness};
 use crate::machine::RegistryStore;
-use crate::mesos_agents::takeover::Takeover;
 use crate::published::Published;
 use crate::requests::Requests;
+use crate::takeover::Takeover;
+
+/// The metadata key of a Mesos agent's CRAM-MD5 proof, which the leader verifies again.
+pub const PROOF: &str = "caprock-agent-proof-bin";
 
 /// The number of orders that are queued for an agent before its stream is closed.
 const ORDER_BUFFER: usize = 4_096;
@@ -84,7 +87,7 @@ impl MesosAgentSession for AgentService {
         &self,
         request: Request<Streaming<FromAgent>>,
     ) -> Result<Response<Orders>, Status> {
-        let proof = request.metadata().get_bin(crate::mesos_agents::PROOF);
+        let proof = request.metadata().get_bin(PROOF);
         let proof = proof
             .and_then(|proof| proof.to_bytes().ok())
             .unwrap_or_default();

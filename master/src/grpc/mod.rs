@@ -5,5 +5,5 @@ mod agent;
 mod certificates;
 
 pub(crate) use admin::AdminService;
-pub(crate) use agent::AgentService;
+pub(crate) use agent::{AgentService, PROOF};
 pub use certificates::CertificateService;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
-use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX, QUEUED};
+use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX};
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint};
 use caprock_proto::caprock::gateway::forwarding_server::{Forwarding, ForwardingServer};
@@ -20,27 +20,8 @@ use http_body_util::{BodyExt, Either, Full};
 use tonic::{Request, Response, Status};
 
 use super::Server;
+use super::queue_notice::QueueNotice;
 use crate::audit::Requester;
-
-/// A request extension with which a handler reports that its call is in the leader's queue.
-#[derive(Debug, Clone)]
-pub struct QueueNotice {
-    index: u32,
-    responses: mpsc::UnboundedSender<CallResponse>,
-}
-
-impl QueueNotice {
-    /// Sends the interim response.
-    pub fn send(&self) {
-        let response = CallResponse {
-            index: self.index,
-            status: QUEUED,
-            ..CallResponse::default()
-        };
-        // This fails only if the batch was cancelled.
-        drop(self.responses.unbounded_send(response));
-    }
-}
 
 /// The service that receives batches.
 #[derive(Debug, Clone)]

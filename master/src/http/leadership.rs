@@ -15,7 +15,6 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 
 use crate::config::{FollowerMode, MasterConfig};
-use crate::console::password_login::is_from_console;
 use crate::machine::{Leading, RegistryStore};
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
@@ -85,6 +84,7 @@ pub async fn decide(
     store: &RegistryStore,
     config: &MasterConfig,
     headers: &HeaderMap,
+    is_from_console: bool,
     path_and_query: &str,
     proof: Proof,
 ) -> Decision {
@@ -101,7 +101,7 @@ pub async fn decide(
             }
         }
         (FollowerMode::Gateway, false) => Decision::Forward,
-        (FollowerMode::Redirect, false) if is_from_console(headers) => Decision::Forward,
+        (FollowerMode::Redirect, false) if is_from_console => Decision::Forward,
         (FollowerMode::Redirect, false) => {
             let reply = redirect(&store.current_leadership(), Some(path_and_query));
             Decision::Reply(Box::new(reply))

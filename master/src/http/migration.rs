@@ -20,8 +20,8 @@ use crate::agent_versions::AgentVersions;
 use crate::api::{self, Done, Input, Json, Operation, State};
 use crate::driver::{Answer, DriverHandle};
 use crate::machine::RegistryStore;
-use crate::mesos_agents::takeover::Takeover;
 use crate::published::Published;
+use crate::takeover::Takeover;
 
 /// The parts that these endpoints use.
 #[derive(Debug)]

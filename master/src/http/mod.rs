@@ -14,6 +14,7 @@ mod migration;
 mod monitoring;
 mod operator;
 mod own_routes;
+mod queue_notice;
 mod revocation;
 pub(crate) mod routes;
 mod scheduler;

@@ -5,28 +5,27 @@ use std::sync::Arc;
 use caprock_http::{prometheus, reply};
 use http::StatusCode;
 
-use super::OperatorApi;
 use crate::access::Caller;
 use crate::admission::{Admission, ClientLoad};
 use crate::api::{Answer, Head, Json, State, Text};
-use crate::metrics;
+use crate::metrics::{self, MetricSources};
 use crate::published::Published;
 
 /// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
 /// otherwise with 503 and the reason.
-pub(super) async fn ready(State(api): State<Arc<OperatorApi>>) -> Answer<Text> {
-    Ok(Text(match api.store.why_not_ready() {
+pub(super) async fn ready(State(from): State<Arc<MetricSources>>) -> Answer<Text> {
+    Ok(Text(match from.store.why_not_ready() {
         None => reply::text(StatusCode::OK, "ready\n"),
         Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }))
 }
 
 pub(super) async fn metrics(
-    State(api): State<Arc<OperatorApi>>,
+    State(from): State<Arc<MetricSources>>,
     caller: Caller,
     head: Head,
 ) -> Answer<Text> {
-    let collected = tokio::task::spawn_blocking(move || metrics::by_kind(&api.metrics, &caller));
+    let collected = tokio::task::spawn_blocking(move || metrics::by_kind(&from, &caller));
     let metrics = collected.await.map_err(|it| reply::unfinished(&it))?;
     Ok(Text(prometheus::answer(&head.headers, &metrics)))
 }

@@ -30,8 +30,8 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use prost::Message;
 
-use super::batches::QueueNotice;
 use super::leadership::{self, Proof};
+use super::queue_notice::QueueNotice;
 use super::revocation::Tenure;
 use super::scheduler_stream::Counted;
 use super::{answer, scheduler_stream};

@@ -223,7 +223,9 @@ impl Server {
 
     pub(super) async fn confirm_leadership(&self, parts: &Parts, proof: Proof) -> Decision {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        leadership::decide(&self.store, &self.config, &parts.headers, path, proof).await
+        let (store, headers) = (&self.store, &parts.headers);
+        let is_from_console = console::password_login::is_from_console(headers);
+        leadership::decide(store, &self.config, headers, is_from_console, path, proof).await
     }
 
     async fn through_gateway(

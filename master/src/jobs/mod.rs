@@ -11,6 +11,7 @@
 //! ```
 
 mod actions;
+mod context;
 pub(crate) mod drains;
 mod handle;
 pub(crate) mod held;
@@ -36,11 +37,10 @@ use caprock_tls::Tls;
 use futures::FutureExt;
 use tokio::sync::mpsc;
 
+pub(crate) use context::JobContext;
 pub use handle::JobsHandle;
 use session::{Failure, Mode, Session};
 
-use crate::agent_proxy::AgentProxy;
-use crate::agent_versions::AgentVersions;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
 use crate::framework_metrics::FrameworkMetrics;
@@ -67,18 +67,15 @@ pub struct Trace {
     receipt: Option<Receipt>,
 }
 
-/// The parts of the master that the job runner and its routes use.
+/// The parts of the master that the job runner uses.
 #[derive(Debug)]
-pub(crate) struct JobContext {
-    pub access: Arc<crate::access::Access>,
+pub(crate) struct RunnerContext {
     pub config: Arc<MasterConfig>,
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
     pub driver: DriverHandle,
     pub jobs: JobsHandle,
-    pub agent_proxy: Arc<AgentProxy>,
-    pub agent_versions: Arc<AgentVersions>,
     pub framework_metrics: Arc<FrameworkMetrics>,
 }
 
@@ -108,7 +105,7 @@ impl std::fmt::Debug for Requests {
 }
 
 /// Runs the job runner whenever this member is the leader, until the member stops.
-pub async fn run(master: Arc<JobContext>, requests: Requests) {
+pub async fn run(master: Arc<RunnerContext>, requests: Requests) {
     let mut requests = requests.0;
     let mut leadership = master.store.leadership();
     let mut last_failure: Option<Failure> = None;

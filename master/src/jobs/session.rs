@@ -19,7 +19,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
-use super::{Answer, JobContext, Work, time_zones};
+use super::{Answer, RunnerContext, Work, time_zones};
 use crate::driver::{Answer as CallAnswer, EventStream};
 
 /// The maximum number of requests in one step.
@@ -62,7 +62,7 @@ pub(super) enum Mode {
 
 /// The job runner while this member is the leader.
 pub(super) struct Session<'a> {
-    master: &'a Arc<JobContext>,
+    master: &'a Arc<RunnerContext>,
     term: u64,
     serial: u64,
     mode: Mode,
@@ -71,7 +71,7 @@ pub(super) struct Session<'a> {
 }
 
 /// The published state of this master.
-struct Cluster<'a>(&'a JobContext);
+struct Cluster<'a>(&'a RunnerContext);
 
 impl session::Cluster for Cluster<'_> {
     fn registry(&self) -> impl Deref<Target = Registry> {
@@ -102,7 +102,7 @@ enum Wakeup {
 
 impl<'a> Session<'a> {
     pub async fn new(
-        master: &'a Arc<JobContext>,
+        master: &'a Arc<RunnerContext>,
         (term, serial): (u64, u64),
         mode: Mode,
         after: Option<&Failure>,
@@ -350,7 +350,7 @@ impl<'a> Session<'a> {
 
 /// Writes records to the log, in this term or not at all.
 async fn write(
-    master: &JobContext,
+    master: &RunnerContext,
     term: u64,
     records: Vec<Record>,
     mut audit: Vec<AuditRecord>,

@@ -10,7 +10,7 @@
 
 mod authentication;
 mod conversation;
-pub mod takeover;
+mod takeover;
 mod transport;
 mod upstream;
 mod wake;
@@ -32,11 +32,11 @@ use caprock_process::threads;
 use caprock_tls::Tls;
 use caprock_tls::{Connector, Peer};
 use http::StatusCode;
-use takeover::Takeover;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::takeover::Takeover;
 use transport::Route;
 
 use crate::access::{Access, Authenticator};
@@ -46,7 +46,6 @@ use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
 pub use transport::connector;
-pub use upstream::PROOF;
 
 /// Messages of one agent that are queued. Further ones wait in its connection.
 const QUEUE: usize = 64;

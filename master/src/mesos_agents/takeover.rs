@@ -3,82 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_gateway::zookeeper::{Member, MesosMasters};
+use caprock_gateway::zookeeper::MesosMasters;
 use caprock_leader::MigrationStep;
-use caprock_process::metrics::Values;
 use tokio::sync::watch;
 
 use super::Host;
 use crate::machine::Leading;
-use crate::published::Published;
+use crate::takeover::rivals;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-
-/// What this master knows about Mesos masters.
-#[derive(Debug)]
-pub struct Takeover {
-    awaits_import: watch::Sender<bool>,
-    mesos_masters: watch::Sender<MesosMasters>,
-}
-
-impl Takeover {
-    /// Creates the state for a master with this value of `--await-import`.
-    pub fn new(awaits_import: bool) -> Self {
-        Self {
-            awaits_import: watch::Sender::new(awaits_import),
-            mesos_masters: watch::Sender::default(),
-        }
-    }
-
-    /// Returns the channels for this master's registration in ZooKeeper.
-    pub fn member(&self) -> Member {
-        Member {
-            awaits_import: self.awaits_import.subscribe(),
-            mesos_masters: self.mesos_masters.clone(),
-        }
-    }
-
-    /// Returns whether Mesos agents must stay away, because they would make an import impossible.
-    pub fn awaits_import(&self) -> bool {
-        *self.awaits_import.borrow()
-    }
-
-    /// Returns the Mesos masters that are registered at `--zk-announce`.
-    pub fn mesos_masters(&self) -> MesosMasters {
-        self.mesos_masters.borrow().clone()
-    }
-
-    pub(super) fn watch(&self) -> watch::Receiver<MesosMasters> {
-        self.mesos_masters.subscribe()
-    }
-}
-
-/// Returns the Mesos masters that run although this cluster has replaced them.
-pub fn rivals(takeover: &Takeover, published: &Published) -> MesosMasters {
-    match published.registry().has_replaced_mesos() {
-        true => takeover.mesos_masters(),
-        false => MesosMasters::default(),
-    }
-}
-
-/// Adds the gauges, which are 0 on followers.
-pub fn gauges(takeover: &Takeover, published: &Published, leads: bool, values: &mut Values) {
-    let (rivals, on_leader) = (rivals(takeover, published), f64::from(leads));
-    let awaits_import = takeover.awaits_import();
-    for (name, value) in [
-        ("caprock/migration/awaits_import", f64::from(awaits_import)),
-        (
-            "caprock/migration/old_masters",
-            rivals.addresses.len() as f64,
-        ),
-        (
-            "caprock/migration/old_master_leads",
-            f64::from(rivals.leads),
-        ),
-    ] {
-        values.set(name, value * on_leader);
-    }
-}
 
 /// Completes at the next change after which a Mesos master leads.
 pub(super) async fn mesos_takes_over(masters: &mut watch::Receiver<MesosMasters>) {
@@ -90,7 +23,7 @@ pub(super) async fn mesos_takes_over(masters: &mut watch::Receiver<MesosMasters>
     std::future::pending::<()>().await;
 }
 
-/// Keeps [`Takeover::awaits_import`] up to date, and reports old Mesos masters.
+/// Keeps `Takeover::awaits_import` up to date, and reports old Mesos masters.
 pub(super) async fn run(host: Arc<Host>) {
     let takeover = &host.takeover;
     // A leading Mesos master shows that this is a migration, even without the flag.
@@ -98,12 +31,12 @@ pub(super) async fn run(host: Arc<Host>) {
     let (mut was_waiting, mut known_rivals) = (false, MesosMasters::default());
     loop {
         tokio::time::sleep(INTERVAL).await;
-        is_migration |= takeover.mesos_masters.borrow().leads;
+        is_migration |= takeover.mesos_masters().leads;
         let registry = host.published.registry_to_keep();
         let waits =
             is_migration && !registry.has_complete_import() && !registry.has_replaced_mesos();
         if waits != takeover.awaits_import() {
-            takeover.awaits_import.send_replace(waits);
+            takeover.set_awaits_import(waits);
         }
         let is_waiting = waits && host.store.leads();
         if is_waiting && !was_waiting {

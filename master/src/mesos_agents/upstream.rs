@@ -19,9 +19,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::Host;
-
-/// The metadata key of the agent's CRAM-MD5 proof, which the leader verifies again.
-pub const PROOF: &str = "caprock-agent-proof-bin";
+use crate::grpc::PROOF;
 
 /// Messages that wait for a slow leader. If there are more, the session is replaced.
 const OUTBOX: usize = 8_192;

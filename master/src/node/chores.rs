@@ -56,7 +56,7 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
 
 /// Lets the cleanup of secrets ask the job runner.
 fn environments_in_use(master: &Master) -> InUse {
-    let jobs = master.job_context.jobs.clone();
+    let jobs = master.job_runner.jobs.clone();
     Arc::new(move || {
         let jobs = jobs.clone();
         Box::pin(async move { jobs.environments().await.flatten() })

@@ -31,12 +31,11 @@ use crate::freshness::Freshness;
 use crate::grpc::{AdminService, AgentService};
 use crate::health_facts::HealthSources;
 use crate::http::{Migration, OperatorApi, OwnRoutes, SchedulerApi, Server};
-use crate::jobs::{self, JobContext, JobsHandle};
+use crate::jobs::{self, JobContext, JobsHandle, RunnerContext};
 use crate::keys::{Keys, Needs};
 use crate::leader_health::{Health, LeaderHealth};
 use crate::machine::{RegistryMachine, RegistryStore};
 use crate::member::MemberInfo;
-use crate::mesos_agents::takeover::Takeover;
 use crate::mesos_agents::{self, Host};
 use crate::metrics::MetricSources;
 use crate::pki::{Keystore, Pki};
@@ -47,6 +46,7 @@ use crate::requests::Requests;
 use crate::secrets::SecretStore;
 use crate::secrets::identity::KeyCache;
 use crate::subscribers::Subscribers;
+use crate::takeover::Takeover;
 
 /// Creates a shared part. A field without a value gets a clone of the variable with its name.
 macro_rules! part {
@@ -84,7 +84,7 @@ pub(super) struct Master {
     pub freshness: Arc<Freshness>,
     pub health: Arc<Health>,
     pub health_sources: Arc<HealthSources>,
-    pub job_context: Arc<JobContext>,
+    pub job_runner: Arc<RunnerContext>,
     pub keys: Arc<Keys>,
     pub leader_health: Arc<LeaderHealth>,
     pub mesos_host: Arc<Host>,
@@ -153,8 +153,7 @@ pub(super) async fn assemble(
         mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
     };
     let job_context = part! {
-        JobContext: access, config, store, published, tls, driver, jobs, agent_proxy,
-        agent_versions, framework_metrics
+        JobContext: access, config, store, published, driver, jobs, agent_proxy, agent_versions
     };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
     let keys = part! { Keys: config, store, tls, keyring, needs };
@@ -200,8 +199,8 @@ pub(super) async fn assemble(
     let migration = part! { Migration: store, published, driver, agent_versions, takeover };
     let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
-        OwnRoutes: admission, console, discovery, driver, job_context, jobs, migration,
-        operator_api, published, secrets, timeline, team_changes = Arc::default(),
+        OwnRoutes: admission, console, discovery, driver, job_context, jobs, metrics, migration,
+        published, secrets, timeline, team_changes = Arc::default(),
         open_keys = Tally::default()
     };
     let server = part! {
@@ -212,11 +211,14 @@ pub(super) async fn assemble(
     // These parts run in the background.
     let backup_task = part! { BackupTask: config, member, store, published, pki, secrets, backups };
     let checker = part! { Checker: config, member, store, published, tls, verdicts };
+    let job_runner = part! {
+        RunnerContext: config, store, published, tls, driver, jobs, framework_metrics
+    };
     let freshness = part! { Freshness: config, store, published };
 
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
-        answers, backup_task, checker, discovery, freshness, health, health_sources, job_context,
+        answers, backup_task, checker, discovery, freshness, health, health_sources, job_runner,
         leader_health, mesos_host, pki, secrets, server, takeover, access_service, keys
     };
     Ok(Parts {

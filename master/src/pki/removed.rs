@@ -11,7 +11,7 @@ use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use super::Pki;
 use super::authority::failure;
 use super::enrollment::revoke;
-use crate::MemberId;
+use crate::config::MemberId;
 use crate::machine::Leading;
 
 /// How long the revocation of a removed member is delayed. It stops when the others notify it,

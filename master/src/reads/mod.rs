@@ -24,5 +24,5 @@ pub use operations::operations;
 pub use quota::{quota_status, weight_infos};
 pub use responses::{Part, append_part, append_subscribed, write_response};
 pub use roles::{RoleUse, role_uses, roles};
-pub use snapshot::Snapshot;
-pub use tasks::{completed_tasks, live_tasks, shown_state, task, unreachable_tasks};
+pub use snapshot::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
+pub use tasks::task;

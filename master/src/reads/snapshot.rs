@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_health::AgentState;
 use caprock_leader::{LeaderView, OfferView};
 use caprock_model::{AgentId, FrameworkId, Millis, Resources};
-use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource};
+use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource, TaskState};
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
 use crate::access::Viewer;
@@ -297,5 +297,32 @@ impl Snapshot {
     /// Iterates over the used resources of all frameworks.
     pub fn all_used(&self) -> impl Iterator<Item = (&FrameworkId, &Resources)> {
         self.used_by_framework.iter()
+    }
+}
+
+fn all_frameworks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Framework>> {
+    snapshot.frameworks().chain(snapshot.completed_frameworks())
+}
+
+/// Iterates over the active and unacknowledged terminal tasks.
+pub fn live_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
+    all_frameworks(snapshot).flat_map(|framework| snapshot.tasks_of(framework))
+}
+
+/// Iterates over the tasks on unreachable agents.
+pub fn unreachable_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
+    all_frameworks(snapshot).flat_map(|framework| snapshot.unreachable_tasks_of(framework))
+}
+
+/// Iterates over the completed tasks, in order of completion.
+pub fn completed_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
+    all_frameworks(snapshot).flat_map(|framework| snapshot.completed_tasks_of(framework))
+}
+
+/// Returns the latest state from the agent, unless the task has become unreachable or lost.
+pub fn shown_state(task: &Task) -> TaskState {
+    match task.state {
+        TaskState::TaskUnreachable | TaskState::TaskLost => task.state,
+        _ => task.latest_state,
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use caprock_model::secrets::redacted;
-use caprock_proto::mesos::v1::{self, TaskState};
-use caprock_registry::{Framework, PackedStatus, Task};
+use caprock_proto::mesos::v1;
+use caprock_registry::{PackedStatus, Task};
 
-use super::Snapshot;
 use super::fields::Fields;
+use super::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
 
 /// Writes the tasks of all frameworks, including removed ones.
 pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
@@ -18,33 +18,6 @@ pub(super) fn write(out: &mut Fields<'_, '_>, snapshot: &Snapshot) {
         unreachable_tasks(snapshot).map(shown),
     );
     out.list(("completed_tasks", 3), completed_tasks(snapshot).map(shown));
-}
-
-fn all_frameworks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Framework>> {
-    snapshot.frameworks().chain(snapshot.completed_frameworks())
-}
-
-/// Iterates over the active and unacknowledged terminal tasks.
-pub fn live_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
-    all_frameworks(snapshot).flat_map(|framework| snapshot.tasks_of(framework))
-}
-
-/// Iterates over the tasks on unreachable agents.
-pub fn unreachable_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
-    all_frameworks(snapshot).flat_map(|framework| snapshot.unreachable_tasks_of(framework))
-}
-
-/// Iterates over the completed tasks, in order of completion.
-pub fn completed_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
-    all_frameworks(snapshot).flat_map(|framework| snapshot.completed_tasks_of(framework))
-}
-
-/// Returns the latest state from the agent, unless the task has become unreachable or lost.
-pub fn shown_state(task: &Task) -> TaskState {
-    match task.state {
-        TaskState::TaskUnreachable | TaskState::TaskLost => task.state,
-        _ => task.latest_state,
-    }
 }
 
 /// Converts one task to its GET_TASKS form.

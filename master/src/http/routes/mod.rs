@@ -12,13 +12,14 @@ mod console;
 mod jobs;
 pub mod openapi;
 mod router;
+mod serve;
 mod teams;
 
 use std::sync::{Arc, LazyLock};
 
 use caprock_http::tally::Tally;
 
-use super::{Migration, OperatorApi};
+use super::Migration;
 use crate::admission::Admission;
 use crate::api::{self, FromRef};
 use crate::console::Console;
@@ -26,11 +27,13 @@ use crate::discovery::Discovery;
 use crate::driver::DriverHandle;
 use crate::events::http::Timeline;
 use crate::jobs::{JobContext, JobsHandle};
+use crate::metrics::MetricSources;
 use crate::published::Published;
 use crate::secrets::SecretStore;
 use crate::teams::TeamChanges;
 
 pub(super) use router::{Found, find};
+pub(super) use serve::{Accepted, serve};
 
 pub(super) type Route = api::Route<OwnRoutes>;
 
@@ -74,8 +77,8 @@ parts! {
     driver: DriverHandle,
     job_context: Arc<JobContext>,
     jobs: JobsHandle,
+    metrics: Arc<MetricSources>,
     migration: Arc<Migration>,
-    operator_api: Arc<OperatorApi>,
     published: Arc<Published>,
     secrets: Arc<SecretStore>,
     team_changes: Arc<TeamChanges>,
