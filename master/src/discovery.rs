@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use caprock_discovery::Catalog;
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
+use crate::chores::restarting;
 use crate::config::MasterConfig;
 use crate::machine::RegistryStore;
 use crate::published::Published;
@@ -92,7 +94,7 @@ impl Discovery {
 }
 
 /// Keeps the catalog up to date once it is in use.
-pub async fn run(discovery: Arc<Discovery>) {
+async fn run(discovery: Arc<Discovery>) {
     loop {
         let is_used = discovery.catalog.load().is_some() || !discovery.config.dns.listen.is_empty();
         if discovery.has_caught_up() && is_used {
@@ -100,4 +102,11 @@ pub async fn run(discovery: Arc<Discovery>) {
         }
         tokio::time::sleep(UPDATE_INTERVAL).await;
     }
+}
+
+/// Starts DNS, and the task that keeps the catalog current.
+pub fn start(discovery: &Arc<Discovery>, dns: dns::Sockets) -> JoinSet<()> {
+    let mut tasks = dns.serve(discovery);
+    tasks.spawn(restarting("service catalog", discovery, run));
+    tasks
 }

@@ -13,11 +13,6 @@ use anyhow::{Context, anyhow};
 use caprock_gateway::libmesos::{self, Drivers};
 use caprock_http::server;
 use caprock_process::{open_files, supervise};
-use caprock_proto::caprock::access::access_server::AccessServer;
-use caprock_proto::caprock::admin::admin_server::AdminServer;
-use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
-use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
-use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSessionServer;
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -48,8 +43,6 @@ use settings::leader_config;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long open requests may take to end when the process stops.
 const DRAIN: Duration = Duration::from_millis(500);
-/// The maximum size of an agent's message. The largest is its full report when it attaches.
-const AGENT_MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// Runs a master until `shutdown` completes or this member's log fails. While its disk is full, the
 /// member suspends itself and waits for free space.
@@ -162,9 +155,8 @@ async fn run_until_disk_full(
     let (own, member) = (advertised.unwrap_or(own), Some(master.takeover.member()));
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
     let mut chores = chores::start(&master);
-    let driver = tokio::spawn(supervise::essential("event loop", driver.run()));
-    let jobs = jobs::run(Arc::clone(&master.job_runner), job_requests);
-    let jobs = tokio::spawn(supervise::essential("job runner", jobs));
+    let driver = driver.spawn();
+    let jobs = jobs::spawn(Arc::clone(&master.job_runner), job_requests);
     let mut discovery = chores::start_discovery(&master, dns);
     let watchdog = chores::start_watchdog(&master);
     let (stopping, serving) =
@@ -248,21 +240,14 @@ async fn wait_for_stop(
 
 /// Returns the gRPC services, including those of the log.
 fn routes(master: &Master) -> Routes {
-    let agents = AgentSessionServer::from_arc(Arc::clone(&master.agent_service))
-        .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
-    let mesos_agents = MesosAgentSessionServer::from_arc(Arc::clone(&master.agent_service))
-        .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
-    let admin = AdminServer::from_arc(Arc::clone(&master.admin));
-    let certificates = IdentitiesServer::new(CertificateService::new(
-        Arc::clone(&master.pki),
-        Arc::clone(&master.secrets),
-    ));
-    let routes = master.store.routes().add_service(agents);
-    let routes = routes.add_service(secrets::grpc::service(&master.secrets));
-    let routes = routes.add_service(mesos_agents);
-    let routes = routes.add_service(AccessServer::from_arc(Arc::clone(&master.access_service)));
-    let routes = routes.add_service(ForwardingService::server(Arc::clone(&master.server)));
-    routes.add_service(admin).add_service(certificates)
+    let certificates =
+        CertificateService::new(Arc::clone(&master.pki), Arc::clone(&master.secrets));
+    let routes = certificates.add_to(master.store.routes());
+    let routes = secrets::grpc::add_to(&master.secrets, routes);
+    let routes = master.agent_service.add_to(routes);
+    let routes = master.access_service.add_to(routes);
+    let routes = master.admin.add_to(routes);
+    routes.add_service(ForwardingService::server(Arc::clone(&master.server)))
 }
 
 /// Waits until this member's log stops, and returns the reason.

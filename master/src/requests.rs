@@ -1,10 +1,14 @@
-//! Counts of HTTP requests, scheduler calls and agent messages, for the metrics.
+//! Counts of HTTP requests, scheduler calls and agent messages, for the metrics, and the type of a
+//! request's body.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use bytes::Bytes;
 use http::StatusCode;
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
 
 /// Counters of this process.
 #[derive(Debug, Default)]
@@ -62,3 +66,6 @@ impl Requests {
         (1..self.by_class.len()).map(|class| (class, self.by_class[class].load(Ordering::Relaxed)))
     }
 }
+
+/// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
+pub type RequestBody = Either<Incoming, Full<Bytes>>;

@@ -11,6 +11,7 @@ use caprock_proto::caprock::access::{
     RecordSessionResponse, SessionRecord, TeamsRequest, TeamsResponse,
 };
 use caprock_tls::{Identity, Peer, Role};
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::access::{self, Access};
@@ -24,6 +25,13 @@ pub(crate) struct AccessService {
     pub published: Arc<Published>,
     pub access: Arc<Access>,
     pub session_log: Arc<SessionLog>,
+}
+
+impl AccessService {
+    /// Adds this service to the master's routes.
+    pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
+        routes.add_service(access_server::AccessServer::from_arc(Arc::clone(self)))
+    }
 }
 
 #[tonic::async_trait]

@@ -33,6 +33,7 @@ use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::{MediaType, recordio};
 use caprock_tls::Mode;
 use caprock_tls::Tls;
+use futures::future::BoxFuture;
 use http::header;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -43,6 +44,7 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::requests::RequestBody;
 use permission::Permission;
 
 use crate::access::Caller;
@@ -98,8 +100,18 @@ pub(crate) struct AgentProxy {
     pub mesos_relay: Relay,
 }
 
-/// Serves a request below `/agents`.
-pub async fn handle<B>(proxy: &AgentProxy, caller: &Caller, parts: &Parts, body: B) -> Reply
+/// Serves a client's request below `/agents`.
+pub fn forward<'a>(
+    proxy: &'a AgentProxy,
+    caller: &'a Caller,
+    parts: &'a Parts,
+    body: RequestBody,
+) -> BoxFuture<'a, Reply> {
+    Box::pin(handle(proxy, caller, parts, body))
+}
+
+/// Serves a request below `/agents`, which may also be one of this master.
+pub(crate) async fn handle<B>(proxy: &AgentProxy, caller: &Caller, parts: &Parts, body: B) -> Reply
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<BoxError>,

@@ -12,11 +12,14 @@ use std::time::{Duration, Instant};
 use caprock_leader::{Effects, Input, Leader, SessionId, Term, TimerKey};
 use caprock_model::{DurationMs, Millis};
 use caprock_process::pauses;
+use caprock_process::supervise;
 use caprock_proto::caprock::session;
 use caprock_raft_store::Leadership;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 
 use super::Command;
+use super::Commands;
 use super::agents::Agents;
 use super::announcements::Announcements;
 use super::proposer::{Ended, Proposer};
@@ -98,7 +101,7 @@ impl Driver {
         member: MemberInfo,
         store: RegistryStore,
         published: Arc<Published>,
-        commands: mpsc::Receiver<Command>,
+        Commands(commands): Commands,
     ) -> Self {
         let mut leadership = store.leadership();
         // This member may have been elected already.
@@ -136,8 +139,12 @@ impl Driver {
         }
     }
 
-    /// Runs until the handle is dropped or the store stops.
-    pub async fn run(mut self) {
+    /// Starts the loop, which runs until the handle is dropped or the store stops.
+    pub fn spawn(self) -> JoinHandle<()> {
+        tokio::spawn(supervise::essential("event loop", self.run()))
+    }
+
+    async fn run(mut self) {
         while self.followed != Leadership::Stopped {
             let wakeup = self.wait().await;
             if matches!(wakeup, Wakeup::Stop) {

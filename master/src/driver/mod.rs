@@ -107,6 +107,10 @@ pub(crate) enum Command {
     Probe(oneshot::Sender<()>),
 }
 
+/// The other end of the handle.
+#[derive(Debug)]
+pub struct Commands(mpsc::Receiver<Command>);
+
 /// The handle through which HTTP and gRPC handlers send commands to the driver.
 #[derive(Debug, Clone)]
 pub struct DriverHandle {
@@ -116,7 +120,7 @@ pub struct DriverHandle {
 }
 
 impl DriverHandle {
-    pub(crate) fn new(queue_bytes: usize) -> (Self, mpsc::Receiver<Command>) {
+    pub(crate) fn new(queue_bytes: usize) -> (Self, Commands) {
         let (commands, queue) = mpsc::channel(COMMAND_QUEUE);
         (
             Self {
@@ -124,7 +128,7 @@ impl DriverHandle {
                 agent_sessions: Arc::new(AtomicU64::new(1)),
                 agent_budgets: AgentBudgets::new(queue_bytes),
             },
-            queue,
+            Commands(queue),
         )
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use caprock_process::clock;
 use caprock_process::version::CAPROCK_VERSION;
-use caprock_proto::caprock::admin::admin_server::Admin;
+use caprock_proto::caprock::admin::admin_server::{Admin, AdminServer};
 use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, Member, MemberRole,
     MembersResponse, PromoteMemberRequest, QuorumStatusRequest, QuorumStatusResponse,
@@ -19,6 +19,7 @@ use caprock_raft_store::{
 use caprock_tls::Tls;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::admission::{Admission, Kind, Permit};
@@ -45,6 +46,11 @@ pub(crate) struct AdminService {
 }
 
 impl AdminService {
+    /// Adds this service to the master's routes.
+    pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
+        routes.add_service(AdminServer::from_arc(Arc::clone(self)))
+    }
+
     /// Returns the quorum as this member sees it.
     pub fn status(&self) -> QuorumStatusResponse {
         let status = self.store.status();

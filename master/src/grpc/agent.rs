@@ -7,8 +7,10 @@ use std::sync::Arc;
 use caprock_http::backlog;
 use caprock_http::server::LastRead;
 use caprock_leader::AgentSessionId;
-use caprock_proto::caprock::session::agent_session_server::AgentSession;
-use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSession;
+use caprock_proto::caprock::session::agent_session_server::{AgentSession, AgentSessionServer};
+use caprock_proto::caprock::session::mesos_agent_session_server::{
+    MesosAgentSession, MesosAgentSessionServer,
+};
 use caprock_proto::caprock::session::{FromAgent, FromMaster, Hello, from_agent};
 use caprock_quorum::epochs::{Claim, may_claim_agent};
 use caprock_registry::{IMPORTED_REGISTRATION, MESOS_REGISTRATION, MIGRATION_REVISION};
@@ -16,6 +18,7 @@ use caprock_tls::Peer;
 use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::{self, Access};
@@ -33,6 +36,9 @@ pub const PROOF: &str = "caprock-agent-proof-bin";
 /// The number of orders that are queued for an agent before its stream is closed.
 const ORDER_BUFFER: usize = 4_096;
 
+/// The maximum size of an agent's message. The largest is its full report when it attaches.
+const AGENT_MESSAGE_BYTES_MAX: usize = 256 << 20;
+
 /// Serves `caprock.session.AgentSession`.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentService {
@@ -46,6 +52,17 @@ pub(crate) struct AgentService {
     pub witness: Arc<Witness>,
     /// Whether the cluster's own CA issues the certificates.
     pub manages_certificates: bool,
+}
+
+impl AgentService {
+    /// Adds the services for both kinds of agents to the master's routes.
+    pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
+        let agents = AgentSessionServer::from_arc(Arc::clone(self))
+            .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
+        let mesos_agents = MesosAgentSessionServer::from_arc(Arc::clone(self))
+            .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
+        routes.add_service(agents).add_service(mesos_agents)
+    }
 }
 
 type Orders = Pin<Box<dyn Stream<Item = Result<FromMaster, Status>> + Send>>;

@@ -9,6 +9,7 @@ use caprock_pki::client::{role_from_proto, role_to_proto};
 use caprock_pki::{JoinToken, UnlockKey, sha256};
 use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
+use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::identity::{
     CreateTokenRequest, CreateTokenResponse, Issued, JoinRequest, ListCertificatesRequest,
     ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest,
@@ -25,6 +26,7 @@ use caprock_registry::CERTIFIED_NAMES_REVISION;
 use caprock_tls::{Identity, Peer, Role};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
@@ -45,6 +47,11 @@ impl CertificateService {
     /// Creates the service for this master.
     pub fn new(pki: Arc<Pki>, secrets: Arc<SecretStore>) -> Self {
         Self { pki, secrets }
+    }
+
+    /// Adds this service to the master's routes.
+    pub fn add_to(self, routes: Routes) -> Routes {
+        routes.add_service(IdentitiesServer::new(self))
     }
 }
 

@@ -12,8 +12,9 @@ use http_body_util::{Either, Full};
 use super::leadership::{Decision, Proof};
 use super::revocation::Grant;
 use super::routes::{self, Accepted, Found};
-use super::server::{RequestBody, Server, has_parameter, wants_local_copy};
+use super::server::{Server, has_parameter, wants_local_copy};
 use crate::api::{self, Answer, Confirmation, Declaration};
+use crate::requests::RequestBody;
 use crate::secrets::identity;
 
 /// The query parameter with which only the leader answers `/status`.

@@ -43,7 +43,7 @@ use crate::driver::{Answer, DriverHandle, EventStream};
 use crate::framework_metrics::FrameworkMetrics;
 use crate::machine::{Leading, RegistryStore};
 use crate::published::Published;
-use crate::requests::Requests;
+use crate::requests::{RequestBody, Requests};
 
 /// The parts that the scheduler API uses.
 #[derive(Debug)]
@@ -65,16 +65,21 @@ pub(crate) struct SchedulerApi {
 type OpenCall = Place<(Option<String>, String)>;
 
 /// Handles one request.
-pub async fn handle<B>(
+pub fn handle(
+    api: &Arc<SchedulerApi>,
+    principal: Option<String>,
+    parts: Parts,
+    body: RequestBody,
+) -> BoxFuture<'_, Result<Reply, Box<Reply>>> {
+    Box::pin(read_and_pass(api, principal, parts, body))
+}
+
+async fn read_and_pass(
     api: &Arc<SchedulerApi>,
     principal: Option<String>,
     mut parts: Parts,
-    body: B,
-) -> Result<Reply, Box<Reply>>
-where
-    B: http_body::Body<Data = Bytes>,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
+    body: RequestBody,
+) -> Result<Reply, Box<Reply>> {
     // The stream ID is the proof, as for any call: it would also suffice for a TEARDOWN.
     if parts.headers.contains_key(SCHEDULER_LEFT)
         && let Some(stream_id) = headers::text(&parts.headers, &STREAM_ID)

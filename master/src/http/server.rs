@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use caprock_auth::policy::{self, Realm};
 use caprock_auth::standing;
 use caprock_gateway::{Gateway, SmallCall};
@@ -22,7 +21,6 @@ use http::request::Parts;
 use http::{Method, Request};
 use http_body::Body;
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
 
 use super::answer::mark_current;
 use super::leadership::{self, Decision, Proof};
@@ -38,14 +36,11 @@ use crate::console;
 use crate::machine::RegistryStore;
 use crate::member::MemberInfo;
 use crate::published::Published;
-use crate::requests::Requests;
+use crate::requests::{RequestBody, Requests};
 use crate::secrets::SecretStore;
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
-
-/// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
-pub type RequestBody = Either<Incoming, Full<Bytes>>;
 
 /// Routes each HTTP request to the part that answers it.
 #[derive(Debug)]
@@ -176,9 +171,7 @@ impl Server {
             // The scheduler API keeps the request, to forward it if the leadership ends.
             Decision::Handle if route.endpoint == Endpoint::SchedulerApi => {
                 self.authorize(of_method?, principal.as_deref(), &parts)?;
-                return scheduler::handle(&self.scheduler_api, principal, parts, body)
-                    .boxed()
-                    .await;
+                return scheduler::handle(&self.scheduler_api, principal, parts, body).await;
             }
             Decision::Handle => {}
             Decision::HandleAsFollower => {
@@ -265,7 +258,7 @@ impl Server {
     ) -> Result<Reply, Box<Reply>> {
         let caller = self.authorize(route, principal.as_deref(), parts)?;
         let limits = &self.config.limits;
-        // Without the boxes, every request would copy the state of the largest handler.
+        // Handlers return boxes, or every request would copy the state of the largest one.
         Ok(match route.endpoint {
             Endpoint::OperatorApi => {
                 let call = match call {
@@ -275,21 +268,15 @@ impl Server {
                         read.map_ok(Box::new).boxed().await?
                     }
                 };
-                operator::handle(&self.operator_api, parts, call)
-                    .boxed()
-                    .await
+                operator::handle(&self.operator_api, parts, call).await
             }
             Endpoint::AgentProxy => {
-                crate::agent_proxy::handle(&self.agent_proxy, &caller, parts, body)
-                    .boxed()
-                    .await
+                crate::agent_proxy::forward(&self.agent_proxy, &caller, parts, body).await
             }
             Endpoint::Ui => console::asset(parts),
             endpoint => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                legacy::handle(&self.operator_api, endpoint, &caller, parts, body)
-                    .boxed()
-                    .await
+                legacy::handle(&self.operator_api, endpoint, &caller, parts, body).await
             }
         })
     }

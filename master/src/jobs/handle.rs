@@ -38,7 +38,7 @@ impl std::fmt::Debug for JobsHandle {
 }
 
 impl JobsHandle {
-    /// Creates a handle and the receiver to pass to [`run`](super::run).
+    /// Creates a handle and the receiver to pass to [`spawn`](super::spawn).
     pub fn new(published: Arc<Published>, root_submissions: bool) -> (Self, Requests) {
         let (work, requests) = mpsc::channel(QUEUE);
         let (load, waiters) = Default::default();

@@ -31,11 +31,13 @@ use std::time::Duration;
 
 use caprock_jobs::Jobs;
 use caprock_model::Millis;
+use caprock_process::supervise;
 use caprock_proto::caprock::registry::{AuditRecord, Receipt};
 use caprock_raft_store::Leadership;
 use caprock_tls::Tls;
 use futures::FutureExt;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 pub(crate) use context::JobContext;
 pub use handle::JobsHandle;
@@ -105,7 +107,11 @@ impl std::fmt::Debug for Requests {
 }
 
 /// Runs the job runner whenever this member is the leader, until the member stops.
-pub async fn run(master: Arc<RunnerContext>, requests: Requests) {
+pub fn spawn(master: Arc<RunnerContext>, requests: Requests) -> JoinHandle<()> {
+    tokio::spawn(supervise::essential("job runner", run(master, requests)))
+}
+
+async fn run(master: Arc<RunnerContext>, requests: Requests) {
     let mut requests = requests.0;
     let mut leadership = master.store.leadership();
     let mut last_failure: Option<Failure> = None;

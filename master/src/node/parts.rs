@@ -82,10 +82,8 @@ pub(super) struct Master {
     pub checker: Arc<Checker>,
     pub discovery: Arc<Discovery>,
     pub freshness: Arc<Freshness>,
-    pub health: Arc<Health>,
     pub health_sources: Arc<HealthSources>,
     pub job_runner: Arc<RunnerContext>,
-    pub keys: Arc<Keys>,
     pub leader_health: Arc<LeaderHealth>,
     pub mesos_host: Arc<Host>,
     pub pki: Arc<Pki>,
@@ -218,8 +216,8 @@ pub(super) async fn assemble(
 
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
-        answers, backup_task, checker, discovery, freshness, health, health_sources, job_runner,
-        leader_health, mesos_host, pki, secrets, server, takeover, access_service, keys
+        answers, backup_task, checker, discovery, freshness, health_sources, job_runner,
+        leader_health, mesos_host, pki, secrets, server, takeover, access_service
     };
     Ok(Parts {
         raft_threads,

@@ -34,6 +34,7 @@ use caprock_pki::{
     NewCluster, Request, UnlockKey,
 };
 use caprock_tls::{Material, Mode, Role, Tls};
+use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
 use crate::access::Authenticator;
@@ -103,7 +104,11 @@ impl Keystore {
     ///
     /// # Errors
     /// Fails if TLS is required and there is no way to get a certificate, or the masters refuse.
-    pub async fn start(config: &MasterConfig, tls: Tls) -> anyhow::Result<Self> {
+    pub fn start(config: &MasterConfig, tls: Tls) -> BoxFuture<'_, anyhow::Result<Self>> {
+        Box::pin(Self::load(config, tls))
+    }
+
+    async fn load(config: &MasterConfig, tls: Tls) -> anyhow::Result<Self> {
         let managed = tls.mode() != Mode::Off && config.tls.tls_cert.is_none();
         let outside = config.unlock_key_file.as_deref();
         let outside = outside.map(UnlockKey::from_file).transpose();

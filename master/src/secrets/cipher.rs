@@ -4,6 +4,7 @@ use bytes::Bytes;
 use caprock_pki::UnlockKey;
 use caprock_proto::caprock::registry::SecretRecord;
 use caprock_raft_store::Purpose;
+use futures::future::BoxFuture;
 
 use super::{SecretError, SecretStore};
 use crate::keys::{Holders, KeyError, Wanted, key_id};
@@ -38,11 +39,16 @@ pub(super) fn find(secrets: &SecretStore, id: &Bytes) -> Option<UnlockKey> {
 }
 
 /// Returns a key. If this master lacks it, it is fetched from another one.
-pub(super) async fn key(secrets: &SecretStore, id: &Bytes) -> Result<UnlockKey, SecretError> {
-    match Box::pin(secrets.keys.obtain(&Wanted::Secrets(id.clone()))).await {
-        Err(KeyError::Missing(_)) => Err(SecretError::KeyMissing),
-        key => Ok(key?),
-    }
+pub(super) fn key<'a>(
+    secrets: &'a SecretStore,
+    id: &'a Bytes,
+) -> BoxFuture<'a, Result<UnlockKey, SecretError>> {
+    Box::pin(async move {
+        match Box::pin(secrets.keys.obtain(&Wanted::Secrets(id.clone()))).await {
+            Err(KeyError::Missing(_)) => Err(SecretError::KeyMissing),
+            key => Ok(key?),
+        }
+    })
 }
 
 /// Returns a key once these holders have it.
@@ -70,7 +76,11 @@ pub(super) fn latest_key_id(secrets: &SecretStore) -> Option<Bytes> {
 /// Returns the key for new ciphertext, which a majority has: the one that was used last, until all
 /// masters have another `--unlock-key-file`. A lost key is replaced, so that secrets can be set
 /// again.
-pub(super) async fn current_key(secrets: &SecretStore) -> Result<UnlockKey, SecretError> {
+pub(super) fn current_key(secrets: &SecretStore) -> BoxFuture<'_, Result<UnlockKey, SecretError>> {
+    Box::pin(choose_key(secrets))
+}
+
+async fn choose_key(secrets: &SecretStore) -> Result<UnlockKey, SecretError> {
     secrets.keys.check_leader()?;
     let latest = match latest_key_id(secrets) {
         Some(id) => match key(secrets, &id).await {

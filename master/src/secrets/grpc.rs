@@ -12,6 +12,7 @@ use caprock_proto::caprock::secrets::{
 };
 use caprock_registry::Registry;
 use caprock_tls::Peer;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::{SecretStore, cipher, identity};
@@ -22,10 +23,11 @@ use crate::secret_names::{is_environment, is_signing_keys};
 
 /// Serves `caprock.secrets.Secrets`.
 #[derive(Debug, Clone)]
-pub(crate) struct SecretService(Arc<SecretStore>);
+struct SecretService(Arc<SecretStore>);
 
-pub(crate) fn service(secrets: &Arc<SecretStore>) -> SecretsServer<SecretService> {
-    SecretsServer::new(SecretService(Arc::clone(secrets)))
+/// Adds the service to the master's routes.
+pub(crate) fn add_to(secrets: &Arc<SecretStore>, routes: Routes) -> Routes {
+    routes.add_service(SecretsServer::new(SecretService(Arc::clone(secrets))))
 }
 
 /// Returns the secrets that the unfinished tasks of an executor refer to, or `None` if it has no
@@ -107,7 +109,7 @@ impl Secrets for SecretService {
                     format!("there is no secret '{name}': create it with 'caprock secret set'");
                 Status::not_found(text)
             })?;
-            let key = Box::pin(cipher::key(secrets, &record.key_id)).await;
+            let key = cipher::key(secrets, &record.key_id).await;
             let value = key.and_then(|key| cipher::open(&key, record));
             let value = value.map_err(|error| {
                 Status::failed_precondition(format!("cannot decrypt the secret '{name}': {error}"))

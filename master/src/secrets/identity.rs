@@ -70,7 +70,7 @@ async fn load(secrets: &SecretStore, algorithm: Algorithm) -> Result<SigningKeys
     let Some(record) = record else {
         return Ok(SigningKeys::default());
     };
-    let key = Box::pin(cipher::key(secrets, &record.key_id)).await?;
+    let key = cipher::key(secrets, &record.key_id).await?;
     let mut parsed = (secrets.signing_keys.parsed.lock()).unwrap_or_else(PoisonError::into_inner);
     let known = &mut parsed[algorithm as usize];
     if let Some((_, keys)) = known
@@ -102,7 +102,7 @@ async fn add_key(
     principal: &str,
 ) -> Result<(), SecretError> {
     keys.rotate(new, now(), keep_old.as_secs());
-    let key = Box::pin(cipher::current_key(secrets)).await?;
+    let key = cipher::current_key(secrets).await?;
     let mut secret = cipher::seal(&key, secret_name(algorithm), &keys.encode())?;
     secret.updated_ms = clock::wall().0;
     let secret = Some(secret);

@@ -93,7 +93,7 @@ pub(crate) async fn has_fingerprint(
     expected: &[u8],
 ) -> Result<bool, SecretError> {
     let id = bytes::Bytes::copy_from_slice(&expected[..expected.len() / 2]);
-    let key = Box::pin(cipher::key(secrets, &id)).await?;
+    let key = cipher::key(secrets, &id).await?;
     Ok(cipher::fingerprint(&key, value) == expected)
 }
 

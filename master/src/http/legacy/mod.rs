@@ -23,6 +23,7 @@ use caprock_master_api::route::Endpoint;
 use caprock_process::host;
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::call;
+use futures::future::BoxFuture;
 use http::StatusCode;
 use http::request::Parts;
 use serde_json::Value;
@@ -38,7 +39,17 @@ use crate::reads::{Question, Snapshot};
 type Parameters = BTreeMap<String, String>;
 
 /// Answers a request to one of these endpoints.
-pub async fn handle(
+pub fn handle<'a>(
+    api: &'a Arc<OperatorApi>,
+    endpoint: Endpoint,
+    caller: &'a Caller,
+    parts: &'a Parts,
+    body: Bytes,
+) -> BoxFuture<'a, Reply> {
+    Box::pin(dispatch(api, endpoint, caller, parts, body))
+}
+
+async fn dispatch(
     api: &Arc<OperatorApi>,
     endpoint: Endpoint,
     caller: &Caller,

@@ -22,6 +22,7 @@ use caprock_model::Millis;
 use caprock_proto::MediaType;
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::{Call, Response, call, response};
+use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode};
 
@@ -75,7 +76,15 @@ impl Context<'_> {
 }
 
 /// Answers one call.
-pub async fn handle(api: &Arc<OperatorApi>, parts: &Parts, call: Box<Call>) -> Reply {
+pub fn handle<'a>(
+    api: &'a Arc<OperatorApi>,
+    parts: &'a Parts,
+    call: Box<Call>,
+) -> BoxFuture<'a, Reply> {
+    Box::pin(check_and_dispatch(api, parts, call))
+}
+
+async fn check_and_dispatch(api: &Arc<OperatorApi>, parts: &Parts, call: Box<Call>) -> Reply {
     let headers = &parts.headers;
     if let Err(error) = validate::call(&call) {
         return reply::bad_request(format!("Failed to validate master::Call: {error}"));
