@@ -23,7 +23,7 @@ fn openapi_description_is_up_to_date() {
 
 #[test]
 fn job_schema_is_up_to_date() {
-    let schema = format!("{:#}\n", caprock_master::job_file::json_schema());
+    let schema = format!("{:#}\n", caprock_job_file::json_schema());
     assert_current("docs/reference/job.schema.json", &schema);
 }
 

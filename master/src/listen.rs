@@ -7,7 +7,12 @@ use caprock_gateway::libmesos::Drivers;
 use caprock_http::limits::Limits;
 use caprock_http::server::{AnyBody, Service, Uncharged, any_body};
 use caprock_http::{accept, reply};
+use caprock_master_access::{self as access, Access};
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
+use caprock_master_mesos_api::mesos_agents::MesosAgents;
+use caprock_master_state::audit::Requester;
+use caprock_master_state::config::MemberId;
+use caprock_master_state::epochs::{clients, probe};
 use caprock_process::open_files::Rank;
 use caprock_proto::caprock::raft::raft_server;
 use caprock_proto::caprock::session::{agent_session_server, mesos_agent_session_server};
@@ -20,12 +25,7 @@ use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-use crate::access::{self, Access};
-use crate::audit::Requester;
-use crate::config::MemberId;
-use crate::epochs::{clients, probe};
 use crate::http::Server;
-use crate::mesos_agents::MesosAgents;
 
 const NEEDS_TLS: &str =
     "This port accepts plaintext only from Mesos agents: use https:// instead of http://.";
@@ -130,7 +130,7 @@ impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
         let requester = Requester::of(&request, self.member);
         let (mut parts, body) = request.into_parts();
-        crate::bearer::admit(&self.http.secrets, &mut parts).await;
+        caprock_master_keys::bearer::admit(&self.http.secrets, &mut parts).await;
         let principal = match access::check_grpc(&self.access, &parts) {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),

@@ -14,6 +14,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use caprock_master_state::machine::RegistryStore;
 use caprock_process::parent::Parent;
 use caprock_raft_store::Resignation;
 use caprock_tls::{Material, OwnCertificate, Tls};
@@ -24,8 +25,6 @@ use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-
-use crate::machine::RegistryStore;
 
 /// The argument that starts the binary as a watchdog.
 pub const ARGUMENT: &str = "watchdog";

@@ -25,9 +25,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use caprock_client::{ClientError, Masters, Operator};
+use caprock_job_file as file;
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, Summary};
-use caprock_master::job_file as file;
 use caprock_model::team;
 use http::{HeaderValue, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

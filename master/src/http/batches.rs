@@ -8,6 +8,8 @@ use caprock_http::{Reply, reply};
 use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX};
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint};
+use caprock_master_mesos_api::scheduler::queue_notice::QueueNotice;
+use caprock_master_state::audit::Requester;
 use caprock_proto::caprock::gateway::forwarding_server::{Forwarding, ForwardingServer};
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall, Header};
 use caprock_tls::Peer;
@@ -20,8 +22,6 @@ use http_body_util::{BodyExt, Either, Full};
 use tonic::{Request, Response, Status};
 
 use super::Server;
-use super::queue_notice::QueueNotice;
-use crate::audit::Requester;
 
 /// The service that receives batches.
 #[derive(Debug, Clone)]

@@ -3,19 +3,19 @@
 
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff};
+use caprock_master_access::leadership::{Decision, Proof};
+use caprock_master_access::revocation::Grant;
 use caprock_master_api::headers::FORWARDED_BY;
+use caprock_master_keys::secrets::identity;
+use caprock_master_own_api::api::{self, Answer, Confirmation, Declaration};
+use caprock_master_own_api::routes::{self, Accepted, Found};
+use caprock_master_state::requests::RequestBody;
 use futures::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
 use http_body_util::{Either, Full};
 
-use super::leadership::{Decision, Proof};
-use super::revocation::Grant;
-use super::routes::{self, Accepted, Found};
 use super::server::{Server, has_parameter, wants_local_copy};
-use crate::api::{self, Answer, Confirmation, Declaration};
-use crate::requests::RequestBody;
-use crate::secrets::identity;
 
 /// The query parameter with which only the leader answers `/status`.
 const LEADER: &str = "leader";

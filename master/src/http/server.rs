@@ -9,10 +9,26 @@ use caprock_gateway::{Gateway, SmallCall};
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
+use caprock_master_access::leadership::{self, Decision, Proof};
+use caprock_master_access::revocation::Grant;
+use caprock_master_access::{Acls, Authenticator, Caller};
 use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
 use caprock_master_api::route::{self, Endpoint, NoRoute, Route};
 use caprock_master_api::table::ROUTES;
+use caprock_master_driver::answer::mark_current;
+use caprock_master_keys::secrets::SecretStore;
+use caprock_master_mesos_api::legacy;
+use caprock_master_mesos_api::operator::{self, OperatorApi};
+use caprock_master_mesos_api::scheduler::{self, SchedulerApi};
+use caprock_master_own_api::agent_proxy::AgentProxy;
+use caprock_master_own_api::console;
+use caprock_master_own_api::routes::OwnRoutes;
+use caprock_master_state::config::MasterConfig;
+use caprock_master_state::machine::RegistryStore;
+use caprock_master_state::member::MemberInfo;
+use caprock_master_state::published::Published;
+use caprock_master_state::requests::{RequestBody, Requests};
 use caprock_proto::mesos::v1::master::Call;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -21,23 +37,6 @@ use http::request::Parts;
 use http::{Method, Request};
 use http_body::Body;
 use http_body_util::{Either, Full};
-
-use super::answer::mark_current;
-use super::leadership::{self, Decision, Proof};
-use super::legacy;
-use super::operator::{self, OperatorApi};
-use super::revocation::Grant;
-use super::routes::OwnRoutes;
-use super::scheduler::{self, SchedulerApi};
-use crate::access::{Acls, Authenticator, Caller};
-use crate::agent_proxy::AgentProxy;
-use crate::config::MasterConfig;
-use crate::console;
-use crate::machine::RegistryStore;
-use crate::member::MemberInfo;
-use crate::published::Published;
-use crate::requests::{RequestBody, Requests};
-use crate::secrets::SecretStore;
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
@@ -74,7 +73,7 @@ impl Server {
         adopt_standard_key(&mut parts.headers);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
-        crate::bearer::admit(&self.secrets, &mut parts).await;
+        caprock_master_keys::bearer::admit(&self.secrets, &mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)
@@ -271,7 +270,13 @@ impl Server {
                 operator::handle(&self.operator_api, parts, call).await
             }
             Endpoint::AgentProxy => {
-                crate::agent_proxy::forward(&self.agent_proxy, &caller, parts, body).await
+                caprock_master_own_api::agent_proxy::forward(
+                    &self.agent_proxy,
+                    &caller,
+                    parts,
+                    body,
+                )
+                .await
             }
             Endpoint::Ui => console::asset(parts),
             endpoint => {

@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
+use caprock_master_driver::discovery;
+use caprock_master_keys::secrets::environments::InUse;
+use caprock_master_state::chores::restarting;
+use caprock_master_state::freshness;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::parts::Master;
 use super::settings::limits;
-use crate::chores::restarting;
-use crate::secrets::environments::InUse;
-use crate::{discovery, freshness, key_chores, monitoring_chores, watchdog};
+use crate::watchdog;
 
 /// Starts the tasks that stop before this member transfers leadership.
 pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
     let mut chores = JoinSet::new();
-    monitoring_chores::start(
+    caprock_master_monitoring::chores::start(
         &mut chores,
         master.driver.clone(),
         &master.leader_health,
@@ -24,7 +26,7 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
     chores.spawn(restarting("keys of issuers", master, |master| async move {
         master.server.authenticator.logins.keep_keys().await;
     }));
-    key_chores::start(
+    caprock_master_keys::chores::start(
         &mut chores,
         &master.pki,
         &master.secrets,

@@ -5,15 +5,14 @@ use std::time::Duration;
 use anyhow::Context;
 use caprock_gateway::{Gateway, GatewaySettings, LeaderAddress};
 use caprock_leader::config::{parse_min_allocatable, parse_sorter};
+use caprock_master_driver::DriverSettings;
+use caprock_master_monitoring::leader_health::Limits;
+use caprock_master_state::config::MasterConfig;
+use caprock_master_state::machine::RegistryStore;
+use caprock_master_state::published::Shown;
 use caprock_model::{DurationMs, Invalid, Role};
 use caprock_raft_store::Options;
 use caprock_tls::{Role as Peer, Tls};
-
-use crate::config::MasterConfig;
-use crate::driver::DriverSettings;
-use crate::leader_health::Limits;
-use crate::machine::RegistryStore;
-use crate::published::Shown;
 
 /// How long a gateway keeps a scheduler's stream open while there is no leader.
 const STREAM_WAIT: Duration = Duration::from_secs(60);

@@ -1,0 +1,176 @@
+//! The current rules of a master: its ACL file, its teams and the groups of people.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use caprock_auth::acl::{self, Action, BadAcls, Common, Rights};
+use caprock_login::Callers;
+use caprock_master_state::published::Published;
+use serde::Deserialize;
+
+/// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,
+/// everything is allowed.
+#[derive(Debug, Default, Deserialize)]
+#[serde(from = "Common")]
+pub struct Acls {
+    file: ArcSwap<Common>,
+    reloads: AtomicU64,
+    published: Option<Arc<Published>>,
+    callers: Arc<Callers>,
+}
+
+impl From<Common> for Acls {
+    fn from(file: Common) -> Self {
+        let file = ArcSwap::from_pointee(file);
+        Self {
+            file,
+            ..Self::default()
+        }
+    }
+}
+
+impl Acls {
+    /// Reads the ACLs that the flag names.
+    pub fn new(value: Option<&str>) -> Result<Self, BadAcls> {
+        acl::read(value)
+    }
+
+    /// Takes the teams from this registry.
+    #[must_use]
+    pub fn with_teams_of(self, published: &Arc<Published>) -> Self {
+        let published = Some(Arc::clone(published));
+        Self { published, ..self }
+    }
+
+    /// Takes the groups of people from their tokens.
+    #[must_use]
+    pub fn with_groups_of(self, callers: &Arc<Callers>) -> Self {
+        let callers = Arc::clone(callers);
+        Self { callers, ..self }
+    }
+
+    /// Replaces the file.
+    pub fn set_file(&self, file: Common) {
+        self.file.store(Arc::new(file));
+        self.reloads.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns how often the file or the groups have changed, which outdates cached responses.
+    pub(super) fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::SeqCst) + self.callers.changes()
+    }
+
+    /// Returns the current rules. Keep them for one request only, because they do not follow later
+    /// changes.
+    pub fn common(&self) -> Common {
+        let file = self.file.load();
+        let rules = match &self.published {
+            Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
+            None => Common::clone(&file),
+        };
+        rules.with_groups(self.callers.groups())
+    }
+
+    /// Returns the current rights of a principal.
+    pub(super) fn rights(&self, principal: Option<&str>) -> Rights {
+        Rights::new(self.common(), principal)
+    }
+
+    /// Returns whether this principal may run an agent. If the ACL file has no list for this
+    /// action, every agent may register, even if `permissive` is false, so that older ACL files do
+    /// not lock agents out.
+    pub(super) fn may_register_agent(&self, principal: Option<&str>) -> bool {
+        let (rules, action) = (self.common(), Action::RegisterAgents);
+        !rules.has_list(action) || rules.allows(action, principal, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_auth::acl::Owner;
+    use caprock_proto::mesos::v1::FrameworkInfo;
+
+    use super::*;
+    use crate::access::frameworks::may_teardown;
+
+    impl Acls {
+        fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+            self.rights(principal).allows(action, object)
+        }
+
+        fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
+            self.allows(Action::RegisterFrameworks, principal, Some(role))
+        }
+
+        fn may_update_quota(&self, principal: Option<&str>, role: &str) -> bool {
+            self.allows(Action::UpdateQuotas, principal, Some(role))
+        }
+    }
+
+    fn acls() -> Acls {
+        serde_json::from_str(
+            r#"{"register_frameworks": [
+                {"principals": {"values": ["bob"]}, "roles": {"values": ["eng/%", "qa"]}},
+                {"principals": {"values": ["alice"]}, "roles": {"type": "ANY"}},
+                {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
+               "teardown_frameworks": [
+                {"principals": {"values": ["alice"]}, "framework_principals": {"type": "ANY"}},
+                {"principals": {"type": "ANY"}, "framework_principals": {"type": "NONE"}}]}"#,
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn first_matching_entry_decides() {
+        let acls = acls();
+        assert!(acls.may_register(Some("alice"), "anything"));
+        assert!(acls.may_register(Some("bob"), "qa"));
+        assert!(acls.may_register(Some("bob"), "eng/night"));
+        assert!(!acls.may_register(Some("bob"), "eng"));
+        assert!(!acls.may_register(Some("bob"), "engine"));
+        assert!(!acls.may_register(None, "qa"));
+        let of_bob = FrameworkInfo {
+            principal: Some("bob".to_owned()),
+            ..FrameworkInfo::default()
+        };
+        assert!(may_teardown(&acls.rights(Some("alice")), &of_bob));
+        assert!(!may_teardown(&acls.rights(Some("bob")), &of_bob));
+    }
+
+    #[test]
+    fn principal_that_may_run_no_framework_may_run_no_job() {
+        let acls = acls();
+        let (team, user) = (None, "root");
+        assert!(acls.rights(Some("bob")).may_run_job(Owner { team, user }));
+        assert!(!acls.rights(Some("eve")).may_run_job(Owner { team, user }));
+    }
+
+    #[test]
+    fn quotas_and_weights_have_lists_of_their_own() {
+        let acls: Acls = serde_json::from_str(
+            r#"{"update_quotas": [
+                {"principals": {"values": ["alice"]}, "roles": {"values": ["eng"]}},
+                {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
+               "get_quotas": [{"principals": {"type": "NONE"}, "roles": {"values": ["eng"]}}],
+               "view_roles": [{"principals": {"values": ["bob"]}, "roles": {"type": "NONE"}}],
+               "update_weights": [{"principals": {"type": "NONE"}, "roles": {"type": "ANY"}}]}"#,
+        )
+        .unwrap();
+        assert!(acls.may_update_quota(Some("alice"), "eng"));
+        assert!(!acls.may_update_quota(Some("alice"), "ops"));
+        assert!(!acls.rights(Some("alice")).sees_quota("eng"));
+        assert!(acls.rights(Some("alice")).sees_quota("ops"));
+        assert!(!acls.common().may_view_role(Some("bob"), "eng"));
+        assert!(acls.common().may_view_role(Some("alice"), "eng"));
+        assert!(!acls.allows(Action::UpdateWeights, None, Some("eng")));
+    }
+
+    #[test]
+    fn permissive_setting_applies_if_no_entry_matches() {
+        assert!(Acls::new(None).unwrap().may_register(None, "x"));
+        let strict: Acls = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
+        assert!(!strict.may_register(Some("alice"), "x"));
+        assert!(Acls::new(Some("{\"register_frameworks\": 3}")).is_err());
+    }
+}

@@ -1,0 +1,337 @@
+//! Authenticates the callers of a master by password, token or certificate (Mesos:
+//! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
+
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use caprock_auth::credentials::{self, Passwords};
+use caprock_auth::names;
+use caprock_auth::policy::{self, Flag, Realm};
+use caprock_http::{Reply, reply};
+use caprock_libprocess::cram_md5;
+use caprock_login::{Logins, Refusal};
+use caprock_master_api::headers::{DRIVER_PROOF, certified_principal};
+use caprock_master_state::audit::Run;
+use caprock_master_state::config::MasterConfig;
+use caprock_master_state::published::Published;
+use caprock_tls::Mode;
+use http::header::WWW_AUTHENTICATE;
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
+
+/// What the bearer token of a request proves. `bearer::admit` adds it to the request.
+#[derive(Debug, Clone)]
+pub struct Bearer {
+    pub principal: Result<String, Refusal>,
+    /// Why its holder may lack rights.
+    pub warning: Option<String>,
+    pub run: Option<Run>,
+}
+
+impl From<Refusal> for Bearer {
+    fn from(refusal: Refusal) -> Self {
+        Self {
+            principal: Err(refusal),
+            warning: None,
+            run: None,
+        }
+    }
+}
+
+/// Finds the principal of a request.
+#[derive(Debug, Default)]
+pub struct Authenticator {
+    pub passwords: Passwords,
+    pub logins: Logins,
+    enabled: Vec<Flag>,
+    authenticates_agents: bool,
+    requires_tls: bool,
+    published: Option<Arc<Published>>,
+}
+
+impl Authenticator {
+    /// Reads the credentials that the flags name.
+    pub fn new(config: &MasterConfig) -> anyhow::Result<Self> {
+        let flags = [
+            (Flag::ReadOnly, config.authenticate_http_readonly),
+            (Flag::ReadWrite, config.authenticate_http_readwrite),
+            (Flag::HttpFrameworks, config.authenticate_http_frameworks),
+            (Flag::Frameworks, config.authenticate_frameworks),
+        ];
+        let needs_passwords = config.authenticate_agents
+            || config.authenticate_frameworks
+            || (config.oidc.is_none() && flags.iter().any(|(_, is_set)| *is_set));
+        let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
+            .context("--credentials")?;
+        let requires_tls = config.tls.tls == Mode::Require;
+        let enabled = flags.into_iter();
+        let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
+        let this = Self {
+            passwords,
+            logins: Logins::default(),
+            enabled: enabled.collect(),
+            authenticates_agents: config.authenticate_agents,
+            requires_tls,
+            published: None,
+        };
+        ensure!(
+            config.oidc.is_none() || this.requires(Realm::Identity),
+            "--oidc has no effect while nobody has to authenticate: add --tls require, or the \
+             --authenticate-http flags"
+        );
+        this.logins.load(config.oidc.as_deref()).context("--oidc")?;
+        Ok(this)
+    }
+
+    /// Takes the revoked users from this registry.
+    #[must_use]
+    pub fn with_revocations_of(self, published: &Arc<Published>) -> Self {
+        let published = Some(Arc::clone(published));
+        Self { published, ..self }
+    }
+
+    /// Returns why the bearer token of a request was not accepted.
+    pub fn refusal(parts: &Parts) -> Option<&Refusal> {
+        parts.extensions.get::<Bearer>()?.principal.as_ref().err()
+    }
+
+    /// Returns why the holder of a request's valid token may lack rights.
+    pub fn warning(parts: &Parts) -> Option<&str> {
+        parts.extensions.get::<Bearer>()?.warning.as_deref()
+    }
+
+    /// Checks that no administrator has ended the access of this principal.
+    ///
+    /// # Errors
+    /// Fails if the principal is revoked.
+    pub fn check_not_revoked(&self, principal: &str) -> Result<(), Refusal> {
+        match (self.published.as_ref()).is_some_and(|it| it.registry().is_revoked(principal)) {
+            true => Err(Refusal::Invalid(format!(
+                "an administrator has revoked the access of '{principal}'"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether this principal needs tokens, and is revoked or its last one has expired.
+    pub fn has_expired(&self, principal: Option<&str>) -> bool {
+        principal.is_some_and(|name| {
+            self.logins.callers.has_expired(name, caprock_login::now())
+                || self.check_not_revoked(name).is_err()
+        })
+    }
+
+    /// Warns if anonymous callers can launch tasks. ACLs do not prevent that, because a framework
+    /// that does not authenticate can claim any principal.
+    pub fn warn_if_open(&self, config: &MasterConfig) {
+        if !self.requires(Realm::Scheduler) {
+            policy::warn_of_anonymous_commands(
+                config.listen,
+                config.root_submissions,
+                caprock_master_api::AUTHENTICATION_FIX,
+            );
+        }
+        if self.logins.has_provider() && config.acls.is_none() {
+            tracing::warn!(
+                "--oidc without --acls: people have only the rights of their teams, but every \
+                 certificate, password and pipeline is an administrator's"
+            );
+        }
+    }
+
+    /// Returns whether this is the secret of the principal.
+    pub fn knows(&self, principal: &str, secret: &str) -> bool {
+        self.passwords.current().has(principal, secret)
+    }
+
+    /// Returns whether any principal has a password.
+    pub fn has_passwords(&self) -> bool {
+        !self.passwords.current().is_empty()
+    }
+
+    /// Returns the password of a principal.
+    pub fn password_of(&self, principal: &str) -> Option<String> {
+        let passwords = self.passwords.current();
+        passwords.secret(principal).map(str::to_owned)
+    }
+
+    /// Returns whether the requests of a realm need a principal.
+    pub fn requires(&self, realm: Realm) -> bool {
+        realm.required_by(&self.enabled).is_some()
+    }
+
+    /// Returns the principal that a token, a password or a certificate proves.
+    pub fn identify(&self, parts: &Parts) -> Option<String> {
+        if let Some(Ok(principal)) = parts.extensions.get::<Bearer>().map(|it| &it.principal) {
+            return Some(principal.clone());
+        }
+        let by_password = self.passwords.current().principal(&parts.headers);
+        by_password.or_else(|| certified_principal(parts).filter(|name| !names::is_external(name)))
+    }
+
+    /// Returns the principal of an HTTP request. As in Mesos, there is none if the realm needs
+    /// none.
+    ///
+    /// # Errors
+    /// Returns a 401 response for missing or wrong credentials.
+    pub fn authenticate(&self, realm: Realm, parts: &Parts) -> Result<Option<String>, Box<Reply>> {
+        if let Some(proof) = parts.headers.get(DRIVER_PROOF)
+            && realm == Realm::Scheduler
+        {
+            return self.authenticate_driver(&String::from_utf8_lossy(proof.as_bytes()));
+        }
+        let Some(flag) = realm.required_by(&self.enabled) else {
+            return Ok(None);
+        };
+        let principal = self.identify(parts);
+        principal
+            .map(Some)
+            .ok_or_else(|| Self::refusal(parts).map_or_else(|| unauthorized(flag), refused))
+    }
+
+    /// Returns the principal that a Mesos agent's CRAM-MD5 proof establishes.
+    ///
+    /// # Errors
+    /// Fails if the proof is wrong, or it is missing although agents must authenticate.
+    pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
+        let is_optional = !self.authenticates_agents;
+        // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
+        // agent.
+        if is_optional && self.requires_tls {
+            return Err("with --tls require, Mesos agents need --authenticate-agents");
+        }
+        let passwords = self.passwords.current();
+        match cram_md5::principal(&passwords, proof) {
+            Some(principal) => Ok(Some(principal.to_owned())),
+            None if is_optional && (proof.is_empty() || passwords.is_empty()) => Ok(None),
+            None if proof.is_empty() => {
+                Err("the masters have --authenticate-agents: start the agent with --credential")
+            }
+            None => Err("its --credential is not in the masters' --credentials"),
+        }
+    }
+
+    /// Returns the principal of a driver's proof. As in Mesos, a wrong secret is rejected even if
+    /// none is required.
+    fn authenticate_driver(&self, proof: &str) -> Result<Option<String>, Box<Reply>> {
+        let is_required = self.requires(Realm::Driver);
+        let passwords = self.passwords.current();
+        match cram_md5::principal(&passwords, proof) {
+            Some(principal) => Ok(Some(principal.to_owned())),
+            None if !is_required && (proof.is_empty() || passwords.is_empty()) => Ok(None),
+            None => Err(unauthorized(Flag::Frameworks)),
+        }
+    }
+}
+
+/// Builds the response to a token that was not accepted (RFC 6750).
+fn refused(refusal: &Refusal) -> Box<Reply> {
+    Box::new(match refusal {
+        Refusal::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
+        Refusal::Forbidden(text) => reply::text(StatusCode::FORBIDDEN, text),
+        Refusal::Invalid(text) => {
+            let mut reply = reply::text(StatusCode::UNAUTHORIZED, text);
+            let challenge = HeaderValue::from_static("Bearer error=\"invalid_token\"");
+            reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            reply
+        }
+    })
+}
+
+/// Builds a 401 response with Mesos' name of the realm.
+fn unauthorized(flag: Flag) -> Box<Reply> {
+    let name = match flag {
+        Flag::ReadOnly => "readonly",
+        Flag::ReadWrite => "readwrite",
+        Flag::HttpFrameworks | Flag::Frameworks | Flag::Executors => "scheduler",
+    };
+    let challenge = format!("Basic realm=\"mesos-master-{name}\"");
+    Box::new(credentials::unauthorized(&challenge))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn anonymous() -> Parts {
+        http::Request::new(()).into_parts().0
+    }
+
+    fn authenticator() -> Authenticator {
+        Authenticator {
+            enabled: vec![Flag::HttpFrameworks],
+            ..Authenticator::default()
+        }
+    }
+
+    #[test]
+    fn the_challenge_names_the_realm() {
+        let error = authenticator()
+            .authenticate(Realm::Scheduler, &anonymous())
+            .unwrap_err();
+        assert_eq!(
+            error.headers()["www-authenticate"],
+            "Basic realm=\"mesos-master-scheduler\""
+        );
+    }
+
+    #[test]
+    fn disabled_realm_needs_no_principal() {
+        let passed = authenticator().authenticate(Realm::ReadOnly, &anonymous());
+        assert_eq!(passed.map_err(|r| r.status()), Ok(None));
+    }
+
+    #[test]
+    fn mesos_agents_must_authenticate_where_tls_is_required() {
+        let mut config = MasterConfig::default();
+        for (mode, is_accepted) in [(Mode::Allow, true), (Mode::Require, false)] {
+            config.tls.tls = mode;
+            let principal = Authenticator::new(&config).unwrap().mesos_agent("");
+            assert_eq!(principal.is_ok(), is_accepted);
+        }
+        config.plaintext_mesos_agents = vec!["10.0.0.0/8".parse().unwrap()];
+        assert!(config.validate().is_err());
+        config.authenticate_agents = true;
+        config.validate().unwrap();
+    }
+
+    #[test]
+    fn authentication_without_credentials_is_rejected_at_startup() {
+        let config = MasterConfig {
+            authenticate_http_readonly: true,
+            ..MasterConfig::default()
+        };
+        assert!(Authenticator::new(&config).is_err());
+    }
+
+    #[test]
+    fn provider_needs_authentication_but_no_passwords() {
+        let mut config = MasterConfig {
+            oidc: Some("{}".to_owned()),
+            ..MasterConfig::default()
+        };
+        assert!(Authenticator::new(&config).is_err());
+        config.authenticate_http_readwrite = true;
+        Authenticator::new(&config).unwrap();
+    }
+
+    #[test]
+    fn certificate_cannot_prove_a_name_of_the_provider() {
+        for (name, is_accepted) in [("ann", true), ("oidc:ann", false), ("group:ops", false)] {
+            let own = std::net::IpAddr::from([10, 0, 0, 1]);
+            let mut peer = caprock_tls::Peer::plain((own, 4000).into(), own, Mode::Require);
+            let certificate = caprock_tls::Certificate {
+                identity: None,
+                name: name.to_owned(),
+                hosts: [].into(),
+                serial: caprock_tls::Serial::new(&[1]),
+                not_before: std::time::UNIX_EPOCH,
+                not_after: std::time::UNIX_EPOCH,
+            };
+            peer.certificate = Some(certificate.into());
+            let mut parts = anonymous();
+            parts.extensions.insert(peer);
+            assert_eq!(authenticator().identify(&parts).is_some(), is_accepted);
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Applies the access [`table`] to the requests of a master.
+//!
+//! `listen` calls [`check_peer`] for HTTP and [`check_grpc`] for gRPC. `http::server` applies the
+//! rule of each route, and [`check_call`] that of each call of the operator API.
+
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use caprock_auth::policy;
+use caprock_http::{Reply, accept};
+use caprock_login::Refusal;
+use caprock_master_api::headers::{
+    DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
+};
+use caprock_master_api::table;
+use caprock_master_state::config::MasterConfig;
+use caprock_master_state::published::Published;
+use caprock_model::AgentId;
+use caprock_tls::Tls;
+use caprock_tls::{Identity, NotAllowed, Peer, Role};
+use http::Request;
+use http::request::Parts;
+use tonic::Status;
+
+use crate::access::{Acls, Authenticator, Caller};
+
+/// Headers that only masters and gateways add, to the requests that they forward.
+const BETWEEN_MEMBERS: [http::HeaderName; 5] =
+    [FORWARDED_BY, DRIVER_PROOF, TERM, RESUMES, PRINCIPAL];
+
+/// What is needed to authenticate and authorize a request.
+#[derive(Debug)]
+pub struct Access {
+    pub config: Arc<MasterConfig>,
+    pub tls: Tls,
+    pub published: Arc<Published>,
+    pub authenticator: Arc<Authenticator>,
+    pub acls: Arc<Acls>,
+}
+
+/// Checks that only masters and gateways forward HTTP requests.
+///
+/// # Errors
+/// Fails if the sender's certificate has another role, or is missing where TLS is required.
+pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
+    let headers = request.headers();
+    let mut internal = BETWEEN_MEMBERS.into_iter();
+    let is_forwarded = internal.any(|name| headers.contains_key(name))
+        || accept::content_type(headers) == Some(VOUCHED_ACCEPT);
+    match request.extensions().get::<Peer>() {
+        Some(peer) if is_forwarded => peer.check_role(&[Role::Master, Role::Gateway]),
+        _ => Ok(()),
+    }
+}
+
+/// Applies the table to a gRPC request, and returns the caller's principal.
+///
+/// # Errors
+/// Fails if the method is not declared, or the caller may not use it.
+pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Status> {
+    let path = parts.uri.path();
+    let Some(method) = table::GRPC.iter().find(|method| method.path == path) else {
+        return Err(Status::unimplemented(format!("unknown method {path}")));
+    };
+    let peer = parts.extensions.get::<Peer>();
+    let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
+    let deny = |reason: String| {
+        access.tls.note_refusal(peer, &reason);
+        Status::permission_denied(reason)
+    };
+    // Older gateways forward the gRPC requests of their clients under their own certificate.
+    if parts.headers.contains_key(FORWARDED_BY) {
+        return Err(deny("gRPC is not forwarded: connect to a master".into()));
+    }
+    let principal = access.authenticator.identify(parts);
+    let log_in = || match Authenticator::refusal(parts) {
+        Some(Refusal::Invalid(text)) => Status::unauthenticated(text),
+        Some(Refusal::Forbidden(text)) => Status::permission_denied(text),
+        Some(Refusal::Unavailable(text)) => Status::unavailable(text),
+        None => Status::unauthenticated(
+            "this command requires authentication: run `caprock login` first, or pass a valid \
+             --principal and --secret-file",
+        ),
+    };
+    if !method.roles.is_empty() {
+        match peer.check_role(method.roles) {
+            Ok(()) => {}
+            // A user is an operator, however it authenticates. The ACLs decide what it may do.
+            Err(error @ NotAllowed::Nobody { .. }) if method.roles.contains(&Role::Operator) => {
+                if principal.is_none() {
+                    access.tls.note_refusal(peer, &error.to_string());
+                    return Err(log_in());
+                }
+            }
+            Err(error) => return Err(deny(error.to_string())),
+        }
+    }
+    // ACLs do not apply to masters, because a master's key can sign any certificate. This also lets
+    // an administrator who is locked out by the ACLs regain access.
+    if peer.identity().map(Identity::role) == Some(Role::Master) {
+        return Ok(peer.principal());
+    }
+    if principal.is_none() && access.authenticator.requires(method.rule.realm) {
+        return Err(log_in());
+    }
+    let acls = &access.acls.common();
+    let authorized = method.rule.authorize(acls, principal.as_deref(), path);
+    authorized.map_err(|denied| deny(denied.to_string()))?;
+    Ok(principal)
+}
+
+/// Applies the table to a call of the operator API, and returns its caller.
+///
+/// # Errors
+/// Returns a 401, 403 or 501 response if the call is rejected.
+pub fn check_call(access: &Access, parts: &Parts, name: &str) -> Result<Caller, Box<Reply>> {
+    let rule = policy::rule_of_call(table::CALLS, name)?;
+    rule.check_origin(&parts.extensions)?;
+    let principal = access.authenticator.authenticate(rule.realm, parts)?;
+    let caller = access.acls.caller(principal.as_deref(), parts);
+    caller.check_rule(rule, name)?;
+    Ok(caller)
+}
+
+/// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.
+///
+/// # Errors
+/// Fails if the ACLs deny the registration.
+pub fn check_registration(access: &Access, peer: Option<&Peer>) -> Result<(), Status> {
+    let principal = peer.and_then(Peer::identity).map(Identity::id);
+    let refused = if principal.is_none() && access.config.authenticate_agents {
+        "the masters have --authenticate-agents, so a Caprock agent needs a certificate: start \
+         the masters and the agent with --tls allow, and the agent with a join token"
+            .to_owned()
+    } else if access.acls.may_register_agent(principal) {
+        return Ok(());
+    } else {
+        let who = principal.unwrap_or("an agent without a certificate");
+        format!("the masters' --acls deny register_agents to {who}")
+    };
+    if let Some(peer) = peer {
+        access.tls.note_refusal(peer, &refused);
+    }
+    Err(Status::permission_denied(refused))
+}
+
+/// Checks that a Mesos agent with this CRAM-MD5 proof may register. The proof is empty if the agent
+/// has not authenticated.
+///
+/// # Errors
+/// Returns the reason why the agent may not register.
+pub fn check_mesos_agent(access: &Access, proof: &str) -> anyhow::Result<()> {
+    let principal = access
+        .authenticator
+        .mesos_agent(proof)
+        .map_err(|reason| anyhow!(reason))?;
+    if access.acls.may_register_agent(principal.as_deref()) {
+        return Ok(());
+    }
+    let who = principal
+        .as_deref()
+        .unwrap_or("an agent without --credential");
+    bail!("the masters' --acls deny register_agents to {who}")
+}
+
+/// Checks that an agent uses its own ID. Its certificate names the agent or, if an external PKI
+/// issued it, the agent's host.
+///
+/// # Errors
+/// Fails if the ID belongs to another agent.
+pub fn check_agent(access: &Access, peer: Option<&Peer>, id: &str) -> Result<(), Status> {
+    let shown = peer.and_then(|peer| Some((peer, peer.certificate.as_ref()?, peer.identity()?)));
+    let Some((peer, certificate, identity)) = shown else {
+        return Ok(());
+    };
+    if id.is_empty() || id == identity.id() {
+        return Ok(());
+    }
+    let registry = access.published.registry();
+    let known = registry.agent(&AgentId::from(id));
+    let host = known.map(|agent| agent.info.hostname.to_ascii_lowercase());
+    // The cluster's own CA certifies the host name that an agent asks for, which proves nothing.
+    let is_external = !is_own(&access.published, identity);
+    if is_external && host.is_some_and(|host| certificate.hosts.contains(&host)) {
+        return Ok(());
+    }
+    let refused = NotAllowed::Other {
+        who: identity.to_string(),
+        other: id.to_owned(),
+    };
+    access.tls.note_refusal(peer, &refused.to_string());
+    Err(Status::permission_denied(refused.to_string()))
+}
+
+/// Returns whether the cluster's own CA issued this identity, rather than an external PKI.
+pub fn is_own(published: &Published, identity: &Identity) -> bool {
+    let registry = published.registry();
+    !registry.pki().authorities().is_empty() && registry.cluster_id() == Some(identity.cluster())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::net::IpAddr;
+    use std::time::SystemTime;
+
+    use caprock_master_api::headers::certified_principal;
+    use caprock_tls::{Certificate, Mode, Serial};
+
+    use super::*;
+
+    fn peer(role: Option<Role>, mode: Mode) -> Peer {
+        let own = IpAddr::from([10, 0, 0, 1]);
+        let certificate = role.map(|role| {
+            Certificate {
+                identity: Identity::new("c", role, "7").ok(),
+                name: "7".to_owned(),
+                hosts: BTreeSet::new(),
+                serial: Serial::new(&[1]),
+                not_before: SystemTime::UNIX_EPOCH,
+                not_after: SystemTime::UNIX_EPOCH,
+            }
+            .into()
+        });
+        Peer {
+            certificate,
+            ..Peer::plain((own, 4000).into(), own, mode)
+        }
+    }
+
+    fn request(path: &str, header: (&str, &str), peer: Peer) -> Request<()> {
+        let request = Request::post(path).header(header.0, header.1);
+        request.extension(peer).body(()).unwrap()
+    }
+
+    #[test]
+    fn only_masters_and_gateways_forward_requests() {
+        for header in [
+            ("caprock-resumes", "1"),
+            ("content-type", VOUCHED_ACCEPT),
+            ("caprock-forwarded-by", "x"),
+        ] {
+            for mode in [Mode::Allow, Mode::Require] {
+                let passes = |role| check_peer(&request("/api/v1", header, peer(role, mode)));
+                for role in Role::ALL {
+                    let forwards = matches!(role, Role::Master | Role::Gateway);
+                    assert_eq!(passes(Some(role)).is_ok(), forwards, "{header:?}, {role}");
+                }
+                assert_eq!(passes(None).is_ok(), mode == Mode::Allow, "{header:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_masters_and_gateways_name_another_principal() {
+        let principal = |role, forwarded: bool| {
+            let header = match forwarded {
+                true => "caprock-forwarded-by",
+                false => "x-other",
+            };
+            let mut request = request("/state", (header, "x"), peer(role, Mode::Allow));
+            request
+                .headers_mut()
+                .insert(PRINCIPAL, "alice".parse().unwrap());
+            certified_principal(&request.into_parts().0)
+        };
+        assert_eq!(
+            principal(Some(Role::Gateway), true).as_deref(),
+            Some("alice")
+        );
+        assert_eq!(
+            principal(Some(Role::Master), false).as_deref(),
+            Some("master-7")
+        );
+        assert_eq!(principal(Some(Role::Operator), true).as_deref(), Some("7"));
+        assert_eq!(principal(Some(Role::Agent), true), None);
+        assert_eq!(principal(None, true), None);
+    }
+}

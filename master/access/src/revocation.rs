@@ -1,0 +1,104 @@
+//! Ends open streams when their caller loses access. Every master checks its own streams against
+//! its own files, so this also covers those that it forwards.
+
+use std::sync::{Arc, OnceLock};
+
+use caprock_auth::credentials;
+use caprock_auth::standing::{CHECK_INTERVAL, Standing};
+use caprock_master_api::headers::DRIVER_PROOF;
+use caprock_master_state::published::Published;
+use caprock_model::FrameworkId;
+use http::HeaderMap;
+
+use crate::access::{Acls, Authenticator};
+
+/// The access with which an operator's request began.
+#[derive(Debug, Clone)]
+pub struct Grant<'a> {
+    authenticator: &'a Arc<Authenticator>,
+    acls: &'a Arc<Acls>,
+    standing: Standing,
+}
+
+impl<'a> Grant<'a> {
+    pub fn new(
+        authenticator: &'a Arc<Authenticator>,
+        acls: &'a Arc<Acls>,
+        principal: Option<String>,
+        headers: &HeaderMap,
+    ) -> Self {
+        let passwords = authenticator.passwords.current();
+        Self {
+            authenticator,
+            acls,
+            standing: Standing::new(principal, headers, acls.common(), passwords),
+        }
+    }
+
+    /// Completes when the caller has lost a permission or its password, or its token has expired.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (authenticator, acls) = (Arc::clone(self.authenticator), Arc::clone(self.acls));
+        let mut standing = self.standing.clone();
+        async move {
+            while !authenticator.has_expired(standing.principal())
+                && !standing.is_lost(acls.common(), &authenticator.passwords.current())
+            {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// The right of a scheduler to keep its stream. Closing the stream starts the failover timeout,
+/// which can kill tasks, so other losses and a changed password do not count.
+#[derive(Debug)]
+pub struct Tenure {
+    pub authenticator: Arc<Authenticator>,
+    pub acls: Arc<Acls>,
+    pub published: Arc<Published>,
+    pub principal: Option<String>,
+}
+
+impl Tenure {
+    /// Completes when the principal may no longer run the framework, whose ID is set once it has
+    /// subscribed. `headers` are those of its SUBSCRIBE.
+    pub fn lost(
+        self,
+        headers: &HeaderMap,
+        framework: Arc<OnceLock<FrameworkId>>,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let has_sent_password =
+            credentials::token(headers, "basic").is_some() || headers.contains_key(DRIVER_PROOF);
+        let needs_password = has_sent_password && self.has_password();
+        async move {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                let Some(id) = framework.get() else {
+                    continue;
+                };
+                let has_expired = self.authenticator.has_expired(self.principal.as_deref());
+                if has_expired || (needs_password && !self.has_password()) || !self.may_keep(id) {
+                    let text = "closing the stream of a scheduler that has lost access";
+                    return tracing::warn!(framework = %id, principal = self.principal, "{text}");
+                }
+            }
+        }
+    }
+
+    fn has_password(&self) -> bool {
+        let passwords = self.authenticator.passwords.current();
+        (self.principal.as_deref()).is_some_and(|name| passwords.secret(name).is_some())
+    }
+
+    fn may_keep(&self, id: &FrameworkId) -> bool {
+        let registry = self.published.registry();
+        registry.framework(id).is_none_or(|framework| {
+            let principal = framework
+                .info
+                .principal
+                .as_ref()
+                .or(self.principal.as_ref());
+            (self.acls).may_keep_framework(principal.map(String::as_str), &framework.info)
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! The DNS server of a master: its UDP and TCP sockets.
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use caprock_discovery::Cluster;
+use caprock_discovery::dns::{Response, Server, Transport};
+use caprock_http::server;
+use caprock_master_state::config::DnsFlags;
+use caprock_master_state::machine::Leading;
+use caprock_process::open_files::Rank;
+use caprock_process::supervise;
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::forward::Forwarder;
+use super::hosts::Hosts;
+use super::{Discovery, stale, udp};
+
+pub(super) const PACKET_BYTES_MAX: usize = u16::MAX as usize;
+/// Limits on concurrent work.
+const UDP_QUERIES_MAX: usize = 1024;
+const CONNECTIONS_MAX: usize = 256;
+const QUERIES_PER_CONNECTION_MAX: usize = 128;
+/// A query has a single name of up to 255 bytes, so this leaves ample room for options.
+const TCP_QUERY_BYTES_MAX: usize = 4096;
+/// A TCP connection is closed when the client takes longer to send a query or to read a response.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an answer waits for the first lookup of a host name.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause after a socket error, such as a lack of file descriptors.
+const ERROR_PAUSE: Duration = Duration::from_millis(50);
+
+/// The bound sockets.
+#[derive(Debug)]
+pub struct Sockets(Vec<(udp::Socket, TcpListener)>);
+
+impl Sockets {
+    pub async fn bind(flags: &DnsFlags) -> anyhow::Result<Self> {
+        let mut sockets = Vec::new();
+        for &address in &flags.listen {
+            let bound = async {
+                let udp = udp::Socket::bind(address).await?;
+                let tcp = server::bind(udp.local_addr()?)?;
+                io::Result::Ok((udp, tcp))
+            };
+            let bound = bound.await;
+            let advice = match bound.as_ref().map_err(io::Error::kind) {
+                Err(io::ErrorKind::PermissionDenied) => {
+                    "; ports below 1024 need the capability CAP_NET_BIND_SERVICE"
+                }
+                Err(io::ErrorKind::AddrInUse) if address.ip().is_unspecified() => {
+                    "; a local resolver may use this port, so name one IP address of this host"
+                }
+                _ => "",
+            };
+            let failed = || format!("cannot listen on {address} (--dns-listen{advice})");
+            sockets.push(bound.with_context(failed)?);
+        }
+        Ok(Self(sockets))
+    }
+
+    /// Answers queries until the result is dropped.
+    pub fn serve(self, discovery: &Arc<Discovery>) -> JoinSet<()> {
+        let flags = &discovery.config.dns;
+        let responder = Arc::new(Responder {
+            discovery: Arc::clone(discovery),
+            server: Server {
+                domains: flags.domains.clone(),
+                ttl_seconds: flags.ttl_seconds,
+                forwards: !flags.forward.is_empty(),
+            },
+            hosts: Hosts::default(),
+            forwarder: Forwarder::new(&flags.forward),
+        });
+        let mut tasks = JoinSet::new();
+        for (udp, tcp) in self.0 {
+            if let Ok(address) = udp.local_addr() {
+                tracing::info!(%address, "serving DNS");
+            }
+            let udp = serve_udp(Arc::clone(&responder), Arc::new(udp));
+            tasks.spawn(supervise::essential("DNS over UDP", udp));
+            let tcp = serve_tcp(Arc::clone(&responder), tcp);
+            tasks.spawn(supervise::essential("DNS over TCP", tcp));
+        }
+        tasks
+    }
+}
+
+struct Responder {
+    discovery: Arc<Discovery>,
+    server: Server,
+    hosts: Hosts,
+    forwarder: Forwarder,
+}
+
+impl Responder {
+    async fn respond(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let discovery = &*self.discovery;
+        let catalog = discovery.catalog().await;
+        let masters = discovery.store.member_addresses().borrow().clone();
+        let leadership = discovery.store.current_leadership();
+        let cluster = catalog.as_deref().map(|catalog| Cluster {
+            catalog,
+            masters: &masters,
+            leader: leadership.leader().map(|leader| leader.address.as_str()),
+        });
+        let seed = uuid::Uuid::new_v4().as_u64_pair().1;
+        let attempt = || {
+            let mut pending = Vec::new();
+            let mut resolve = |name: &str| {
+                let addresses = self.hosts.get(name);
+                let known = addresses.borrow().clone();
+                pending.extend(known.is_none().then_some(addresses));
+                known.unwrap_or_default()
+            };
+            let response = (self.server).answer(query, transport, cluster, &mut resolve, seed);
+            (response, pending)
+        };
+        let (mut response, mut pending) = attempt();
+        if !pending.is_empty() {
+            let lookups = join_all(pending.iter_mut().map(|lookup| lookup.changed()));
+            if timeout(RESOLVE_TIMEOUT, lookups).await.is_err() {
+                tracing::debug!("answering a DNS query before all host names are resolved");
+            }
+            response = attempt().0;
+        }
+        match response {
+            Response::Send(bytes) if stale::is_stale(&discovery.published) => {
+                let is_superseded = discovery.is_superseded();
+                let Some(bytes) = stale::weaken(bytes).filter(|_| !is_superseded) else {
+                    return stale::failure(&self.server, query, transport);
+                };
+                tokio::time::sleep(stale::DELAY).await;
+                Some(bytes)
+            }
+            Response::Send(bytes) => Some(bytes),
+            Response::Ignore => None,
+            Response::Forward { on_failure } => {
+                self.forwarder.forward(query, transport, on_failure).await
+            }
+        }
+    }
+}
+
+async fn serve_udp(responder: Arc<Responder>, socket: Arc<udp::Socket>) {
+    let mut queries = JoinSet::new();
+    let mut buffer = vec![0; PACKET_BYTES_MAX];
+    loop {
+        while queries.try_join_next().is_some() {}
+        while queries.len() >= UDP_QUERIES_MAX {
+            queries.join_next().await;
+        }
+        let (datagrams, path) = match socket.receive(&mut buffer).await {
+            Ok(received) => received,
+            Err(error) => {
+                tracing::debug!(%error, "cannot receive a DNS query");
+                tokio::time::sleep(ERROR_PAUSE).await;
+                continue;
+            }
+        };
+        for query in datagrams {
+            let (responder, socket) = (Arc::clone(&responder), Arc::clone(&socket));
+            queries.spawn(async move {
+                if let Some(response) = responder.respond(&query, Transport::Udp).await
+                    && let Err(error) = socket.respond(path, &response).await
+                {
+                    tracing::debug!(client = %path.client, %error, "cannot send a DNS response");
+                }
+            });
+        }
+    }
+}
+
+async fn serve_tcp(responder: Arc<Responder>, listener: TcpListener) {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = listener.accept().await;
+        while connections.try_join_next().is_some() {}
+        match accepted {
+            // The last file descriptors are reserved for agents and other masters.
+            Ok((stream, _))
+                if connections.len() < CONNECTIONS_MAX
+                    && Rank::needed_for(stream.as_raw_fd()) == Some(Rank::Client) =>
+            {
+                connections.spawn(serve_connection(Arc::clone(&responder), stream));
+            }
+            Ok((_, client)) => tracing::debug!(%client, "too many DNS connections"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot accept a DNS connection");
+                tokio::time::sleep(ERROR_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Answers the queries of a connection concurrently, so that none waits behind a forwarded one
+/// (RFC 7766, section 6.2.1.1).
+async fn serve_connection(responder: Arc<Responder>, stream: TcpStream) {
+    let (reader, mut writer) = stream.into_split();
+    let queries = stream::unfold(reader, |mut reader| async move {
+        let query = timeout(IDLE_TIMEOUT, read_message(&mut reader, TCP_QUERY_BYTES_MAX));
+        let query = query.await.ok()?.ok()?;
+        Some((query, reader))
+    });
+    let responses = queries.map(|query| {
+        let responder = Arc::clone(&responder);
+        async move { responder.respond(&query, Transport::Tcp).await }
+    });
+    let mut responses = pin!(responses.buffer_unordered(QUERIES_PER_CONNECTION_MAX));
+    while let Some(Some(response)) = responses.next().await {
+        let written = timeout(IDLE_TIMEOUT, write_message(&mut writer, &response)).await;
+        if !matches!(written, Ok(Ok(()))) {
+            return;
+        }
+    }
+}
+
+pub(super) async fn read_message(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: usize,
+) -> io::Result<Vec<u8>> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > bytes_max {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut message = vec![0; length];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+pub(super) async fn write_message(
+    stream: &mut (impl AsyncWrite + Unpin),
+    message: &[u8],
+) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    let framed = [&length.to_be_bytes()[..], message].concat();
+    stream.write_all(&framed).await
+}

@@ -1,0 +1,169 @@
+//! The way into the job runner. A request gets the jobs only behind the rights of its caller.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use caprock_jobs::access::{Guarded, Judge};
+use caprock_jobs::view::Summary;
+use caprock_jobs::{JobId, Jobs};
+use caprock_master_access::{Approved, Caller, SecretName};
+use caprock_master_state::published::Published;
+use caprock_model::Millis;
+use caprock_model::team::Teams;
+use caprock_process::metrics::Values;
+use caprock_proto::caprock::registry::ChangeTeam;
+use tokio::sync::{mpsc, oneshot};
+
+use super::waiters::Waiters;
+use super::{Answer, Load, Requests, Trace, Work};
+
+/// Capacity of the request channel.
+const QUEUE: usize = 256;
+
+/// Sends requests from HTTP handlers to the runner.
+#[derive(Clone)]
+pub struct JobsHandle {
+    work: mpsc::Sender<Work>,
+    published: Arc<Published>,
+    root_submissions: bool,
+    pub(super) load: Arc<Load>,
+    pub waiters: Arc<Waiters>,
+}
+
+impl std::fmt::Debug for JobsHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JobsHandle").finish_non_exhaustive()
+    }
+}
+
+impl JobsHandle {
+    /// Creates a handle and the receiver to pass to [`spawn`](super::spawn).
+    pub fn new(published: Arc<Published>, root_submissions: bool) -> (Self, Requests) {
+        let (work, requests) = mpsc::channel(QUEUE);
+        let (load, waiters) = Default::default();
+        (
+            Self {
+                work,
+                published,
+                root_submissions,
+                load,
+                waiters,
+            },
+            Requests(requests),
+        )
+    }
+
+    /// Returns whether this leader only lists and cancels jobs.
+    pub fn is_disabled(&self) -> bool {
+        self.load.disabled.load(Ordering::Relaxed)
+    }
+
+    /// Adds the runner's gauges.
+    pub fn gauges(&self, values: &mut Values) {
+        let (waiting, running) = (&self.load.waiting, &self.load.running);
+        let disabled = self.is_disabled();
+        values.set(
+            "caprock/jobs/runner_disabled",
+            f64::from(u8::from(disabled)),
+        );
+        for (name, count) in [("waiting", waiting), ("running", running)] {
+            let count = count.load(Ordering::Relaxed) as f64;
+            values.set(format!("caprock/jobs/tasks_{name}"), count);
+        }
+    }
+
+    /// Adds the runner's counters.
+    pub fn counters(&self, values: &mut Values) {
+        let crashes = self.load.crashes.load(Ordering::Relaxed);
+        values.set("caprock/jobs/runner_crashes", crashes as f64);
+    }
+
+    /// Runs `work` on the jobs as a caller may use them, with the rights that it has by then.
+    /// Returns the result after the changes and their `trace` are in the log, or `None` if this
+    /// member is not the leader, the write failed, or the runner crashed.
+    pub async fn ask_as<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        work: impl FnOnce(&mut Guarded<'_>, Millis) -> T + Send + 'static,
+        trace: impl FnOnce(&T) -> Option<Trace> + Send + 'static,
+    ) -> Option<T> {
+        let (caller, published) = (caller.clone(), Arc::clone(&self.published));
+        let root_submissions = self.root_submissions;
+        let guarded = move |jobs: &mut Jobs, now| {
+            let (caller, registry) = (caller.current(), published.registry_to_keep());
+            let judge = Judge {
+                rights: &caller,
+                registry: &registry,
+                root_submissions,
+            };
+            work(&mut Guarded::new(jobs, judge), now)
+        };
+        self.ask(guarded, trace).await
+    }
+
+    /// Returns an unfinished job that keeps a team from being deleted.
+    pub async fn job_of_team(&self, call: &Approved<ChangeTeam>) -> Option<Option<JobId>> {
+        let team = call.name.clone();
+        self.read(move |jobs| jobs.unfinished_of_team(&team)).await
+    }
+
+    /// Returns whether a new team would find the jobs or the usage of an earlier one.
+    pub async fn remembers_team(&self, call: &Approved<ChangeTeam>) -> Option<bool> {
+        let team = call.name.clone();
+        self.read(move |jobs| jobs.remembers_team(&team)).await
+    }
+
+    /// Returns a job that keeps a host name or a port from being assigned, with its name and that
+    /// host name or port.
+    pub async fn job_displaced_by(
+        &self,
+        _: &Approved<ChangeTeam>,
+        after: Teams,
+    ) -> Option<Option<(JobId, String, String)>> {
+        self.read(move |jobs| jobs.displaced_by(&after)).await
+    }
+
+    /// Returns the unfinished jobs that keep a secret from being deleted.
+    pub async fn users_of_secret(&self, name: &Approved<SecretName>) -> Option<Vec<JobId>> {
+        let name = name.0.clone();
+        self.read(move |jobs| jobs.users_of_secret(&name)).await
+    }
+
+    /// Returns the stored environments that are in use, for their cleanup.
+    pub async fn environments(&self) -> Option<Option<BTreeSet<String>>> {
+        self.read(Jobs::environments).await
+    }
+
+    /// Returns the services and the failed jobs of all teams, for the cluster's own verdict.
+    pub async fn services_and_failures(&self) -> Option<Vec<Summary>> {
+        self.read(Jobs::services_and_failures).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Jobs) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.ask(|jobs, _| read(jobs), |_| None).await
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Jobs, Millis) -> T + Send + 'static,
+        trace: impl FnOnce(&T) -> Option<Trace> + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        let work: Work = Box::new(move |jobs, now| {
+            let done = work(jobs, now);
+            let trace = trace(&done);
+            let send = Box::new(move || {
+                if sender.send(done).is_err() {
+                    tracing::debug!("job client disconnected before the response");
+                }
+            });
+            Answer { trace, send }
+        });
+        self.work.send(work).await.ok()?;
+        result.await.ok()
+    }
+}

@@ -1,0 +1,388 @@
+//! The I/O around [`caprock_jobs::session`]. Each step takes requests and events, writes records,
+//! and then makes calls and claims.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use caprock_jobs::session::{self, Intervals};
+use caprock_jobs::{Jobs, QueueLimits, Record, RestoreError};
+use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
+use caprock_model::{FrameworkId, Millis};
+use caprock_process::{clock, pauses, threads};
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
+use caprock_proto::mesos::v1::scheduler::{Event, call};
+use caprock_raft_store::{Leadership, ProposeError};
+use caprock_registry::{Outcome, RECEIPTS_REVISION, Registry};
+use futures::FutureExt;
+use futures::future::join_all;
+use tokio::sync::{mpsc, watch};
+
+use super::{Answer, RunnerContext, Work, time_zones};
+use crate::driver::{Answer as CallAnswer, EventStream};
+
+/// The maximum number of requests in one step.
+const BATCH: usize = 512;
+
+const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
+                        restart the masters without --job-runner=false";
+const CRASHED: &str = "the job runner has crashed and will restart in a few seconds; until then \
+                       jobs can only be listed and cancelled: see the leader's log";
+
+/// Why a session ended although this member may still be the leader.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{0}")]
+    Corrupt(#[from] RestoreError),
+    #[error("panic: {0}")]
+    Panic(String),
+    #[error("the log rejected a write: {0}")]
+    NotWritten(String),
+    /// The write may still be committed.
+    #[error("the outcome of a write is unknown: {0}")]
+    Unknown(String),
+}
+
+impl Failure {
+    /// Returns whether an immediate restart would probably fail in the same way.
+    pub fn is_crash(&self) -> bool {
+        matches!(self, Self::Corrupt(_) | Self::Panic(_))
+    }
+}
+
+/// Whether a session runs jobs, or only lists and cancels them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Enabled,
+    Disabled,
+    /// The runner is disabled for this long after a crash.
+    Crashed(Duration),
+}
+
+/// The job runner while this member is the leader.
+pub(super) struct Session<'a> {
+    master: &'a Arc<RunnerContext>,
+    term: u64,
+    serial: u64,
+    mode: Mode,
+    core: session::Session,
+    stream: Option<EventStream>,
+}
+
+/// The published state of this master.
+struct Cluster<'a>(&'a RunnerContext);
+
+impl session::Cluster for Cluster<'_> {
+    fn registry(&self) -> impl Deref<Target = Registry> {
+        self.0.published.registry_to_keep()
+    }
+
+    fn view(&self) -> impl Deref<Target = LeaderView> {
+        self.0.published.view()
+    }
+
+    fn common_revision(&self) -> u32 {
+        self.0.store.common_revision()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.0.store.epoch() > 1
+    }
+}
+
+enum Wakeup {
+    Work(Work),
+    Event(Option<Arc<Event>>),
+    /// The time for the next step has come, or the supply has changed.
+    Due,
+    Leadership,
+    Stop,
+}
+
+impl<'a> Session<'a> {
+    pub async fn new(
+        master: &'a Arc<RunnerContext>,
+        (term, serial): (u64, u64),
+        mode: Mode,
+        after: Option<&Failure>,
+    ) -> Result<Self, Failure> {
+        if matches!(after, Some(Failure::Unknown(_))) {
+            // This empty write ensures that any earlier write of this term has been applied or
+            // never will be.
+            write(master, term, Vec::new(), Vec::new(), Vec::new()).await?;
+        }
+        let registry = master.published.registry_to_keep();
+        let records = registry.job_records();
+        let (now, records) = (clock::now(), records.map(|(key, value)| (key, &value[..])));
+        let mut jobs = match mode {
+            Mode::Enabled => Jobs::restore(now, records)?,
+            Mode::Disabled => Jobs::restore_disabled(now, records, DISABLED.to_owned()),
+            Mode::Crashed(_) => Jobs::restore_disabled(now, records, CRASHED.to_owned()),
+        };
+        jobs.begin_epoch(master.store.epoch());
+        let user = match master.config.root_submissions {
+            true => "root",
+            false => "nobody",
+        };
+        let roles = master.config.roles.as_ref();
+        jobs.configure(user, roles.map(|roles| roles.iter().cloned().collect()));
+        jobs.set_queue_limits(QueueLimits {
+            jobs: master.config.admission.max_queued_jobs,
+            tasks: master.config.admission.max_queued_tasks,
+        });
+        Ok(Self {
+            master,
+            term,
+            serial,
+            mode,
+            core: session::Session::new(now, jobs, Intervals::default()),
+            stream: None,
+        })
+    }
+
+    /// Runs until this member stops being the leader, or the pause after a crash has elapsed.
+    pub async fn run(
+        &mut self,
+        leadership: &mut watch::Receiver<Leadership>,
+        requests: &mut mpsc::Receiver<Work>,
+    ) -> Result<(), Failure> {
+        let own = Some((self.term, self.serial));
+        let (started, cluster) = (Instant::now(), Cluster(self.master));
+        let mut zones = time_zones::Watcher::new();
+        while leadership.borrow().own() == own {
+            if matches!(self.mode, Mode::Crashed(pause) if started.elapsed() >= pause) {
+                break;
+            }
+            if let Some(subscribe) = self.core.subscription_due(clock::now(), &cluster) {
+                self.subscribe(subscribe).await;
+            }
+            let (mut work, mut event) = (None, None);
+            match self.wait(leadership, requests).await {
+                Wakeup::Stop => return Ok(()),
+                Wakeup::Leadership => continue,
+                Wakeup::Due => {}
+                Wakeup::Work(first) => work = Some(first),
+                Wakeup::Event(Some(first)) => event = Some(first),
+                Wakeup::Event(None) => self.core.disconnected(),
+            }
+            // A step that only answers requests notifies if it writes. Otherwise each read of a
+            // waiting request would cause the next one.
+            if work.is_none() {
+                self.master.jobs.waiters.notify();
+            }
+            let more = std::iter::from_fn(|| requests.try_recv().ok()).take(BATCH);
+            let answers = self.step(work.into_iter().chain(more), event);
+            self.apply_effects(answers).await?;
+            let now = self.read_clock();
+            if self.core.reconcile_if_due(now, &cluster) {
+                self.apply_effects(Vec::new()).await?;
+            }
+            if let Some(database) = zones.poll() {
+                self.core.jobs.set_time_zones(database);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the steady clock, and reports the pauses that it includes to the runner.
+    fn read_clock(&mut self) -> Millis {
+        let reading = pauses::read();
+        self.core.jobs.set_leader_pauses(reading.paused);
+        reading.steady
+    }
+
+    /// Takes one step with these requests, this event, and the events that are waiting.
+    fn step(&mut self, work: impl Iterator<Item = Work>, event: Option<Arc<Event>>) -> Vec<Answer> {
+        let (master, now) = (self.master, self.read_clock());
+        let jobs = &mut self.core.jobs;
+        jobs.set_wall_clock(now, clock::wall());
+        let accounts = master.published.registry().accounts().clone();
+        jobs.set_state_space(accounts, master.config.sizes.max_state_size);
+        let framework = FrameworkId::from(jobs.framework_id());
+        let more = std::iter::from_fn(|| self.stream.as_mut()?.events.try_recv().ok());
+        let events = event
+            .into_iter()
+            .chain(more.take(session::EVENTS_PER_STEP))
+            .inspect(|event| {
+                master.framework_metrics.count_event(&framework, event);
+                if let Some(error) = &event.error {
+                    tracing::warn!(error = error.message, "job runner lost its subscription");
+                }
+            });
+        let answers = self.core.step(now, &Cluster(master), work, events);
+        let refused = self.core.jobs.take_space_refusals();
+        master.published.state_refusals.add(self.term, refused);
+        if !self.core.is_subscribed() {
+            self.stream = None;
+        }
+        answers
+    }
+
+    async fn wait(
+        &mut self,
+        leadership: &mut watch::Receiver<Leadership>,
+        requests: &mut mpsc::Receiver<Work>,
+    ) -> Wakeup {
+        let now = clock::now();
+        let next = self.core.next_step(now, &Cluster(self.master));
+        let sleep = Duration::from_millis(u64::try_from(next.since(now).0).unwrap_or(0));
+        let event = async {
+            match &mut self.stream {
+                Some(stream) => stream.events.recv().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            changed = leadership.changed() => match changed {
+                Ok(()) => Wakeup::Leadership,
+                Err(_) => Wakeup::Stop,
+            },
+            work = requests.recv() => work.map_or(Wakeup::Stop, Wakeup::Work),
+            event = event => Wakeup::Event(event),
+            () = self.master.published.new_supply.notified() => Wakeup::Due,
+            () = tokio::time::sleep(sleep) => Wakeup::Due,
+        }
+    }
+
+    /// Writes the changed records, answers the requests, and makes the calls, in this order.
+    async fn apply_effects(&mut self, mut answers: Vec<Answer>) -> Result<(), Failure> {
+        self.master.jobs.load.set(self.core.jobs.load());
+        let effects = self.core.take_effects();
+        let (mut audit, mut receipts) = (Vec::new(), Vec::new());
+        for trace in answers.iter_mut().filter_map(|answer| answer.trace.take()) {
+            audit.extend(trace.audit);
+            receipts.extend(trace.receipt);
+        }
+        if !effects.records.is_empty() {
+            self.master.jobs.waiters.notify();
+            let mut pieces = caprock_jobs::split_write(effects.records);
+            let last = pieces.pop().unwrap_or_default();
+            for records in pieces {
+                let audit = std::mem::take(&mut audit);
+                write(self.master, self.term, records, audit, Vec::new()).await?;
+            }
+            // A receipt promises that all changes of its request have been written.
+            write(self.master, self.term, last, audit, receipts).await?;
+        } else if !receipts.is_empty() && self.master.store.common_revision() >= RECEIPTS_REVISION {
+            // A request that changed nothing also needs its receipt, because a late retry might.
+            write(self.master, self.term, Vec::new(), Vec::new(), receipts).await?;
+        }
+        for answer in answers {
+            (answer.send)();
+        }
+        let Some(stream_id) = self.stream.as_ref().map(|stream| stream.stream_id.clone()) else {
+            return Ok(());
+        };
+        let (master, framework) = (self.master, self.core.jobs.framework_id());
+        let caller = Caller {
+            stream_id: Some(stream_id),
+            term: Some(self.term),
+            is_job_runner: true,
+            ..Caller::default()
+        };
+        let claims = effects.claims.into_iter().map(|mut call| {
+            let (store, dns) = (&master.store, &master.config.dns);
+            crate::discovery::environment::add_to_launches(store, &master.tls, dns, &mut call);
+            let tasks = session::task_ids(&call);
+            let answer = (master.driver).job_call(caller.clone(), framework.as_str().into(), call);
+            async move { (tasks, answer.await) }.left_future()
+        });
+        let calls = effects.calls.into_iter().map(|call| {
+            master.framework_metrics.count_call(&call);
+            let answer = master.driver.call(caller.clone(), call);
+            async move { (Vec::new(), answer.await) }.right_future()
+        });
+        // The calls arrive in this order and are answered once they are committed.
+        for (tasks, answer) in join_all(calls.chain(claims)).await {
+            let CallAnswer::Reply(reply) = answer else {
+                continue;
+            };
+            match &reply {
+                Reply::Accepted | Reply::Ok => {}
+                Reply::Conflict(cause) => tracing::debug!(cause, "a claim was refused"),
+                _ => tracing::info!(?reply, "job runner call was rejected"),
+            }
+            self.core.answered(clock::now(), &tasks, &reply);
+        }
+        Ok(())
+    }
+
+    async fn subscribe(&mut self, subscribe: call::Subscribe) {
+        let framework_id = self.core.jobs.framework_id();
+        let caller = Caller {
+            term: Some(self.term),
+            is_job_runner: true,
+            ..Caller::default()
+        };
+        let driver = &self.master.driver;
+        let answer = driver
+            .subscribe(caller, Some(framework_id), subscribe)
+            .await;
+        let trouble = match answer {
+            CallAnswer::Stream(stream) if stream.error.is_none() => {
+                self.stream = Some(stream);
+                // The runner reads all of its tasks now, which must not delay the other frameworks.
+                let (now, cluster) = (self.read_clock(), Cluster(self.master));
+                return threads::compute(true, || self.core.subscribed(now, &cluster));
+            }
+            CallAnswer::Stream(stream)
+                if stream.error == Some(SubscribeError::FrameworkRemoved) =>
+            {
+                tracing::info!("job runner framework was removed; subscribing with a new ID");
+                let now = self.read_clock();
+                return self.core.framework_removed(now);
+            }
+            CallAnswer::Stream(mut stream) => match stream.events.recv().await {
+                Some(event) => event.error.as_ref().map(|error| error.message.clone()),
+                None => None,
+            },
+            CallAnswer::Reply(Reply::BadRequest(text) | Reply::Forbidden(text)) => Some(text),
+            CallAnswer::Reply(_) => None,
+        };
+        if let Some(text) = trouble {
+            tracing::warn!(error = text, "job runner cannot subscribe");
+            let trouble = format!("the job runner cannot subscribe: {text}");
+            self.core.jobs.set_trouble(trouble);
+        }
+    }
+}
+
+/// Writes records to the log, in this term or not at all.
+async fn write(
+    master: &RunnerContext,
+    term: u64,
+    records: Vec<Record>,
+    mut audit: Vec<AuditRecord>,
+    receipts: Vec<Receipt>,
+) -> Result<(), Failure> {
+    caprock_master_state::events::jobs::annotate(
+        &master.published.registry_to_keep(),
+        &records,
+        &mut audit,
+    );
+    let record = |record: Record| JobRecord {
+        key: record.key,
+        value: record.value.into(),
+    };
+    let records = records.into_iter().map(record).collect();
+    let command = Command::WriteJobs(WriteJobs { records });
+    let mut entry = caprock_registry::entry(clock::now(), command);
+    entry.audit = audit;
+    entry.receipts = receipts;
+    if !entry.receipts.is_empty() {
+        entry.forget_keys_to = Some(master.published.view().keys_expired_to);
+    }
+    let written = master.store.propose_in_term(
+        term,
+        caprock_master_state::audit::encode(&master.store, entry),
+    );
+    match written.await {
+        Ok(proposed) => match proposed.outcome {
+            Outcome::Rejected(rejection) => Err(Failure::NotWritten(rejection.to_string())),
+            _ => Ok(()),
+        },
+        Err(ProposeError::Unknown { reason }) => Err(Failure::Unknown(reason)),
+        Err(error) => Err(Failure::NotWritten(error.to_string())),
+    }
+}

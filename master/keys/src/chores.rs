@@ -1,0 +1,29 @@
+//! Starts the tasks that maintain keys, certificates, secrets and backups.
+
+use std::sync::Arc;
+
+use caprock_master_state::chores::restarting;
+use caprock_process::supervise;
+use tokio::task::JoinSet;
+
+use crate::backups::{self, BackupTask};
+use crate::keys;
+use crate::pki::{self, Pki};
+use crate::secrets::environments::InUse;
+use crate::secrets::{self, SecretStore};
+
+/// Adds the tasks to `chores`.
+pub fn start(
+    chores: &mut JoinSet<()>,
+    pki: &Arc<Pki>,
+    secrets: &Arc<SecretStore>,
+    in_use: InUse,
+    backup_task: &Arc<BackupTask>,
+) {
+    chores.spawn(restarting("scheduled snapshots", backup_task, backups::run));
+    chores.spawn(restarting("keys", &pki.keys, keys::keep));
+    chores.spawn(restarting("certificates", pki, pki::keep));
+    let secrets = Arc::clone(secrets);
+    let keep = move || secrets::keep(Arc::clone(&secrets), Arc::clone(&in_use));
+    chores.spawn(supervise::restarting("keys of secrets", keep));
+}

@@ -1,0 +1,17 @@
+//! Everything in a master that needs a private key: certificates, secrets, tokens and backups. Only
+//! this crate decrypts a secret.
+//!
+//! Reading order: [`keys`] (the keys that masters share outside the log); [`pki`] (the cluster's
+//! certificates); [`secrets`] (secrets, and the keys that sign tokens); [`bearer`] (verifies a
+//! request's token); [`backups`] and [`snapshot_file`]; [`offline`] and [`rehearsal`] (restores and
+//! stopped members, for the CLI). [`chores`] starts the background tasks.
+
+pub mod backups;
+pub mod bearer;
+pub mod chores;
+pub mod keys;
+pub mod offline;
+pub mod pki;
+pub mod rehearsal;
+pub mod secrets;
+pub mod snapshot_file;

@@ -1,0 +1,132 @@
+//! The host names and IP addresses in certificates. Caprock's own processes check roles, but curl,
+//! browsers and schedulers check these names.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use anyhow::{Context, ensure};
+use caprock_master_state::config::MasterConfig;
+use caprock_master_state::machine::RegistryStore;
+use caprock_pki::authority::NAMES_MAX;
+use caprock_pki::names::{host_of, names_of, normalized};
+use caprock_registry::CERTIFIED_NAMES_REVISION;
+use caprock_tls::Role;
+
+use super::Pki;
+
+/// Maximum number of names that an agent can request.
+const AGENT_NAMES_MAX: usize = 4;
+
+/// Returns the names of this master, including `--tls-extra-names`.
+pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String>> {
+    let own = names_of(&config.advertised_address(), config.hostname.as_deref());
+    let mut names = BTreeSet::from_iter(own);
+    for name in config
+        .tls_extra_names
+        .iter()
+        .filter(|it| !it.trim().is_empty())
+    {
+        names.insert(extra_name(name).with_context(|| {
+            format!(
+                "--tls-extra-names: '{name}' is not a DNS name or an IP address; give it without \
+                 a scheme or a port, and international names in their xn-- form"
+            )
+        })?);
+    }
+    ensure!(
+        names.len() <= NAMES_MAX,
+        "--tls-extra-names: a certificate can have at most {NAMES_MAX} names including this \
+         master's own, not {}",
+        names.len()
+    );
+    Ok(names)
+}
+
+/// Returns the names that the leader certifies for a process that connects from this address.
+pub(crate) async fn granted(pki: &Pki, role: Role, wanted: &[String], from: IpAddr) -> Vec<String> {
+    match role {
+        Role::Master | Role::Gateway => wanted.to_vec(),
+        Role::Agent => of_agent(pki, wanted, from.to_canonical()).await,
+        Role::Operator => Vec::new(),
+    }
+}
+
+/// Returns an agent's source address and the names that it requests, except names with which it
+/// could impersonate a master on another machine.
+async fn of_agent(pki: &Pki, wanted: &[String], from: IpAddr) -> Vec<String> {
+    let mut names = BTreeSet::from([from.to_string()]);
+    // Older masters accept a certificate as proof for any agent whose host name it contains.
+    if pki.store.common_revision() >= CERTIFIED_NAMES_REVISION {
+        let mut reserved = member_hosts(&pki.store).await;
+        if from.is_loopback() || reserved.contains(&from.to_string()) {
+            reserved.clear();
+        } else {
+            reserved.extend(pki.keystore.names());
+        }
+        reserved.extend(
+            pki.config
+                .tls_extra_names
+                .iter()
+                .filter_map(|it| extra_name(it)),
+        );
+        let wanted = wanted.iter().take(AGENT_NAMES_MAX);
+        let wanted = wanted.filter_map(|name| normalized(name));
+        names.extend(wanted.filter(|name| !reserved.contains(name)));
+    }
+    names.into_iter().collect()
+}
+
+/// Returns the host names and IP addresses of all members.
+pub(crate) async fn member_hosts(store: &RegistryStore) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for member in store.status().members {
+        hosts.extend(normalized(host_of(&member.address)));
+        let resolved = tokio::net::lookup_host(&member.address).await;
+        let resolved = resolved.into_iter().flatten();
+        hosts.extend(resolved.map(|address| address.ip().to_canonical().to_string()));
+    }
+    hosts
+}
+
+/// Normalizes an extra name, which can also be a wildcard such as `*.example.com`.
+fn extra_name(name: &str) -> Option<String> {
+    match name.trim().strip_prefix("*.") {
+        Some(domain) => normalized(domain).map(|domain| format!("*.{domain}")),
+        None => normalized(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_extra(names: &[String]) -> anyhow::Result<BTreeSet<String>> {
+        of_master(&MasterConfig {
+            tls_extra_names: names.to_vec(),
+            ..MasterConfig::default()
+        })
+    }
+
+    #[test]
+    fn extra_names_are_normalized_as_certificates_read_back() {
+        for (given, expected) in [
+            (" LB.Example.com. ", "lb.example.com"),
+            ("[2001:DB8:0::1]", "2001:db8::1"),
+            ("*.Example.com", "*.example.com"),
+        ] {
+            assert!(with_extra(&[given.to_owned()]).unwrap().contains(expected));
+        }
+        for bad in ["lb:5050", "https://lb", "0.0.0.0", "*", "a..b", "b\u{fc}ro"] {
+            let error = with_extra(&[bad.to_owned()]).unwrap_err().to_string();
+            assert!(error.contains("--tls-extra-names"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_names_is_limited() {
+        let room = NAMES_MAX - with_extra(&[]).unwrap().len();
+        let names: Vec<String> = (0..=room).map(|n| format!("lb{n}.test")).collect();
+        assert_eq!(with_extra(&names[..room]).unwrap().len(), NAMES_MAX);
+        assert!(with_extra(&names).is_err());
+    }
+}

@@ -1,0 +1,36 @@
+//! Starts the tasks that watch this member, the quorum and the cluster.
+
+use std::sync::Arc;
+
+use caprock_master_driver::DriverHandle;
+use caprock_master_state::chores::restarting;
+use caprock_master_state::events::elections;
+use caprock_process::supervise;
+use tokio::task::JoinSet;
+
+use crate::alarm_checks;
+use crate::consistency::{self, Checker};
+use crate::health_facts::HealthSources;
+use crate::leader_health::{self, LeaderHealth, Limits};
+
+/// Adds the tasks to `chores`.
+pub fn start(
+    chores: &mut JoinSet<()>,
+    driver: DriverHandle,
+    context: &Arc<LeaderHealth>,
+    limits: Limits,
+    sources: &Arc<HealthSources>,
+    checker: &Arc<Checker>,
+) {
+    let (health, store) = (Arc::clone(&context.health), context.store.clone());
+    let probe = move || leader_health::probe(Arc::clone(&health), driver.clone(), store.clone());
+    chores.spawn(supervise::restarting("event loop probe", probe));
+    let context = Arc::clone(context);
+    let monitor = move || leader_health::monitor(Arc::clone(&context), limits);
+    chores.spawn(supervise::restarting("leader health", monitor));
+    chores.spawn(restarting("events", sources, |sources| async move {
+        let elections = elections::run(&sources.store, &sources.admin.member);
+        tokio::join!(elections, alarm_checks::run(Arc::clone(&sources)));
+    }));
+    chores.spawn(restarting("digest comparison", checker, consistency::run));
+}

@@ -1,0 +1,38 @@
+//! `GET /ready`, `GET /metrics` and `GET /clients`: what a master reports about itself.
+
+use std::sync::Arc;
+
+use caprock_http::{prometheus, reply};
+use caprock_master_access::Caller;
+use caprock_master_access::admission::{Admission, ClientLoad};
+use caprock_master_monitoring::metrics::{self, MetricSources};
+use caprock_master_state::published::Published;
+use http::StatusCode;
+
+use crate::api::{Answer, Head, Json, State, Text};
+
+/// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
+/// otherwise with 503 and the reason.
+pub(crate) async fn ready(State(from): State<Arc<MetricSources>>) -> Answer<Text> {
+    Ok(Text(match from.store.why_not_ready() {
+        None => reply::text(StatusCode::OK, "ready\n"),
+        Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }))
+}
+
+pub(crate) async fn metrics(
+    State(from): State<Arc<MetricSources>>,
+    caller: Caller,
+    head: Head,
+) -> Answer<Text> {
+    let collected = tokio::task::spawn_blocking(move || metrics::by_kind(&from, &caller));
+    let metrics = collected.await.map_err(|it| reply::unfinished(&it))?;
+    Ok(Text(prometheus::answer(&head.headers, &metrics)))
+}
+
+pub(crate) async fn clients(
+    State(admission): State<Arc<Admission>>,
+    State(published): State<Arc<Published>>,
+) -> Answer<Json<Vec<ClientLoad>>> {
+    Ok(Json::of(&admission.clients(&published.registry())))
+}

@@ -1,0 +1,269 @@
+//! `/console/jobs`: the list, and with `?id` one job and a page of its tasks.
+//!
+//! The list shows the runs of a schedule as part of its row. With `?runs` they have rows of their
+//! own, and `?schedule` lists only the runs of that schedule.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use caprock_health::{is_degraded, is_troubled};
+use caprock_http::{Reply, reply};
+use caprock_jobs::access::Guarded;
+use caprock_jobs::view::{State, Summary, Task};
+use caprock_jobs::{JobId, Spec};
+use caprock_master_access::owners;
+use caprock_model::{AgentId, Millis, team};
+use caprock_process::clock;
+use caprock_registry::Registry;
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::listing::{self, Key, Row};
+use super::{Built, Parameters, Reader, not_found, tally};
+
+/// The overview names this many jobs that need attention, and counts the rest.
+const TROUBLED_SHOWN: usize = 5;
+/// A job runner that hangs must not delay the other parts of a response for longer than this.
+const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A page of jobs, or of the tasks of one job.
+#[derive(Serialize)]
+pub(super) struct Shown {
+    #[serde(flatten)]
+    page: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<ShownJob>,
+}
+
+#[derive(Serialize)]
+struct ShownJob {
+    #[serde(flatten)]
+    others: Value,
+    spec: Spec,
+}
+
+pub(super) async fn show(reader: Reader) -> Built<Shown> {
+    let Some(id) = reader.parameter("id").map(str::to_owned) else {
+        let jobs = listed(&reader).await?;
+        let page = move |it: &Reader| listing::page(rows(&jobs, it), &it.parameters);
+        let page = reader.build(page).await?;
+        return Ok(Shown { page, job: None });
+    };
+    let missing = not_found("job", &id);
+    let id = match id.parse::<JobId>() {
+        Ok(_) => id,
+        Err(_) => reader.selection.resolve(&id),
+    };
+    let detail = ask(&reader, move |jobs, _| {
+        let job = jobs.find(&id).ok()?;
+        let mut detail = job.detail().ok()?;
+        detail.summary = job.with_outlook(detail.summary);
+        Some(detail)
+    })
+    .await?;
+    let mut detail = detail.ok_or(missing)?;
+    let build = move |reader: &Reader| {
+        crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
+        let runs = std::mem::take(&mut detail.runs);
+        let registry = reader.console.published.registry_to_keep();
+        let rows = runs.iter().map(|run| RunRow::new(run, &registry));
+        // A schedule has no tasks. On its page, the parameters belong to the list of its runs.
+        let none = Parameters::new();
+        let is_schedule = detail.summary.kind == "scheduled";
+        let page = listing::page(
+            rows,
+            if is_schedule {
+                &none
+            } else {
+                &reader.parameters
+            },
+        )?;
+        let mut others = json!(detail);
+        others["state"] = state(&detail.summary).into();
+        let hostnames = detail.timeline.iter().filter_map(|attempt| {
+            let agent = registry.agent(&AgentId::from(attempt.agent.id.as_str()))?;
+            Some((agent.id.as_str(), &agent.info.hostname))
+        });
+        others["hostnames"] = json!(hostnames.collect::<BTreeMap<_, _>>());
+        let owner = owners::of_job(&detail.summary);
+        others["may_change"] = reader.may.change_job(owner).into();
+        if let Some(fields) = others.as_object_mut() {
+            fields.remove("spec");
+        }
+        let spec = detail.spec;
+        let job = Some(ShownJob { others, spec });
+        Ok(Shown { page, job })
+    };
+    reader.build(build).await
+}
+
+fn rows<'a>(jobs: &'a [Summary], reader: &'a Reader) -> impl Iterator<Item = JobRow<'a>> {
+    let schedules = jobs.iter().filter(|job| job.kind == "scheduled");
+    let mut runs: BTreeMap<JobId, Vec<&Summary>> = schedules.map(|it| (it.id, vec![])).collect();
+    for job in jobs {
+        if let Some(siblings) = job.started_by.and_then(|id| runs.get_mut(&id)) {
+            siblings.push(job);
+        }
+    }
+    jobs.iter().filter_map(move |job| {
+        let is_shown = match (reader.parameter("schedule"), job.started_by) {
+            (Some(wanted), schedule) => schedule.is_some_and(|id| id.to_string() == wanted),
+            (None, Some(id)) => reader.parameter("runs").is_some() || !runs.contains_key(&id),
+            (None, None) => true,
+        };
+        let runs = runs.get(&job.id).cloned().unwrap_or_default();
+        is_shown.then_some(JobRow { job, runs })
+    })
+}
+
+/// Returns the jobs' part of the overview, or null if the job runner does not respond.
+pub(super) async fn health(reader: &Reader) -> Value {
+    let Ok(jobs) = listed(reader).await else {
+        return Value::Null;
+    };
+    let now_ms = clock::wall().0;
+    let troubled = jobs.iter().rev().filter(|job| is_troubled(job, now_ms));
+    json!({
+        "states": tally(jobs.iter().map(state)),
+        "troubled_count": troubled.clone().count(),
+        "troubled": troubled.take(TROUBLED_SHOWN).map(summary_json).collect::<Value>(),
+    })
+}
+
+pub(super) async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
+    let selection = reader.selection.clone();
+    ask(reader, move |jobs, _| {
+        jobs.list(|team| selection.lists(team))
+    })
+    .await
+}
+
+/// Lists the jobs, unless the job runner does not respond.
+pub(super) async fn listed_in_time(reader: &Reader) -> Option<Vec<Summary>> {
+    let jobs = tokio::time::timeout(JOBS_TIMEOUT, listed(reader)).await;
+    jobs.ok().and_then(Result::ok)
+}
+
+/// Reads what the caller may see of the jobs, with the runner's time.
+pub(super) async fn ask<T: Send + 'static>(
+    reader: &Reader,
+    read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
+) -> Result<T, Box<Reply>> {
+    let answer =
+        (reader.console.jobs).ask_as(&reader.caller, |jobs, now| read(jobs, now), |_| None);
+    answer.await.ok_or_else(|| {
+        let text = "The job queue is not ready, because the leader has just changed";
+        Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
+    })
+}
+
+/// Returns the job's state as in the API, except that a service in trouble is degraded.
+fn state(job: &Summary) -> &'static str {
+    match job.state {
+        _ if is_degraded(job) => "degraded",
+        State::Blocked => "blocked",
+        State::Queued => "queued",
+        State::Running => "running",
+        State::Scheduled => "scheduled",
+        State::Cancelling => "cancelling",
+        State::Succeeded => "succeeded",
+        State::Failed => "failed",
+        State::Cancelled => "cancelled",
+    }
+}
+
+fn summary_json(job: &Summary) -> Value {
+    let mut value = json!(job);
+    value["state"] = state(job).into();
+    value
+}
+
+struct JobRow<'a> {
+    job: &'a Summary,
+    /// The runs of a schedule, the oldest first.
+    runs: Vec<&'a Summary>,
+}
+
+impl Row for JobRow<'_> {
+    const COLUMNS: &'static [&'static str] =
+        &["-active", "name", "kind", "state", "user", "submitted"];
+
+    fn state(&self) -> &str {
+        state(self.job)
+    }
+
+    fn text(&self) -> String {
+        let job = self.job;
+        let labels = job.labels.iter();
+        let labels: String = labels.map(|(name, it)| format!(" {name}={it}")).collect();
+        let name = team::qualify(&job.name, job.team.as_deref());
+        format!("{} {name} {} {}{labels}", job.id, job.kind, job.user)
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        let (job, id) = (self.job, self.job.id.0 as f64);
+        match column {
+            // Unfinished jobs come first, and the newest first within both groups.
+            "active" if job.state.is_finished() => Key::Number(-1.0 / (id + 1.0)),
+            "name" => Key::text(&job.name),
+            "kind" => Key::text(&job.kind),
+            "state" => Key::text(state(job)),
+            "user" => Key::text(&job.user),
+            _ => Key::Number(id),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let mut value = summary_json(self.job);
+        if let Some(last) = self.runs.last() {
+            value["run_states"] = tally(self.runs.iter().map(|run| state(run)));
+            value["last_run"] = summary_json(last);
+        }
+        value
+    }
+}
+
+struct RunRow<'a> {
+    run: &'a Task,
+    /// The agent's hostname, or its address if it has left the cluster.
+    hostname: &'a str,
+}
+
+impl<'a> RunRow<'a> {
+    fn new(run: &'a Task, registry: &'a Registry) -> Self {
+        let hostname = run.agent.as_ref().map_or("", |agent| {
+            let known = registry.agent(&AgentId::from(agent.id.as_str()));
+            known.map_or(&agent.address, |known| &known.info.hostname)
+        });
+        Self { run, hostname }
+    }
+}
+
+impl Row for RunRow<'_> {
+    const COLUMNS: &'static [&'static str] = &["index", "state", "agent", "failures"];
+
+    fn state(&self) -> &str {
+        &self.run.state
+    }
+
+    fn text(&self) -> String {
+        let id = self.run.id.as_deref().unwrap_or_default();
+        format!("{id} {} {}", self.hostname, self.run.message)
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        match column {
+            "state" => Key::text(self.state()),
+            "agent" => Key::text(self.hostname),
+            "failures" => Key::Number(self.run.failures.into()),
+            _ => Key::Number(self.run.index.0.into()),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let mut value = json!(self.run);
+        value["hostname"] = self.hostname.into();
+        value
+    }
+}

@@ -1,0 +1,121 @@
+//! The quorum as this member sees it, and the transfer of leadership.
+
+use caprock_http::reply;
+use caprock_master_access::Caller;
+use caprock_master_monitoring::peer_identity::probe;
+use caprock_master_state::audit::Requester;
+use caprock_master_state::events;
+use caprock_raft_store::TransferError;
+use futures::future::join_all;
+use http::request::Parts;
+use http::{Request, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Built, Console, Reader, teams};
+
+/// Describes the members, even without a leader. The other members are queried only with `?probe`
+/// or if this member is not ready, because their responses then distinguish an election from a lost
+/// quorum.
+pub(super) async fn show(reader: &Reader) -> Value {
+    let console = &reader.console;
+    let own = console.admin.status();
+    let own_id = console.member.id;
+    let problem = own.not_ready.as_deref().filter(|text| !text.is_empty());
+    let probes = problem.is_some() || reader.parameter("probe").is_some();
+    let answers = join_all(
+        own.members
+            .iter()
+            .map(async |member| match member.member_id {
+                id if id == own_id => Some(own.clone()),
+                _ if probes => probe(&console.tls, &own, member).await?.ok(),
+                _ => None,
+            }),
+    );
+    let answers = answers.await;
+    let of_leader = answers.iter().flatten().filter(|answer| answer.serving);
+    let of_leader = of_leader.max_by_key(|answer| answer.term);
+    let members = own.members.iter().zip(&answers).map(|(member, answer)| {
+        let mut progress = of_leader.iter().flat_map(|leader| &leader.members);
+        let progress = progress.find(|it| it.member_id == member.member_id);
+        json!({
+            "id": member.member_id,
+            "address": member.address,
+            "voter": member.voter,
+            "reachable": probes.then_some(answer.is_some()),
+            "lag_entries": progress.and_then(|it| it.lag_entries),
+            "last_contact_ms": progress.and_then(|it| it.last_contact_ms),
+            "status": answer.as_ref().map(|answer| json!({
+                "role": answer.role().as_str_name().to_lowercase(),
+                "term": answer.term,
+                "version": answer.version,
+                "applied_index": answer.applied_index,
+                "fsync_p99_ms": answer.fsync_p99_ms,
+                "problem": answer.not_ready,
+            })),
+        })
+    });
+    json!({
+        "cluster_id": own.cluster_id,
+        "cluster": console.config.cluster,
+        "may": reader.may.general(),
+        "teams": teams::choices(reader),
+        "member": own_id,
+        "leader": own.leader.as_ref().map(|leader| leader.member_id),
+        "term": own.term,
+        "version": own.version,
+        "problem": problem,
+        "failure_tolerance": of_leader.and_then(|leader| leader.failure_tolerance),
+        "members": members.collect::<Value>(),
+    })
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Transfer {
+    /// The ID of the member that is to lead.
+    to: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Transferred {
+    /// The ID of the member that leads now.
+    leader: u64,
+}
+
+/// Transfers leadership. The request must name the new leader so that it is idempotent, because
+/// gateways repeat it when the leader changes.
+pub(super) async fn transfer(
+    console: &Console,
+    caller: &Caller,
+    parts: &Parts,
+    Transfer { to }: Transfer,
+) -> Built<Transferred> {
+    if to == console.member.id {
+        return Ok(Transferred { leader: to });
+    }
+    let members = console.store.status().members;
+    if !members.iter().any(|member| member.id == to && member.voter) {
+        let text = format!("Member {to} is not a voter of this cluster");
+        return Err(Box::new(reply::bad_request(text)));
+    }
+    // This member cannot write to the log after the transfer.
+    let request = Request::from_parts(parts.clone(), ());
+    let requester = Requester::of(&request, console.member.id);
+    let text = format!("requested a transfer of leadership to {to}");
+    let note = Box::pin(events::note_member(&console.store, text));
+    let requester = requester.authenticated_as(caller.principal().map(str::to_owned));
+    requester.scope(note).await;
+    let transferred = console.store.transfer_leadership(Some(to)).await;
+    let leader = transferred.map_err(|error| {
+        let status = match error {
+            TransferError::NotLeader { .. } | TransferError::Stopped => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            _ => StatusCode::CONFLICT,
+        };
+        reply::text(status, format!("Cannot transfer leadership: {error}"))
+    })?;
+    Ok(Transferred { leader })
+}

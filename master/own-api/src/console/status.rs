@@ -1,0 +1,54 @@
+//! `/status`: the verdict on the cluster's health, from the facts that the caller may see.
+
+use caprock_auth::acl::Action;
+use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
+use caprock_jobs::view::Summary;
+use caprock_master_monitoring::health_facts;
+
+use super::{Built, Reader, frameworks, jobs, tasks};
+
+/// The caller sees the largest owners that it may see among this many.
+const OWNERS_CONSIDERED: usize = 20;
+
+pub(super) async fn show(reader: Reader) -> Built<Verdict> {
+    let mut facts = reader.console.health_sources.facts();
+    if !facts.quorum.own.serving {
+        return Ok(caprock_health::evaluate(&facts));
+    }
+    let jobs = jobs::listed_in_time(&reader).await;
+    let build = move |reader: &Reader| {
+        add_costly_facts(reader, jobs, &mut facts);
+        Ok(caprock_health::evaluate(&facts))
+    };
+    reader.build(build).await
+}
+
+fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Facts) {
+    let (console, snapshot) = (&reader.console, &reader.snapshot());
+    let mut agents = health_facts::agents(&console.health_sources, snapshot, |role| {
+        reader.sees_role(role)
+    });
+    agents.hides_volumes = !reader.allows_all(Action::ViewRoles);
+    facts.agents = Some(agents);
+    let mut capacity = Capacity::default();
+    for agent in snapshot.reachable_agents() {
+        capacity.add(&agent.total, &agent.used);
+    }
+    facts.capacity = Some(capacity);
+    facts.certificates = Some(console.health_sources.certificates());
+
+    let work = facts.work.get_or_insert_default();
+    work.jobs = jobs;
+    work.is_filtered = reader.selection.is_explicit() || !reader.allows_all(Action::ViewTasks);
+    work.failed_tasks = tasks::failures_since(reader, snapshot, facts.now_ms - RECENT_MS);
+    let listed = snapshot.frameworks();
+    let listed = listed.filter(|it| frameworks::is_listed(reader, it));
+    work.disconnected_frameworks = listed.filter(|it| !snapshot.is_connected(it)).count();
+
+    let owners = snapshot.registry.accounts().ranked().into_iter();
+    let owners = owners
+        .take(OWNERS_CONSIDERED)
+        .filter(|(owner, _)| reader.caller.sees_client(Some(owner)))
+        .map(|(owner, bytes)| (caprock_master_state::audit::clipped(owner), bytes));
+    facts.state.get_or_insert_default().owners = owners.collect();
+}

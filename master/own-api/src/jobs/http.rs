@@ -1,0 +1,239 @@
+//! The JSON API behind `caprock job`.
+//!
+//! This file passes the work of a request to the runner. The handlers are in `read`, `logs`,
+//! `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
+
+mod change;
+mod logs;
+mod read;
+mod submit;
+mod tasks;
+
+use std::sync::Arc;
+
+use caprock_http::problem::ErrorCode;
+use caprock_http::{Reply, reply};
+use caprock_jobs::access::{Edit, Guarded, Rejection};
+use caprock_jobs::api::{Precondition, Unmet};
+use caprock_jobs::view::Queue;
+use caprock_jobs::{JobId, Refusal, Rules};
+use caprock_master_access::{Caller, Selection};
+use caprock_master_api::headers::idempotency_key;
+use caprock_master_driver::jobs::Trace;
+use caprock_master_state::audit::{Kind, Requester};
+use caprock_master_state::idempotency::Claim;
+use caprock_model::Millis;
+use caprock_registry::{JOBS_REVISION, RECEIPTS_REVISION};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::JobContext;
+use crate::api::{
+    self, Answer, Body, Condition, FromRef, Head, Input, Json, NoQuery, Operation, Path, Query,
+};
+
+const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
+                         just changed: try again";
+const TOO_OLD: &str = "A master runs an older release that does not support jobs: submit them when \
+                       all masters are upgraded";
+
+type Changed<T> = Result<(Vec<String>, T), Rejection>;
+
+/// A request about jobs. Its public methods are the handlers.
+pub(crate) struct Request {
+    master: Arc<JobContext>,
+    caller: Caller,
+    parts: Head,
+    selection: Selection,
+}
+
+impl<S> Input<S> for Request
+where
+    Arc<JobContext>: FromRef<S>,
+{
+    const HAS_CALLER: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Answer<Self> {
+        let caller = Caller::extract(state, request)?;
+        Ok(Self {
+            master: FromRef::from_ref(state),
+            parts: Head::extract(state, request)?,
+            selection: caller.selection()?,
+            caller,
+        })
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.in_team()
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct JobName {
+    /// The ID or the name of a job. `NAME@TEAM` names a job of another team.
+    job: String,
+}
+
+/// The job that a request changes, and what must be true of it.
+pub(crate) struct Target {
+    job: String,
+    precondition: Precondition,
+}
+
+impl<S> Input<S> for Target {
+    const HAS_CONDITION: bool = true;
+
+    fn extract(state: &S, request: &Arc<api::Request>) -> Answer<Self> {
+        Query::<NoQuery>::extract(state, request)?;
+        let Path(JobName { job }) = Path::extract(state, request)?;
+        let Condition(precondition) = Condition::extract(state, request)?;
+        Ok(Self { job, precondition })
+    }
+
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        <Condition as Input<S>>::describe(<Path<JobName> as Input<S>>::describe(operation))
+    }
+}
+
+impl Request {
+    /// Returns the ID or the qualified name of the job in a path.
+    fn qualify(&self, text: String) -> String {
+        match text.parse::<JobId>() {
+            Ok(_) => text,
+            Err(_) => self.selection.resolve(&text),
+        }
+    }
+
+    pub async fn queue(self, _: Query<NoQuery>) -> Answer<Json<Queue>> {
+        Ok(Json::of(&self.ask(|jobs, _| Ok(jobs.queue())).await?))
+    }
+
+    pub async fn set_policy(self, _: Query<NoQuery>, body: Body<Rules>) -> Answer<Json<Queue>> {
+        let rules = body.expecting(r#"{"order": "sjf", "backfill": true}"#)?;
+        self.check_revision()?;
+        let text = format!("set the policy {}", serde_json::json!(rules));
+        let set = self.change(move |jobs, _| {
+            jobs.set_rules(rules)?;
+            Ok((vec![text], jobs.queue()))
+        });
+        set.await
+    }
+
+    /// Reads what the caller may see.
+    async fn ask<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Guarded<'_>, Millis) -> Result<T, Rejection> + Send + 'static,
+    ) -> Answer<T> {
+        let answer = (self.master.jobs).ask_as(&self.caller, |jobs, now| read(jobs, now), |_| None);
+        answer
+            .await
+            .ok_or_else(not_ready)?
+            .map_err(|it| rejected(&it))
+    }
+
+    /// Makes a change, unless its idempotency key has been used. `work` returns the texts for the
+    /// audit trail and the response, which are written to the log together with the change.
+    async fn change<T: Serialize + Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Guarded<'_>, Millis) -> Changed<T> + Send + 'static,
+    ) -> Answer<Json<T>> {
+        let (requester, master) = (Requester::current(), Arc::clone(&self.master));
+        let (sender, caller) = (Arc::clone(&requester), self.caller.clone());
+        let once = move |jobs: &mut Guarded<'_>, now| {
+            // Only the runner is sure to have seen the outcome of its earlier writes.
+            match requester
+                .claim()
+                .is_some_and(|it| it.is_used(&master.published))
+            {
+                true => Err(not_ready()),
+                false => work(jobs, now).map_err(|it| rejected(&it)),
+            }
+        };
+        let trace = move |changed: &Answer<(Vec<String>, T)>| {
+            let (texts, answer) = changed.as_ref().ok()?;
+            let record = |text: &String| sender.record(caller.principal(), Kind::Job, text);
+            Some(Trace {
+                audit: texts.iter().map(record).collect(),
+                receipt: sender
+                    .claim()
+                    .map(|it| it.receipt(Json::of(answer).text().to_owned())),
+            })
+        };
+        let changed = self.master.jobs.ask_as(&self.caller, once, trace).await;
+        let (_, answer) = changed.ok_or_else(not_ready)??;
+        Ok(Json::of(&answer))
+    }
+
+    /// Combines a precondition with the idempotency key of the request.
+    fn edit(&self, precondition: Precondition) -> Answer<Edit> {
+        let key = self.stored_key()?;
+        Ok(Edit { precondition, key })
+    }
+
+    /// Returns the key to store in a job's record, which recognises a retry after its receipt has
+    /// expired. Older masters look for the key as the client sent it.
+    fn stored_key(&self) -> Result<String, Box<Reply>> {
+        if self.master.store.common_revision() >= RECEIPTS_REVISION {
+            let key = Requester::current().claim().map(Claim::lasting_key);
+            return Ok(key.unwrap_or_default());
+        }
+        let key = idempotency_key(&self.parts.headers)?;
+        Ok(key.unwrap_or_default().to_owned())
+    }
+
+    /// Checks that all members support jobs. A member that runs an older release would stop when it
+    /// reads a job record.
+    fn check_revision(&self) -> Result<(), Box<Reply>> {
+        match self.master.store.common_revision() >= JOBS_REVISION {
+            true => Ok(()),
+            false => Err(Box::new(reply::text(StatusCode::CONFLICT, TOO_OLD))),
+        }
+    }
+}
+
+/// Parses the body of an action. An empty one means `{}`.
+fn parse<T: DeserializeOwned, const IS_REQUIRED: bool>(
+    action: &str,
+    body: Body<T, IS_REQUIRED>,
+) -> Answer<T> {
+    let invalid = |error| reply::bad_request(format!("Invalid body for '{action}': {error}"));
+    Ok(body.or_empty().parse().map_err(invalid)?)
+}
+
+pub(super) fn not_ready() -> Box<Reply> {
+    Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY))
+}
+
+fn rejected(rejection: &Rejection) -> Box<Reply> {
+    let text = |status| reply::text(status, rejection.to_string());
+    match rejection {
+        Rejection::Forbidden(_) => Box::new(text(StatusCode::FORBIDDEN)),
+        Rejection::UnknownTeam(_) => {
+            Box::new(ErrorCode::TeamNotFound.mark(text(StatusCode::NOT_FOUND)))
+        }
+        Rejection::Unmet(it) => unmet(it),
+        Rejection::Refused(it) => refused(it),
+    }
+}
+
+fn refused(refusal: &Refusal) -> Box<Reply> {
+    let (status, code) = match refusal {
+        Refusal::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::JobNotFound),
+        Refusal::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Conflict),
+        Refusal::Full { .. } => (StatusCode::CONFLICT, ErrorCode::QueueFull),
+        Refusal::Invalid { .. } | Refusal::UnknownAwaited { .. } => {
+            (StatusCode::BAD_REQUEST, ErrorCode::InvalidJob)
+        }
+    };
+    Box::new(code.mark(reply::text(status, refusal.to_string())))
+}
+
+fn unmet(unmet: &Unmet) -> Box<Reply> {
+    let status = match unmet {
+        Unmet::Changed(_) | Unmet::Missing(_) | Unmet::Exists(_) => StatusCode::PRECONDITION_FAILED,
+        Unmet::Unsupported => StatusCode::CONFLICT,
+    };
+    Box::new(reply::text(status, unmet.to_string()))
+}

@@ -1,0 +1,265 @@
+//! Submissions and their plans.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use caprock_http::problem::ErrorCode;
+use caprock_http::{Reply, reply};
+use caprock_job_file::Found;
+use caprock_jobs::access::Judge;
+use caprock_jobs::api::Submitted;
+use caprock_jobs::plan::Plan;
+use caprock_jobs::spec::say_unknown;
+use caprock_jobs::{Either, JobId, Spec};
+use caprock_master_access::check_exists;
+use caprock_master_keys::secrets::{SecretStore, environments};
+use caprock_model::Protection;
+use caprock_model::team::{self, Teams};
+
+use super::{Request, rejected};
+use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
+use crate::jobs::{limits, networks};
+
+/// This many jobs of one submission get an audit record of their own, and so an event. More would
+/// displace too much of the history.
+const RECORDED_JOBS_MAX: usize = 1_000;
+
+/// One job, or a list of jobs that are accepted together or not at all.
+type Definitions = Body<Either<Spec, Vec<Spec>>>;
+
+impl Request {
+    /// Parses a submission, and makes the checks that do not need the runner's state.
+    async fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
+        let mut specs = specs(body)?;
+        self.keep_users(&mut specs).await?;
+        let judge = Judge {
+            rights: &self.caller,
+            registry: &self.master.published.registry(),
+            root_submissions: self.master.config.root_submissions,
+        };
+        for spec in &mut specs {
+            self.assign_team(spec)?;
+            judge
+                .check_owner(spec.owner())
+                .map_err(|it| rejected(&it.into()))?;
+        }
+        self.check_revision()?;
+        Ok(specs)
+    }
+
+    /// Gives each update that names no user the one that its service or schedule has.
+    async fn keep_users(&self, specs: &mut [Spec]) -> Result<(), Box<Reply>> {
+        let lacks_user = |spec: &&mut Spec| spec.user.is_empty() && !spec.is_batch();
+        let updates: Vec<&mut Spec> = specs.iter_mut().filter(lacks_user).collect();
+        if updates.is_empty() {
+            return Ok(());
+        }
+        let name = |spec: &Spec| {
+            let own = spec.team.as_deref();
+            team::qualify(&spec.name, own.map_or(self.selection.team(), team::stored))
+        };
+        let names: Vec<String> = updates.iter().map(|spec| name(spec)).collect();
+        let users = self.ask(move |jobs, _| {
+            let users = names.iter().map(|name| jobs.user_to_keep(name));
+            Ok(users.collect::<Vec<_>>())
+        });
+        let users = users.await?;
+        for (spec, user) in updates.into_iter().zip(users) {
+            spec.user = user.unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Stores the job's team in it, and the team's role and user unless it names its own.
+    fn assign_team(&self, spec: &mut Spec) -> Result<(), Box<Reply>> {
+        let selected = self.selection.team();
+        if spec.team.is_some() && self.selection.is_explicit() && spec.team() != selected {
+            let [own, selected] = [spec.team(), selected].map(|it| it.unwrap_or(team::DEFAULT));
+            return Err(invalid(format!(
+                "job '{}': team: the job names the team '{own}', but '{selected}' is selected: \
+                 remove the field, or select its team",
+                spec.name
+            )));
+        }
+        let name = spec.team.as_deref().map_or(selected, team::stored);
+        check_exists(self.caller.teams(), name)?;
+        let team = self.caller.teams().get(name);
+        spec.team = name.map(str::to_owned);
+        if let Some(team) = team {
+            spec.role = spec.role.take().or_else(|| team.roles.first().cloned());
+            if spec.user.is_empty() {
+                spec.user = team.users.first().cloned().unwrap_or_default();
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn plan(
+        self,
+        _: Query<NoQuery>,
+        MayCreate(Condition(precondition)): MayCreate,
+        body: Definitions,
+    ) -> Answer<Json<Vec<Plan>>> {
+        let mut specs = self.admit(body.bytes()).await?;
+        specs.iter_mut().for_each(Spec::hide_environment);
+        let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
+        let network = |spec: &Spec| spec.own_network().map(str::to_owned);
+        let networks: Vec<Option<String>> = specs.iter().map(network).collect();
+        let published = &self.master.published;
+        let (registry, view) = (published.registry_to_keep(), published.view());
+        let submitted = specs.clone();
+        let planned = tokio::task::spawn_blocking(move || {
+            forecast.plan((&registry, &view), specs, &precondition)
+        });
+        let planned = planned
+            .await
+            .map_err(|error| Box::new(reply::unfinished(&error)))?;
+        let mut plans = planned.map_err(|it| rejected(&it))?;
+        let request = (&*self.master, &self.caller, &*self.parts);
+        Box::pin(networks::check(request, &mut plans, &networks)).await;
+        for (plan, spec) in plans.iter_mut().zip(&submitted) {
+            let agents = plan.starts.iter().map(|agent| agent.agent_id.as_str());
+            let note = limits::note(&self.master, spec, agents);
+            plan.notes.extend(note);
+        }
+        Ok(Json::of(&plans))
+    }
+
+    pub async fn submit(
+        self,
+        State(secrets): State<Arc<SecretStore>>,
+        _: Query<NoQuery>,
+        MayCreate(Condition(precondition)): MayCreate,
+        body: Definitions,
+    ) -> Answer<Json<Submitted>> {
+        let mut specs = self.admit(body.bytes()).await?;
+        let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
+        let teams = self.caller.teams();
+        let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
+        let mut warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
+        let edit = self.edit(precondition)?;
+        self.change(move |jobs, now| {
+            let mut answer = jobs.submit(now, specs, &edit)?;
+            warnings.extend(answer.warning.take());
+            let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+            Ok((
+                describe_submission(&answer.ids),
+                Submitted { warning, ..answer },
+            ))
+        })
+        .await
+    }
+}
+
+/// A confined task has temporary directories of its own, which are deleted when it ends.
+fn warning_about_output(teams: &Teams, spec: &Spec) -> Option<String> {
+    let work_dir = Path::new(spec.work_dir.as_deref().unwrap_or_default());
+    let output = work_dir.join(spec.output.as_ref()?);
+    let mut temporary = ["/tmp", "/var/tmp", "/dev/shm"].into_iter();
+    let directory = temporary.find(|it| output.starts_with(it))?;
+    let is_private = teams.confinement(spec.team()).has(Protection::Tmp);
+    is_private.then(|| {
+        format!(
+            "job '{}' writes its output below {directory}, which a confined task loses when it \
+             ends: choose another directory",
+            spec.name
+        )
+    })
+}
+
+fn invalid(text: impl Into<String>) -> Box<Reply> {
+    Box::new(ErrorCode::InvalidJob.mark(reply::bad_request(text)))
+}
+
+fn describe_submission(ids: &[JobId]) -> Vec<String> {
+    let (each, rest) = ids.split_at(ids.len().min(RECORDED_JOBS_MAX));
+    let mut texts: Vec<String> = each.iter().map(|id| format!("submitted {id}")).collect();
+    if !rest.is_empty() {
+        let rest: Vec<String> = rest.iter().map(ToString::to_string).collect();
+        texts.push(format!("submitted {}", rest.join(", ")));
+    }
+    texts
+}
+
+/// Parses a request body that holds one job or a list of jobs.
+fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
+    let unreadable =
+        |error: serde_json::Error| invalid(format!("Expecting a job in JSON: {error}"));
+    // A `Value` would lose the order of the named ports.
+    let jobs: Result<Vec<Found>, _> = match body.trim_ascii_start().starts_with(b"[") {
+        true => serde_json::from_slice(body),
+        false => serde_json::from_slice(body).map(|one| vec![one]),
+    };
+    let jobs = jobs.map_err(unreadable)?;
+    if jobs.is_empty() {
+        return Err(invalid("Expecting a job in JSON: the list is empty"));
+    }
+    let spec = |Found { spec, unknown }| match unknown.first() {
+        Some(field) => Err(invalid(format!(
+            "job '{}': {}",
+            spec.name,
+            say_unknown(field)
+        ))),
+        None => Ok(spec),
+    };
+    jobs.into_iter().map(spec).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn output_in_a_private_temporary_directory_causes_a_warning() {
+        let mut teams = Teams::default();
+        for (name, relaxed) in [("shop", None), ("open", Some("all".to_owned()))] {
+            let mut team = team::Team {
+                name: name.to_owned(),
+                ..team::Team::default()
+            };
+            team.policy.relaxed.extend(relaxed);
+            teams.insert(&team.to_record());
+        }
+        for (team, work_dir, output, lost_in) in [
+            (Some("shop"), None, "/tmp/%j.out", Some("/tmp")),
+            (Some("shop"), Some("/var/tmp/a"), "out", Some("/var/tmp")),
+            (Some("shop"), Some("/tmp"), "/home/ann/out", None),
+            (Some("shop"), None, "/tmpfiles/out", None),
+            (Some("shop"), None, "tmp/out", None),
+            (Some("open"), None, "/tmp/out", None),
+            (None, None, "/tmp/out", None),
+        ] {
+            let spec = Spec {
+                team: team.map(str::to_owned),
+                work_dir: work_dir.map(str::to_owned),
+                output: Some(output.to_owned()),
+                ..Spec::new("report", "true")
+            };
+            let warning = warning_about_output(&teams, &spec);
+            let start = lost_in.map(|it| format!("job 'report' writes its output below {it}"));
+            let found = warning.as_deref().and_then(|it| it.split(',').next());
+            assert_eq!(found, start.as_deref(), "{team:?} {output}");
+        }
+    }
+
+    #[test]
+    fn body_is_one_job_or_a_list_without_unknown_fields() {
+        let job = r#"{"name":"a","command":"true"}"#;
+        let count = |text: String| specs(&Bytes::from(text)).map(|specs| specs.len());
+        assert_eq!(count(job.to_owned()).ok(), Some(1));
+        assert_eq!(count(format!("[{job},{job}]")).ok(), Some(2));
+        for text in [
+            "",
+            "[]",
+            "3",
+            r#"{"name":"a"}"#,
+            r#"{"name":"a","command":"b","cpu":1}"#,
+        ] {
+            let refused = count(text.to_owned()).unwrap_err();
+            assert_eq!(refused.status(), StatusCode::BAD_REQUEST, "{text}");
+        }
+    }
+}

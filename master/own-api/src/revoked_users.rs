@@ -1,0 +1,171 @@
+//! The JSON API behind `caprock user`, which ends the access of a person or a pipeline.
+
+use std::sync::Arc;
+
+use caprock_auth::names::{self, PERSON, PIPELINE};
+use caprock_http::reply;
+use caprock_master_access::Caller;
+use caprock_master_state::audit::{self, Requester};
+use caprock_process::clock;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{RestoreUser, RevokedUserRecord};
+use caprock_registry::LOGIN_REVISION;
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Answer, Json, NoQuery, Path, Query, State};
+use crate::jobs::JobContext;
+
+const PRINCIPAL_BYTES_MAX: usize = 255;
+
+/// The people and pipelines whose tokens are refused.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RevokedUsers {
+    pub users: Vec<RevokedUser>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RevokedUser {
+    pub principal: String,
+    /// The time of the revocation, in milliseconds since 1970.
+    pub revoked_ms: i64,
+    /// The administrator. It is empty without authentication.
+    pub revoked_by: String,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedUser {
+    pub principal: String,
+    /// Why the name may be misspelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct UserName {
+    /// The principal of a person or a pipeline: `oidc:NAME` or `ci:NAME`.
+    principal: String,
+}
+
+pub(crate) async fn list(
+    State(master): State<Arc<JobContext>>,
+    _: Query<NoQuery>,
+) -> Answer<Json<RevokedUsers>> {
+    let registry = master.published.registry();
+    let users = registry.revoked_users().map(|it| RevokedUser {
+        principal: it.principal.clone(),
+        revoked_ms: it.revoked_ms,
+        revoked_by: it.revoked_by.clone(),
+    });
+    Ok(Json::of(&RevokedUsers {
+        users: users.collect(),
+    }))
+}
+
+pub(crate) async fn revoke(
+    State(master): State<Arc<JobContext>>,
+    caller: Caller,
+    Path(name): Path<UserName>,
+) -> Answer<Json<ChangedUser>> {
+    let principal = name.checked()?;
+    if caller.principal() == Some(&principal) {
+        let text = "You cannot revoke yourself, because you could not undo it: ask another \
+                    administrator";
+        return Err(Box::new(reply::text(StatusCode::CONFLICT, text)));
+    }
+    let warning = warning(&master, &principal);
+    let command = Command::RevokeUser(RevokedUserRecord {
+        principal: principal.clone(),
+        revoked_ms: clock::wall().0,
+        revoked_by: caller.principal().unwrap_or_default().to_owned(),
+    });
+    commit(
+        &master,
+        &caller,
+        command,
+        ChangedUser { principal, warning },
+    )
+    .await
+}
+
+pub(crate) async fn restore(
+    State(master): State<Arc<JobContext>>,
+    caller: Caller,
+    Path(name): Path<UserName>,
+) -> Answer<Json<ChangedUser>> {
+    let (principal, warning) = (name.checked()?, None);
+    let command = Command::RestoreUser(RestoreUser {
+        principal: principal.clone(),
+    });
+    commit(
+        &master,
+        &caller,
+        command,
+        ChangedUser { principal, warning },
+    )
+    .await
+}
+
+impl UserName {
+    fn checked(&self) -> Answer<String> {
+        let whole = &self.principal;
+        let name = whole.strip_prefix(PERSON).or(whole.strip_prefix(PIPELINE));
+        let is_valid = name.is_some_and(|it| !it.is_empty() && it.trim() == it)
+            && whole.len() <= PRINCIPAL_BYTES_MAX
+            && !whole.chars().any(char::is_control);
+        let text = "Expecting oidc:NAME for a person or ci:NAME for a pipeline. End the access of \
+                    a certificate with 'caprock cert revoke', and that of a password by removing \
+                    it from --credentials";
+        match is_valid {
+            true => Ok(names::canonical(whole)),
+            false => Err(Box::new(reply::bad_request(text))),
+        }
+    }
+}
+
+/// The cluster keeps no list of people, so a misspelled name would be revoked without any effect.
+fn warning(master: &JobContext, principal: &str) -> Option<String> {
+    let logins = &master.access.authenticator.logins;
+    if let Some(reason) = logins.why_no_token_matches(principal) {
+        return Some(format!(
+            "no token can have the name '{principal}': {reason}"
+        ));
+    }
+    let is_known = logins.callers.groups().contains_key(principal)
+        || master.access.acls.common().knows(principal);
+    (!is_known).then(|| {
+        format!("the leader has seen no recent token of '{principal}': check the spelling")
+    })
+}
+
+async fn commit(
+    master: &JobContext,
+    caller: &Caller,
+    command: Command,
+    changed: ChangedUser,
+) -> Answer<Json<ChangedUser>> {
+    let refuse = |status, text: String| Box::new(reply::text(status, text));
+    if master.store.common_revision() < LOGIN_REVISION {
+        let text = "A master runs an older release that cannot revoke users: try again when all \
+                    masters are upgraded";
+        return Err(refuse(StatusCode::CONFLICT, text.to_owned()));
+    }
+    let answer = Json::of(&changed);
+    let mut entry = caprock_registry::entry(clock::now(), command);
+    (caller.principal().unwrap_or_default()).clone_into(&mut entry.principal);
+    let requester = Requester::current();
+    requester.stamp(&mut entry);
+    if let Some(claim) = requester.claim() {
+        claim.bind(&mut entry, answer.text());
+    }
+    let proposed = master.store.propose(audit::encode(&master.store, entry));
+    let applied = proposed.await.map_err(|error| {
+        let text = format!("Cannot change the user's access: {error}");
+        refuse(StatusCode::SERVICE_UNAVAILABLE, text)
+    })?;
+    match applied.outcome.rejection() {
+        Some(text) => Err(refuse(StatusCode::CONFLICT, text)),
+        None => Ok(answer),
+    }
+}

@@ -1,0 +1,50 @@
+//! The flags of scheduled snapshots.
+
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use clap::Args;
+
+use super::milliseconds;
+
+/// The flags of scheduled snapshots.
+#[derive(Debug, Clone, Args)]
+pub struct BackupFlags {
+    /// Directory for scheduled snapshots; without it, none are written
+    #[arg(long, value_name = "DIR", help_heading = "Backups")]
+    pub snapshot_dir: Option<PathBuf>,
+    /// Interval between scheduled snapshots
+    #[arg(long = "snapshot-interval", default_value = "1hrs", value_parser = interval)]
+    #[arg(value_name = "DURATION", help_heading = "Backups")]
+    pub snapshot_interval_ms: u64,
+    /// Number of scheduled snapshots that this master keeps
+    #[arg(long, default_value_t = 24, value_name = "N", help_heading = "Backups")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    pub snapshot_retain: u32,
+}
+
+impl BackupFlags {
+    /// Returns the interval of scheduled snapshots, or 0 if there are none.
+    pub fn interval_ms(&self) -> i64 {
+        let interval = i64::try_from(self.snapshot_interval_ms).unwrap_or(i64::MAX);
+        self.snapshot_dir.as_ref().map_or(0, |_| interval)
+    }
+}
+
+fn interval(text: &str) -> anyhow::Result<u64> {
+    match milliseconds(text)? {
+        0..1_000 => Err(anyhow!("the interval must be at least 1secs")),
+        interval_ms => Ok(interval_ms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interval_is_at_least_one_second() {
+        assert_eq!(interval("1secs").unwrap(), 1_000);
+        assert!(interval("999ms").is_err());
+    }
+}

@@ -1,0 +1,11 @@
+//! Carries the epoch between this master and the processes that are not members of its log (ADR
+//! 16): agents, clients, and masters that reject its certificate. `caprock_quorum::epochs` decides.
+//!
+//! They all use the header `Caprock-Epoch`. [`probe`] reads it from another process, `witnesses`
+//! asks on behalf of the log, and `clients` exchanges it with clients.
+
+pub mod clients;
+pub mod probe;
+mod witnesses;
+
+pub use witnesses::{NewerSession, Witness};

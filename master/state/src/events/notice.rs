@@ -1,0 +1,108 @@
+//! Builds the stored form of an event, and writes events that no command carries.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use caprock_model::AgentId;
+use caprock_process::clock;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::event_details::Severity;
+use caprock_proto::caprock::registry::{AuditRecord, EventDetails, RecordUpdates};
+use caprock_proto::mesos::v1::FrameworkInfo;
+use caprock_raft_store::ProposeError;
+use caprock_registry::Registry;
+
+use super::KIND_PREFIX;
+use crate::audit::{self, Requester, clipped};
+use crate::machine::RegistryStore;
+
+/// An event that is about to be recorded.
+#[derive(Debug, Clone)]
+pub struct Notice {
+    /// The history whose size limit the event counts against.
+    history: &'static str,
+    details: EventDetails,
+}
+
+impl Notice {
+    pub fn new(kind: &'static str, action: &str, message: impl AsRef<str>) -> Self {
+        let details = EventDetails {
+            kind: kind.to_owned(),
+            action: action.to_owned(),
+            severity: Severity::Info.into(),
+            message: clipped(message.as_ref()),
+            attributes: BTreeMap::new(),
+        };
+        Self {
+            history: kind,
+            details,
+        }
+    }
+
+    pub fn severity(mut self, severity: Severity) -> Self {
+        self.details.severity = severity.into();
+        self
+    }
+
+    /// Adds an attribute, unless its value is empty.
+    pub fn with(mut self, name: &str, value: &(impl Display + ?Sized)) -> Self {
+        let value = clipped(&value.to_string());
+        if !value.is_empty() {
+            self.details.attributes.insert(name.to_owned(), value);
+        }
+        self
+    }
+
+    /// Names an agent by its ID and, unless it has been removed, by its host name.
+    pub(crate) fn of_agent(self, registry: &Registry, id: &str) -> Self {
+        let agent = registry.agent(&AgentId::from(id));
+        let hostname = agent.map_or("", |agent| &agent.info.hostname);
+        self.with("agent_id", id).with("hostname", hostname)
+    }
+
+    /// Names a framework, and so hides the event from callers who may not see that framework.
+    pub fn of_framework(self, id: &str, info: &FrameworkInfo) -> Self {
+        self.with("framework_id", id)
+            .with("framework", &info.name)
+            .with("framework_user", &info.user)
+            .with(
+                "team",
+                caprock_model::team::of_framework(info).unwrap_or_default(),
+            )
+    }
+
+    pub fn stored_as(self, history: &'static str) -> Self {
+        Self { history, ..self }
+    }
+
+    /// Returns the details for an audit record that describes the same change.
+    pub(crate) fn details(self) -> EventDetails {
+        self.details
+    }
+
+    /// Builds a separate audit record for the event, attributed to the current request if there is
+    /// one.
+    pub fn record(mut self, principal: Option<&str>) -> AuditRecord {
+        // The message is stored in the record's text, which members keep even during an upgrade
+        // from 0.2.0.
+        let text = std::mem::take(&mut self.details.message);
+        AuditRecord {
+            kind: format!("{KIND_PREFIX}{}", self.history),
+            event: Some(self.details),
+            ..Requester::current().record(principal, audit::Kind::Member, &text)
+        }
+    }
+}
+
+/// Writes events in an entry of their own, in this term or not at all.
+pub async fn write(
+    store: &RegistryStore,
+    term: u64,
+    records: Vec<AuditRecord>,
+) -> Result<(), ProposeError> {
+    let nothing = Command::RecordUpdates(RecordUpdates::default());
+    let mut entry = caprock_registry::entry(clock::now(), nothing);
+    entry.audit = records;
+    let entry = audit::encode(store, entry);
+    store.propose_in_term(term, entry).await.map(drop)
+}

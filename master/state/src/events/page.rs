@@ -1,0 +1,163 @@
+//! The JSON form of events.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use caprock_proto::caprock::registry::{AuditRecord, event_details};
+use caprock_registry::FAILURES_KIND;
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::KIND_PREFIX;
+
+/// How much attention an event needs.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    ValueEnum,
+    JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    #[default]
+    Info,
+    Warning,
+    Error,
+}
+
+impl std::fmt::Display for Severity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// One event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Event {
+    /// The log index. Several events can share one.
+    pub index: u64,
+    pub time_ms: i64,
+    pub kind: String,
+    pub action: String,
+    pub severity: Severity,
+    pub message: String,
+    /// The principal and its address; empty unless the caller may read the audit trail. The
+    /// principal who killed a task is shown to every caller who sees the event.
+    pub who: String,
+    pub from: String,
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// Indicates that older events of a kind have been evicted from the requested range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EvictedEvents")]
+pub struct Incomplete {
+    pub kind: String,
+    pub before_index: u64,
+    pub before_ms: i64,
+}
+
+/// A response of `GET /events`, or one line of its stream.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventPage")]
+pub struct Page {
+    /// The events, oldest first.
+    pub events: Vec<Event>,
+    /// Passing this value as `after` to any member resumes without gaps or duplicates.
+    pub index: u64,
+    /// Whether the limit has cut the page short.
+    pub more: bool,
+    pub incomplete: Vec<Incomplete>,
+    pub epoch: u64,
+    pub member: u64,
+    /// False if the member is behind or has no contact with a leader, so newer events may exist.
+    pub has_leader: bool,
+}
+
+/// A stored record, read as an event.
+#[derive(Debug, Clone, Copy)]
+pub struct Stored<'a>(pub &'a AuditRecord);
+
+impl<'a> Stored<'a> {
+    pub fn kind(self) -> &'a str {
+        match &self.0.event {
+            Some(event) if !event.kind.is_empty() => &event.kind,
+            _ => match self.0.kind.strip_prefix(KIND_PREFIX) {
+                Some("kill") => "task",
+                Some(kind) => kind,
+                None => &self.0.kind,
+            },
+        }
+    }
+
+    pub fn severity(self) -> Severity {
+        match self.0.event.as_ref().map(|event| event.severity()) {
+            Some(event_details::Severity::Error) => Severity::Error,
+            Some(event_details::Severity::Warning) => Severity::Warning,
+            Some(event_details::Severity::Info) | None => Severity::Info,
+        }
+    }
+
+    pub fn attribute(self, name: &str) -> Option<&'a str> {
+        Some(self.0.event.as_ref()?.attributes.get(name)?)
+    }
+
+    pub fn values(self) -> impl Iterator<Item = &'a String> {
+        self.0.event.iter().flat_map(|it| it.attributes.values())
+    }
+
+    pub fn message(self) -> Cow<'a, str> {
+        match &self.0.event {
+            Some(_) if self.0.kind == FAILURES_KIND => self.failure().into(),
+            Some(event) if !event.message.is_empty() => event.message.as_str().into(),
+            _ => self.0.text.as_str().into(),
+        }
+    }
+
+    fn failure(self) -> String {
+        let value = |name| self.attribute(name).unwrap_or("?");
+        let (task, framework, host) = (value("task_id"), value("framework"), value("hostname"));
+        let what = match value("state") {
+            "TASK_KILLED" => "was killed because its health check failed",
+            "TASK_UNREACHABLE" => "is unreachable",
+            "TASK_FAILED" | "TASK_ERROR" => "failed",
+            _ => "was lost",
+        };
+        let mut message = format!("task {task} of {framework} on {host} {what}");
+        if let Some(cause) = self.attribute("cause") {
+            message += &format!(": {cause}");
+        }
+        if let Some(reason) = self.attribute("reason") {
+            message += &format!(" ({reason})");
+        }
+        message
+    }
+
+    pub fn show(self, with_requester: bool) -> Event {
+        let (record, event) = (self.0, self.0.event.as_ref());
+        let origin = record.origin.as_ref().filter(|_| with_requester);
+        // The owner of a task may learn who has killed it.
+        let is_kill = record.kind.strip_prefix(KIND_PREFIX) == Some("kill");
+        let who = Some(&record.principal).filter(|_| with_requester || is_kill);
+        Event {
+            index: record.index,
+            time_ms: record.time_ms,
+            kind: self.kind().to_owned(),
+            action: event.map_or("changed", |event| &event.action).to_owned(),
+            severity: self.severity(),
+            message: self.message().into_owned(),
+            who: who.cloned().unwrap_or_default(),
+            from: origin.map(|it| it.address.clone()).unwrap_or_default(),
+            attributes: event.map(|it| it.attributes.clone()).unwrap_or_default(),
+        }
+    }
+}
