@@ -1,5 +1,5 @@
 //! What a master serves, and who may call it, except for Caprock's own HTTP routes, which
-//! `master/src/http/routes` declares with their handlers. Anything else is rejected.
+//! `master/own-api/src/routes` declares with their handlers. Anything else is rejected.
 //!
 //! After a change, regenerate the references with `CAPROCK_WRITE_DOCS=1 script/test reference`. The
 //! end-to-end test `access_table` sends every row of `api.md` to real processes; a `PerObject` row

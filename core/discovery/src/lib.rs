@@ -1,7 +1,7 @@
 //! Service discovery: which tasks have a name, where they listen, and whether they are healthy.
 //!
 //! Everything is derived from the registry, so every master can answer without a leader. The
-//! sockets are in `master/src/discovery`.
+//! sockets are in `master/driver/src/discovery`.
 //!
 //! ```text
 //!   registry ──► Catalog ──┬──► view: JSON, text, Prometheus

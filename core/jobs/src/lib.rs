@@ -2,7 +2,7 @@
 //!
 //! It is a part of the leader, written as a pure state machine. Time, status updates and the
 //! allocator's [`Supply`](caprock_leader::Supply) are inputs, and each step produces [`Effects`]:
-//! records for the replicated log, then claims and calls. `master/src/jobs` adds the I/O. To
+//! records for the replicated log, then claims and calls. `master/driver` adds the I/O. To
 //! operators its tasks belong to the framework `jobs`, which receives no offers.
 //!
 //! ```text

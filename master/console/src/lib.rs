@@ -1,5 +1,5 @@
 //! The files of the web console, embedded in the binary. Masters, gateways and `caprock ui` serve
-//! them. The data comes from the routes in `master/src/console` and from the public API.
+//! them. The data comes from `master/own-api/src/console` and from the public API.
 //!
 //! `build.rs` joins the modules in `web/`; `web/main.js` is the entry point. `vendor/` holds
 //! unchanged files of xterm.js, which a browser loads only when it opens a terminal.

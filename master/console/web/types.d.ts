@@ -1,4 +1,4 @@
-// The JSON of the routes that the console reads. The Rust side is in master/src/console.
+// The JSON of the routes that the console reads. The Rust side is in master/own-api/src/console.
 
 type Child = VNode | string | number | false | null | undefined | Child[];
 interface VNode {
