@@ -70,7 +70,7 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         let rows = runs.iter().map(|run| RunRow::new(run, &registry));
         // A schedule has no tasks. On its page, the parameters belong to the list of its runs.
         let none = Parameters::new();
-        let is_schedule = detail.summary.kind == "scheduled";
+        let is_schedule = detail.summary.is_scheduled();
         let page = listing::page(
             rows,
             if is_schedule {
@@ -99,7 +99,7 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
 }
 
 fn rows<'a>(jobs: &'a [Summary], reader: &'a Reader) -> impl Iterator<Item = JobRow<'a>> {
-    let schedules = jobs.iter().filter(|job| job.kind == "scheduled");
+    let schedules = jobs.iter().filter(|job| job.is_scheduled());
     let mut runs: BTreeMap<JobId, Vec<&Summary>> = schedules.map(|it| (it.id, vec![])).collect();
     for job in jobs {
         if let Some(siblings) = job.started_by.and_then(|id| runs.get_mut(&id)) {

@@ -5,7 +5,6 @@ use caprock_auth::acl::Action;
 use caprock_health::RECENT_MS;
 use caprock_master_access::reads::Snapshot;
 use caprock_process::clock;
-use caprock_process::metrics::Values;
 use serde_json::{Value, json};
 
 use super::{Amounts, Reader, frameworks, tally, tasks};
@@ -62,11 +61,10 @@ fn sample(snapshot: &Snapshot) -> Value {
 }
 
 fn backup(reader: &Reader) -> Value {
-    let (sources, mut values) = (&reader.console.health_sources, Values::default());
-    sources.backups.gauges(&sources.config.backups, &mut values);
-    let ms = |name: &str| {
-        let seconds = values.named.get(&format!("caprock/snapshots/{name}_secs"));
-        seconds.filter(|it| **it > 0.0).map(|it| it * 1000.0)
-    };
-    json!({ "last_ms": ms("last_success"), "interval_ms": ms("interval") })
+    let sources = &reader.console.health_sources;
+    let known = |ms: i64| (ms > 0).then_some(ms);
+    json!({
+        "last_ms": known(sources.backups.last_success_ms()),
+        "interval_ms": known(sources.config.backups.interval_ms()),
+    })
 }

@@ -13,6 +13,9 @@ use super::{Amounts, Built, Reader, not_found};
 
 /// A list shows this many characters of a status message.
 const MESSAGE_CHARS_MAX: usize = 200;
+/// The names of the states that count as failures.
+const FAILED: &str = "failed";
+const LOST: &str = "lost";
 
 pub(super) fn show(reader: &Reader) -> Built {
     let snapshot = &reader.snapshot();
@@ -51,7 +54,7 @@ pub(super) fn is_listed(reader: &Reader, framework: &Framework, task: &Task) -> 
 pub(super) fn failures_since(reader: &Reader, snapshot: &Snapshot, since_ms: i64) -> usize {
     (snapshot.frameworks().chain(snapshot.completed_frameworks()))
         .flat_map(|framework| all_of(snapshot, framework))
-        .filter(|row| matches!(state(row.task), "failed" | "lost"))
+        .filter(|row| matches!(state(row.task), FAILED | LOST))
         .filter(|row| row.ended_ms().is_some_and(|at| at >= since_ms))
         .filter(|row| is_listed(reader, row.framework, row.task))
         .count()
@@ -103,9 +106,9 @@ pub(super) fn state(task: &Task) -> &'static str {
         TaskState::TaskKilling => "killing",
         TaskState::TaskFinished => "finished",
         TaskState::TaskKilled => "killed",
-        TaskState::TaskFailed | TaskState::TaskError => "failed",
+        TaskState::TaskFailed | TaskState::TaskError => FAILED,
         TaskState::TaskUnreachable => "unreachable",
-        _ => "lost",
+        _ => LOST,
     }
 }
 

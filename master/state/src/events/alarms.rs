@@ -13,6 +13,9 @@ use super::{KIND_PREFIX, agent_conditions};
 const CHECKS: u32 = 3;
 /// The start of the name of an alarm about a member's state. The member's ID follows.
 const STATE_DIFFERS: &str = "state_differs/";
+/// The kind of an alarm's events, and the action of the one that raises it. The log stores both.
+const KIND: &str = "alarm";
+const RAISED: &str = "raised";
 
 /// The current problems by the name of their alarm.
 pub type Problems = BTreeMap<String, (Severity, String)>;
@@ -35,13 +38,13 @@ impl Alarms {
     fn recorded_with_prefix(registry: &Registry, prefix: &str) -> Self {
         let mut alarms = Self::default();
         let kinds = registry.audit_kinds();
-        let own = kinds.filter(|(kind, _)| kind.strip_prefix(KIND_PREFIX) == Some("alarm"));
+        let own = kinds.filter(|(kind, _)| kind.strip_prefix(KIND_PREFIX) == Some(KIND));
         for record in own.flat_map(|(_, records)| records.iter()) {
             if let Some(event) = &record.event
                 && let Some(name) = event.attributes.get("alarm")
                 && name.starts_with(prefix)
             {
-                match event.action == "raised" {
+                match event.action == RAISED {
                     true => alarms.raised.insert(name.clone(), record.text.clone()),
                     false => alarms.raised.remove(name),
                 };
@@ -58,10 +61,10 @@ impl Alarms {
         for name in names {
             let notice = match (problems.get(name), self.raised.get(name)) {
                 (Some((severity, message)), None) => {
-                    Notice::new("alarm", "raised", message).severity(*severity)
+                    Notice::new(KIND, RAISED, message).severity(*severity)
                 }
                 (None, Some(message)) => {
-                    Notice::new("alarm", "cleared", format!("resolved: {message}"))
+                    Notice::new(KIND, "cleared", format!("resolved: {message}"))
                 }
                 _ => continue,
             };

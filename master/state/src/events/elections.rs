@@ -109,8 +109,11 @@ fn describe(member: u64, address: &str, term: u64, previous: Previous) -> Notice
     if let Previous::Other(contact) = previous {
         notice = notice.with("previous_leader", &contact.leader);
     }
-    match cause {
-        "started" | "transfer" => notice,
+    match previous {
+        Previous::Unknown => notice,
+        Previous::Other(contact) if matches!(contact.departure, Some(Departure::Transferred)) => {
+            notice
+        }
         _ => notice.severity(Severity::Warning),
     }
 }
