@@ -1,17 +1,17 @@
-//! Fills in the templates of a job's files and variables. [`caprock_template`] describes how they
-//! travel in a task.
+//! Fills in the templates of a job's files and variables. [`caprock_model::template`] describes how
+//! they travel in a task.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
 use caprock_agent_core::LaunchSpec;
-use caprock_proto::mesos::v1::environment::Variable;
-use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Secret, Volume, secret};
-use caprock_template::{
+use caprock_model::template::{
     ARGUMENT, DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, FILE_MODE, INPUT, Part, Placeholder,
     REFERENCE,
 };
+use caprock_proto::mesos::v1::environment::Variable;
+use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Secret, Volume, secret};
 
 use crate::volumes::FileModes;
 
@@ -30,7 +30,7 @@ pub struct Error {
 #[derive(Debug, thiserror::Error)]
 enum Cause {
     #[error("{0}; this agent may be older than the masters")]
-    Invalid(#[from] caprock_template::Error),
+    Invalid(#[from] caprock_model::template::Error),
     #[error("the task has no value for '{0}'")]
     NoValue(String),
     #[error("the address in this network is not known before the start: use 'host_address'")]
@@ -158,7 +158,7 @@ impl Templates {
         room: &mut usize,
     ) -> Result<Vec<u8>, Cause> {
         let mut filled = Vec::new();
-        for part in caprock_template::parse(template)? {
+        for part in caprock_model::template::parse(template)? {
             let encoded;
             let value = match part {
                 Part::Encoded(name, filter) => {

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::Invalid;
-use caprock_template::{Filter, braced, placeholder_in};
+use caprock_model::template::{Filter, braced, placeholder_in};
 
 use crate::variables::{OPENING, is_name, undeclared};
 use crate::yaml::Mistake;
@@ -244,7 +244,7 @@ impl Values {
                 "the placeholder in the value of '{name}' stays text: write it in the template"
             ));
         }
-        Ok(caprock_template::escape(value))
+        Ok(caprock_model::template::escape(value))
     }
 
     fn note_use(&self, name: &str, site: Site<'_>) {

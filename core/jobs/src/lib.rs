@@ -61,7 +61,7 @@ pub mod usage;
 pub mod view;
 pub mod zones;
 
-pub use caprock_template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
+pub use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
 pub use check::{Problem, check, warnings};
 pub use cron::schedule_warning;
 pub use fields::Either;

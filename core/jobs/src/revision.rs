@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use caprock_model::template::Part;
 use caprock_registry::{
     JOB_ROUTES_REVISION, JOB_VALUES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION,
     SLURM_REVISION, TEAMS_REVISION,
 };
-use caprock_template::Part;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
@@ -59,7 +59,8 @@ pub(crate) fn needed_by(spec: &Spec) -> Need {
     let checks_number = health.is_some_and(|it| spec.fixed_health_port(it).is_some());
     let mut constraints = spec.constraints.iter().flat_map(|it| Constraint::parse(it));
     let templates = || spec.all_templates();
-    let mut parts = templates().flat_map(|it| caprock_template::parse(it.text).unwrap_or_default());
+    let mut parts =
+        templates().flat_map(|it| caprock_model::template::parse(it.text).unwrap_or_default());
     let zone = spec.time_zone.as_deref();
     // These values became valid later than their fields.
     let values = [

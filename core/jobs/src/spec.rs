@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::team;
-use caprock_template::Placeholder;
+use caprock_model::template::Placeholder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -739,7 +739,8 @@ pub(crate) struct Template<'a> {
 
 impl<'a> Template<'a> {
     pub fn secret_names(self) -> impl Iterator<Item = &'a str> {
-        caprock_template::placeholders(self.text).filter_map(|placeholder| match placeholder {
+        caprock_model::template::placeholders(self.text).filter_map(|placeholder| match placeholder
+        {
             Placeholder::Secret(name) => Some(name),
             _ => None,
         })

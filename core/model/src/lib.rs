@@ -17,7 +17,8 @@
 //!
 //! Reading order: [`ids`], [`time`], [`role`]; then [`resources`], the central type; [`task`],
 //! [`framework`], [`capabilities`]; [`attribute`] and [`constraints`]; [`inventory`], which master
-//! and agent use to compare state; and finally [`validate`].
+//! and agent use to compare state; and finally [`validate`]. [`template`] is the syntax of the
+//! templates in job files.
 
 pub mod account;
 pub mod attribute;
@@ -43,6 +44,7 @@ pub mod secrets;
 pub mod sizes;
 pub mod task;
 pub mod team;
+pub mod template;
 pub mod time;
 pub mod validate;
 

@@ -1,6 +1,6 @@
 //! Validates the placeholders for DNS names.
 
-use caprock_template::{Placeholder, placeholders};
+use caprock_model::template::{Placeholder, placeholders};
 
 use super::{Problem, problem};
 use crate::spec::Spec;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_template::{Part, Placeholder, braced, placeholder_in};
+use caprock_model::template::{Part, Placeholder, braced, placeholder_in};
 use serde_json::Value;
 
 use super::Problem;
@@ -133,7 +133,7 @@ fn remedy(path: &[&str], placeholder: Option<Placeholder<'_>>) -> String {
 fn unencoded_passwords(spec: &Spec) -> Vec<Problem> {
     let mut found = Vec::new();
     for template in spec.all_templates() {
-        let parts = caprock_template::parse(template.text).unwrap_or_default();
+        let parts = caprock_model::template::parse(template.text).unwrap_or_default();
         let (mut is_in_url, mut secret) = (false, None);
         for part in parts {
             match part {

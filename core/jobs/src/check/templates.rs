@@ -1,6 +1,6 @@
 //! Validates the placeholders of templates.
 
-use caprock_template::{Error, Part, Placeholder};
+use caprock_model::template::{Error, Part, Placeholder};
 
 use super::{Problem, problem};
 use crate::spec::{Spec, distance};
@@ -32,7 +32,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
 }
 
 fn check_one(spec: &Spec, template: &str) -> Result<(), Error> {
-    for part in caprock_template::parse(template)? {
+    for part in caprock_model::template::parse(template)? {
         if let Part::Value(it @ (Placeholder::Port(port) | Placeholder::HostPort(port))) = part
             && placeholder_port(spec, port).is_none()
         {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use caprock_model::secrets::IDENTITY_VARIABLE;
+use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
-use caprock_template::Filled;
 
 use super::prologue::shell_command;
 use super::{AssignedPorts, container, port_position, port_variable, signal_name, templates};

@@ -2,12 +2,12 @@
 
 use caprock_model::Invalid;
 use caprock_model::task::container_of;
+use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::container_info::docker_info;
 use caprock_proto::mesos::v1::environment::{Variable, variable};
 use caprock_proto::mesos::v1::network_info::PortMapping;
 use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
-use caprock_template::Filled;
 
 use super::{AssignedPorts, slurm, templates, volumes};
 use crate::job::Index;

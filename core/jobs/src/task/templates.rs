@@ -1,11 +1,11 @@
-//! The runner's part of filling in templates. [`caprock_template`] describes how the rest travels
-//! to the agent.
+//! The runner's part of filling in templates. [`caprock_model::template`] describes how the rest
+//! travels to the agent.
 
 use std::collections::BTreeSet;
 
+use caprock_model::template::{ARGUMENT, FILE_MODE, Filled, INPUT, Placeholder, REFERENCE};
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_proto::mesos::v1::{Secret, secret};
-use caprock_template::{ARGUMENT, FILE_MODE, Filled, INPUT, Placeholder, REFERENCE};
 
 use super::{AssignedPorts, container, port_position};
 use crate::job::Index;
@@ -19,7 +19,7 @@ pub(crate) fn placeholder_port(spec: &Spec, port: &str) -> Option<usize> {
 /// Fills in the ports and the index.
 pub(super) fn fill(spec: &Spec, template: &str, index: Index, ports: &AssignedPorts) -> Filled {
     let port = |name: &str| ports.get(placeholder_port(spec, name)?);
-    let filled = caprock_template::fill(template, |placeholder| match placeholder {
+    let filled = caprock_model::template::fill(template, |placeholder| match placeholder {
         Placeholder::Port(name) => Some(container::inner_port(spec, port(name)?).to_string()),
         Placeholder::HostPort(name) => Some(port(name)?.1.to_string()),
         Placeholder::Index => Some(index.to_string()),

@@ -82,11 +82,16 @@ impl Secrets for SecretService {
                 return Err(Status::permission_denied(text));
             }
             // An agent that knows templates does not ask for them.
-            if name == caprock_template::REFERENCE {
+            if name == caprock_model::template::REFERENCE {
                 let text = "the task has templates, which this agent cannot fill in: upgrade it";
                 return Err(Status::not_found(text));
             }
-            if [caprock_template::FILE_MODE, caprock_template::ARGUMENT].contains(&name.as_str()) {
+            if [
+                caprock_model::template::FILE_MODE,
+                caprock_model::template::ARGUMENT,
+            ]
+            .contains(&name.as_str())
+            {
                 let text = "the task has a file with a mode or a template in its arguments, which \
                             this agent does not support: upgrade it";
                 return Err(Status::not_found(text));

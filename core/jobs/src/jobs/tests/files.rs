@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use caprock_model::secrets::HasSecrets;
+use caprock_model::template::{ARGUMENT, FILE_MODE, REFERENCE};
 use caprock_proto::mesos::v1::{Secret, TaskInfo};
-use caprock_template::{ARGUMENT, FILE_MODE, REFERENCE};
 use serde_json::{Value, json};
 
 use super::world::World;

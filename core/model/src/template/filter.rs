@@ -41,7 +41,7 @@ impl Filter {
             "url" => Self::Url,
             "json" => Self::Json,
             "shell" => Self::Shell,
-            other => return Err(UnknownFilter(crate::quote(other))),
+            other => return Err(UnknownFilter(super::quote(other))),
         };
         Ok((name.trim(), Some(filter)))
     }
