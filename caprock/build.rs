@@ -1,5 +1,5 @@
-//! Records the Git commit for `caprock version`, and links the binary so that it starts quickly.
-//! Every check, fetcher and watchdog is a process of this binary.
+//! Records the Git commit and the optimization level for `caprock version`, and links the binary so
+//! that it starts quickly. Every check, fetcher and watchdog is a process of this binary.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,6 +7,9 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     record_commit();
+    // Debug assertions do not tell this, because a profile sets them separately.
+    let level = env::var("OPT_LEVEL").map_err(io::Error::other)?;
+    println!("cargo::rustc-env=CAPROCK_OPT_LEVEL={level}");
     let target = env::var("TARGET").unwrap_or_default();
     if target.ends_with("-linux-gnu") && env::var("HOST").is_ok_and(|host| host == target) {
         prefer_static_cpp_library()?;

@@ -99,6 +99,7 @@ mod terminal;
 mod third_party;
 mod tutorial;
 mod two_teams;
+mod unoptimized;
 mod usage;
 mod volume_recovery;
 mod volumes;

@@ -16,6 +16,7 @@ use caprock_tls::Role;
 use indicatif::ProgressBar;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::version::{IS_OPTIMIZED, NOT_OPTIMIZED};
 use crate::cli::DevFlags;
 use crate::{block_on, operator};
 
@@ -61,6 +62,9 @@ async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<()> {
     let certificates = certificates.as_ref();
     let plan = plan(flags, dir, &addresses, &list, certificates)?;
     certificates.map_or(Ok(()), Certificates::form)?;
+    if !IS_OPTIMIZED {
+        eprintln!("warning: {NOT_OPTIMIZED}");
+    }
     let mut members = Vec::new();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

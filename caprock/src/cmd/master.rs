@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use super::version::{IS_OPTIMIZED, NOT_OPTIMIZED};
 use crate::cli::MasterFlags;
 use crate::memory::release_after_start;
 use crate::stop::server_stop_signal;
@@ -17,7 +18,7 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let runtime = caprock_process::threads::runtime()?;
     // The master reloads its files itself.
     let stop = || server_stop_signal(|| {});
-    let master = Box::pin(async { caprock_master::run(config, stop()?).await });
+    let master = Box::pin(async { caprock_master::run(config, warn_until(stop()?)).await });
     match runtime.block_on(release_after_start(master)) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if caprock_master::is_permanent(&error) => {
@@ -26,4 +27,13 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Warns about an unoptimized binary, and then waits for `stop`. The master first polls this future
+/// when it has started, so a failed start still prints only its error.
+async fn warn_until(stop: impl Future<Output = ()>) {
+    if !IS_OPTIMIZED {
+        tracing::warn!("{NOT_OPTIMIZED}");
+    }
+    stop.await;
 }
