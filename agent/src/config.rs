@@ -68,11 +68,11 @@ pub struct AgentConfig {
 
     /// Maximum time for an executor to subscribe or a command to start, including fetching
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Executors")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub executor_registration_timeout: DurationMs,
     /// Maximum time for executors to resubscribe after an agent restart; at most 15secs
     #[arg(long, default_value = "2secs", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Executors")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub executor_reregistration_timeout: DurationMs,
     /// Time that an executor has to exit after SHUTDOWN before it is killed
     #[arg(long, default_value = "5secs", value_parser = parse_duration)]
@@ -80,7 +80,7 @@ pub struct AgentConfig {
     pub executor_shutdown_grace_period: DurationMs,
     /// How long executors try to reconnect after losing the connection to the agent
     #[arg(long, default_value = "15mins", value_parser = parse_duration, value_name = "DURATION")]
-    #[arg(help_heading = "Executors")]
+    #[arg(help_heading = "Tuning")]
     pub recovery_timeout: DurationMs,
     /// Environment variables for all executors, as a JSON object; no others are inherited
     #[arg(long, value_name = "JSON", value_parser = variables, help_heading = "Executors")]
@@ -94,7 +94,7 @@ pub struct AgentConfig {
     pub frameworks_home: Option<PathBuf>,
     /// Abort a download that receives no data for this long
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Executors")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub fetcher_stall_timeout: DurationMs,
 
     #[command(flatten)]
@@ -117,7 +117,7 @@ pub struct AgentConfig {
     pub strict: bool,
     /// Maximum random delay before registering with a new leader
     #[arg(long, default_value = "1secs", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Recovery")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub registration_backoff_factor: DurationMs,
 
     /// File with the principals and secrets of operators
@@ -152,11 +152,11 @@ pub struct AgentConfig {
     #[arg(value_name = "DURATION", help_heading = "Disk")]
     pub gc_delay: DurationMs,
     /// Fraction of the disk to keep free by garbage-collecting sandboxes early
-    #[arg(long, default_value_t = 0.1, help_heading = "Disk")]
+    #[arg(long, default_value_t = 0.1, help_heading = "Tuning")]
     pub gc_disk_headroom: f64,
     /// Interval between disk usage checks
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Disk")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub disk_watch_interval: DurationMs,
 
     #[command(flatten)]

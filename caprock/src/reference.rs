@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 
-use crate::cli::{self, aliases};
+use crate::cli::{self, aliases, help};
 
 const HEAD: &str = "\
 # Commands and flags
@@ -15,6 +15,8 @@ environment variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `ag
 a key in the TOML file that `--config` names. A flag overrides the environment, which overrides the
 file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
 ";
+
+const TUNING: &str = "The defaults of these flags suit nearly every cluster.";
 
 fn reference() -> String {
     let mut text = HEAD.to_owned();
@@ -41,28 +43,38 @@ fn describe(command: &Command, text: &mut String) -> std::fmt::Result {
         let name = inner.get_bin_name().unwrap_or_default();
         write!(text, "\n## {name}\n\n{}.\n", about.unwrap_or_default())?;
         let is_shown = |a: &&Arg| !a.is_hide_set() && a.get_id() != "help";
-        let arguments: Vec<_> = inner.get_arguments().filter(is_shown).collect();
-        if !arguments.is_empty() {
-            text.push_str("\n| Flag | Default | Meaning |\n|---|---|---|\n");
-        }
-        for argument in arguments {
-            let defaults = argument.get_default_values().iter();
-            let defaults: Vec<_> = defaults.map(|value| value.to_string_lossy()).collect();
-            let short = argument.get_short().map(|short| format!("-{short}, "));
-            let flag = format!("{}{argument}", short.unwrap_or_default());
-            let cells = [flag, defaults.join(","), meaning(argument)];
-            let [flag, default, help] = cells.map(|cell| cell.replace('|', "\\|"));
-            let default = match default.is_empty() {
-                true => String::new(),
-                false => format!("`{default}`"),
-            };
-            writeln!(
-                text,
-                "| `{flag}` | {default} | {} |",
-                help.replace('\n', " ")
-            )?;
+        let arguments = inner.get_arguments().filter(is_shown);
+        let (tuning, ordinary): (Vec<_>, Vec<_>) = arguments.partition(|it| help::is_tuning(it));
+        table(&ordinary, text)?;
+        if !tuning.is_empty() {
+            write!(text, "\n### Tuning {name}\n\n{TUNING}\n")?;
+            table(&tuning, text)?;
         }
         describe(inner, text)?;
+    }
+    Ok(())
+}
+
+fn table(arguments: &[&Arg], text: &mut String) -> std::fmt::Result {
+    if !arguments.is_empty() {
+        text.push_str("\n| Flag | Default | Meaning |\n|---|---|---|\n");
+    }
+    for argument in arguments {
+        let defaults = argument.get_default_values().iter();
+        let defaults: Vec<_> = defaults.map(|value| value.to_string_lossy()).collect();
+        let short = argument.get_short().map(|short| format!("-{short}, "));
+        let flag = format!("{}{argument}", short.unwrap_or_default());
+        let cells = [flag, defaults.join(","), meaning(argument)];
+        let [flag, default, help] = cells.map(|cell| cell.replace('|', "\\|"));
+        let default = match default.is_empty() {
+            true => String::new(),
+            false => format!("`{default}`"),
+        };
+        writeln!(
+            text,
+            "| `{flag}` | {default} | {} |",
+            help.replace('\n', " ")
+        )?;
     }
     Ok(())
 }

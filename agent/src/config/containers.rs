@@ -118,7 +118,7 @@ pub struct Containers {
     pub enforce_container_disk_quota: bool,
     /// Interval between measurements of the disk usage of containers
     #[arg(long, default_value = "15secs", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Containers")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub container_disk_watch_interval: DurationMs,
     /// Maximum size of the cache for URIs with `cache: true`; 0 disables it
     #[arg(long, default_value = "2GB", value_name = "SIZE", value_parser = bytes)]

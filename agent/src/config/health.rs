@@ -11,22 +11,22 @@ use super::error::ConfigError;
 pub struct Health {
     /// Stop offering the agent while less disk space is free, such as 10% or 5GB; 0 disables the
     /// check. Default: 5%, at most 1GB
-    #[arg(long, value_name = "SIZE|PERCENT", value_parser = size, help_heading = "Conditions")]
+    #[arg(long, value_name = "SIZE|PERCENT", value_parser = size, help_heading = "Tuning")]
     min_free_disk: Option<Threshold>,
     /// Stop offering the agent while fewer inodes are free. Default: 5%, at most 50000
-    #[arg(long, value_name = "COUNT|PERCENT", value_parser = count, help_heading = "Conditions")]
+    #[arg(long, value_name = "COUNT|PERCENT", value_parser = count, help_heading = "Tuning")]
     min_free_inodes: Option<Threshold>,
     /// Stop offering the agent, and evict revocable containers, while less memory is available.
     /// Default: 5%, at most 100MB
-    #[arg(long, value_name = "SIZE|PERCENT", value_parser = size, help_heading = "Conditions")]
+    #[arg(long, value_name = "SIZE|PERCENT", value_parser = size, help_heading = "Tuning")]
     min_free_memory: Option<Threshold>,
     /// Stop offering the agent while fewer process IDs are free. Default: 5%, at most 1000
-    #[arg(long, value_name = "COUNT|PERCENT", value_parser = count, help_heading = "Conditions")]
+    #[arg(long, value_name = "COUNT|PERCENT", value_parser = count, help_heading = "Tuning")]
     min_free_pids: Option<Threshold>,
     /// How long the cause of a condition must be absent before the agent is offered again; it
     /// doubles after each relapse
     #[arg(long, default_value = "15secs", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = "Conditions")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub condition_recovery_period: DurationMs,
 }
 

@@ -25,7 +25,7 @@ pub struct Revocable {
     pub lend_slack: Vec<String>,
     /// Interval between the measurements for --lend-slack
     #[arg(long, default_value = "15secs", value_parser = parse_duration)]
-    #[arg(value_name = "DURATION", help_heading = HEADING)]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub oversubscribed_resources_interval: DurationMs,
     /// Longest grace period of a preemptible job's task, and of a revocable container that the
     /// agent evicts. The task that needs its resources waits for it

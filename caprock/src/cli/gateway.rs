@@ -29,9 +29,11 @@ pub struct GatewayFlags {
     pub advertise: Option<String>,
     /// How long to queue calls while there is no leader before responding with 503
     #[arg(long, default_value = "5secs", value_parser = milliseconds, value_name = "DURATION")]
+    #[arg(help_heading = "Tuning")]
     pub hold: u64,
     /// How long to keep a scheduler's event stream open while there is no leader
     #[arg(long, default_value = "1mins", value_parser = milliseconds, value_name = "DURATION")]
+    #[arg(help_heading = "Tuning")]
     pub stream_hold: u64,
     /// Origins whose web pages may use the API, such as https://ui.example.com; * gives every page
     /// read-only access

@@ -1,6 +1,7 @@
-//! Arranges the help: commands in groups by audience, and a short `-h` for the processes.
+//! Arranges the help: commands in groups by audience, and for the processes a short `-h`, and
+//! the tuning flags last.
 
-use clap::Command;
+use clap::{Arg, Command};
 
 /// The headings of the list of commands. Every command is in a group.
 #[rustfmt::skip]
@@ -17,7 +18,11 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
 ];
 const PROCESSES: &str = "Starting processes";
 
-/// The flags that `-h` shows. `--help` shows all.
+/// The `help_heading` of a flag whose default suits nearly every cluster, such as a timer or the
+/// size of a buffer.
+const TUNING: &str = "Tuning";
+
+/// The flags that `-h` shows, none of them for tuning. `--help` shows all.
 #[rustfmt::skip]
 pub(super) const ESSENTIAL: [(&str, &[&str]); 3] = [
     ("master", &[
@@ -64,12 +69,27 @@ fn summary(group: &str, command: &Command) -> String {
     }
 }
 
+/// Returns whether a flag is declared as one for tuning.
+pub fn is_tuning(flag: &Arg) -> bool {
+    flag.get_help_heading() == Some(TUNING)
+}
+
+/// Clap orders the sections by their first flags, and `mut_arg` moves a flag to the end.
+fn with_tuning_last(mut command: Command) -> Command {
+    let tuning = command.get_arguments().filter(|flag| is_tuning(flag));
+    let ids: Vec<_> = tuning.map(|flag| flag.get_id().clone()).collect();
+    for id in ids {
+        command = command.mut_arg(id, |flag| flag);
+    }
+    command
+}
+
 fn shorten(command: Command) -> Command {
     let name = command.get_name().to_owned();
     let Some((_, essential)) = ESSENTIAL.iter().find(|(of, _)| *of == name) else {
         return command;
     };
-    let command = command.mut_args(|flag| {
+    let command = with_tuning_last(command).mut_args(|flag| {
         let is_essential = flag.get_long().is_some_and(|it| essential.contains(&it));
         flag.hide_short_help(!is_essential)
     });
@@ -78,7 +98,7 @@ fn shorten(command: Command) -> Command {
             "These are the common flags. `caprock {name} --help` lists all."
         ))
         .after_long_help(
-            "Every flag is also a key of the --config file, and an environment variable: \
-             --log-format is CAPROCK_LOG_FORMAT.",
+            "The defaults under Tuning suit nearly every cluster. Every flag is also a key of the \
+             --config file, and an environment variable: --log-format is CAPROCK_LOG_FORMAT.",
         )
 }

@@ -156,6 +156,24 @@ fn short_help_of_a_process_has_only_the_essential_flags() {
 }
 
 #[test]
+fn tuning_flags_are_the_last_section_of_the_long_help_only() {
+    let root = built();
+    for (name, _) in help::ESSENTIAL {
+        let mut process = root.find_subcommand(name).unwrap().clone();
+        assert!(!process.render_help().to_string().contains("Tuning"));
+        let long = process.render_long_help().to_string();
+        let (_, last) = long.split_once("\nTuning:\n").expect(name);
+        for flag in process.get_arguments().filter(|it| !it.is_hide_set()) {
+            let entry = format!("--{}", flag.get_long().unwrap());
+            // The lines that describe a flag are indented further.
+            let mut entries = last.lines().filter_map(|it| it.strip_prefix("      "));
+            let is_last = entries.any(|it| it.split(' ').next() == Some(entry.as_str()));
+            assert_eq!(is_last, help::is_tuning(flag), "{name} {entry}");
+        }
+    }
+}
+
+#[test]
 fn every_command_prints_json() {
     // The processes have --log-format, and the others print text that is not theirs to format.
     #[rustfmt::skip]

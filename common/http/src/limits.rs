@@ -23,19 +23,19 @@ const ALLOWANCE_BYTES: usize = 128 << 10;
 pub struct Limits {
     /// Maximum size of a request body, after decompression
     #[arg(long, default_value = "64MB", value_parser = size)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_request_body: usize,
     /// Maximum total size of a request's headers
     #[arg(long, default_value = "512KB", value_parser = size)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_request_header: usize,
     /// Maximum memory for all large requests that are being read or decoded
     #[arg(long, default_value = "1GB", value_parser = size)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_request_memory: usize,
     /// Maximum nesting depth of JSON in a request; the parser supports up to 127
     #[arg(long, default_value_t = 127, value_parser = clap::value_parser!(u8).range(1..=128))]
-    #[arg(value_name = "N", help_heading = "Limits")]
+    #[arg(value_name = "N", help_heading = "Tuning")]
     pub max_json_depth: u8,
     /// Maximum number of client connections from one IP address; masters, agents and executors are
     /// exempt
@@ -43,30 +43,30 @@ pub struct Limits {
         long,
         default_value_t = 10_000,
         value_name = "N",
-        help_heading = "Limits"
+        help_heading = "Tuning"
     )]
     pub max_connections_per_address: usize,
     /// Timeout from the first byte of a request to the end of its headers
     #[arg(long, default_value = "30secs", value_parser = duration)]
-    #[arg(value_name = "DURATION", help_heading = "Limits")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub request_header_timeout: Duration,
     /// Timeout for a TLS handshake
     #[arg(long, default_value = "10secs", value_parser = duration)]
-    #[arg(value_name = "DURATION", help_heading = "Limits")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub tls_handshake_timeout: Duration,
     /// Maximum memory for responses and events that clients have not read; above half of it, slow
     /// readers are disconnected. `auto` is an eighth of the available memory, up to 512MB
     #[arg(long, default_value = "auto", value_parser = size_or_share::<8, 512>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_response_memory: usize,
     /// Like --max-response-memory, for the clients at one IP address. `auto` is a sixteenth of the
     /// available memory, up to 256MB
     #[arg(long, default_value = "auto", value_parser = size_or_share::<16, 256>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_response_memory_per_client: usize,
     /// Disconnect a client that reads nothing of a waiting response or event for this long
     #[arg(long, default_value = "1mins", value_parser = duration)]
-    #[arg(value_name = "DURATION", help_heading = "Limits")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub response_write_timeout: Duration,
     #[arg(skip)]
     memory_in_use: Arc<AtomicUsize>,

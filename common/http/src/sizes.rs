@@ -11,11 +11,11 @@ use crate::limits::size;
 pub struct RelayFlags {
     /// Maximum size of a task status without its data; a longer message is truncated
     #[arg(long, default_value = "256KB", value_parser = size_within::<{ 4 << 10 }, { 16 << 20 }>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_status_size: usize,
     /// Maximum size of a message between a scheduler and an executor, and of the data of a status
     #[arg(long, default_value = "32MB", value_parser = size_within::<1, { 128 << 20 }>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_message_size: usize,
 }
 

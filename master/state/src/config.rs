@@ -108,21 +108,22 @@ pub struct MasterConfig {
     /// How long to queue calls while there is no leader before responding with 503
     #[arg(long = "hold", default_value = "5secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION")]
+    #[arg(help_heading = "Tuning")]
     pub hold_ms: u64,
 
     /// Interval between the leader's heartbeats to its followers, 50ms by default. Setting any of
     /// the three Raft timers disables the adaptive election timeout
     #[arg(long = "heartbeat-interval", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub heartbeat_interval_ms: Option<u64>,
     /// Minimum time without a heartbeat before a follower starts an election, 150ms by default
     #[arg(long = "election-timeout-min", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub election_timeout_min_ms: Option<u64>,
     /// Maximum time without a heartbeat before a follower starts an election, 300ms by default;
     /// also the maximum duration of the leader's lease
     #[arg(long = "election-timeout-max", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub election_timeout_max_ms: Option<u64>,
     /// Number of threads dedicated to Raft, so that a busy leader keeps sending heartbeats; 0 runs
     /// Raft on the shared threads
@@ -130,27 +131,27 @@ pub struct MasterConfig {
         long,
         default_value_t = 1,
         value_name = "NUMBER",
-        help_heading = "Raft"
+        help_heading = "Tuning"
     )]
     pub raft_threads: usize,
     /// Transfer leadership to a healthier member when fsync latency (p99 over 10 s) exceeds this;
     /// 0ms disables the check
     #[arg(long = "leader-max-fsync", default_value = "500ms", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub leader_max_fsync_ms: u64,
     /// Transfer leadership when the event loop delay (p99 over 10 s) exceeds this; 0ms disables the
     /// check
     #[arg(long = "leader-max-loop-delay", default_value = "1secs", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub leader_max_loop_delay_ms: u64,
     /// Minimum time as leader before a health check may transfer leadership
     #[arg(long = "leader-min-tenure", default_value = "30secs", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub leader_min_tenure_ms: u64,
     /// Interval at which the leader compares the state of all members, for each 16MB of that state;
     /// 0 disables the comparison
     #[arg(long = "digest-check-interval", default_value = "1mins", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Raft")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub digest_check_interval_ms: u64,
     /// The binary that runs `watchdog::run`. If unset, the leader has no watchdog.
     #[arg(skip)]
@@ -162,23 +163,23 @@ pub struct MasterConfig {
 
     /// Interval between cluster-wide allocation cycles; freed resources are offered immediately
     #[arg(long = "allocation-interval", default_value = "1secs", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Offers")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub allocation_interval_ms: u64,
     /// Rescind offers that are not answered within this time; by default offers do not expire
     #[arg(long = "offer-timeout", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Offers")]
     pub offer_timeout_ms: Option<u64>,
     /// Minimum resources in an offer, as alternatives separated by |
-    #[arg(long, default_value = "cpus:0.01|mem:32", help_heading = "Offers")]
+    #[arg(long, default_value = "cpus:0.01|mem:32", help_heading = "Tuning")]
     pub min_allocatable_resources: String,
     /// Offer agents with GPUs only to frameworks with the GPU_RESOURCES capability
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub filter_gpu_resources: bool,
     /// Order in which roles receive offers: lowest dominant share first (drf), or weighted random
-    #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Offers")]
+    #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Tuning")]
     pub role_sorter: String,
     /// Order in which the frameworks of a role receive offers; see --role-sorter
-    #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Offers")]
+    #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Tuning")]
     pub framework_sorter: String,
     /// Order in which agents are offered: random, spread (least used first), bin-pack (most used
     /// first), or weighted(ALPHA,TASK), such as weighted(0.5,cpus:2;mem:4096), which weights the
@@ -212,20 +213,20 @@ pub struct MasterConfig {
     /// their master or gateway, regardless of their failover_timeout
     #[arg(long = "framework-reconnect-grace", default_value = "30secs")]
     #[arg(value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Offers")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub framework_reconnect_grace_ms: u64,
 
     /// Interval between pings to each agent
     #[arg(long = "agent-ping-timeout", default_value = "15secs", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Agents")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub agent_ping_timeout_ms: u64,
     /// Number of missed pings after which an agent is marked unreachable
-    #[arg(long, default_value_t = 5, help_heading = "Agents")]
+    #[arg(long, default_value_t = 5, help_heading = "Tuning")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub max_agent_ping_timeouts: u32,
     /// Maximum time for an agent to reregister after an election or a lost connection
     #[arg(long = "agent-reregister-timeout", default_value = "10mins", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Agents")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub agent_reregister_timeout_ms: u64,
     /// Number of agents per second that the leader asks to register or reregister; 0 means no
     /// limit. Reconciliation, and offers of agents in sync with the log, do not wait for that
@@ -233,46 +234,46 @@ pub struct MasterConfig {
         long,
         default_value_t = 2000,
         value_name = "N",
-        help_heading = "Agents"
+        help_heading = "Tuning"
     )]
     pub reattach_rate: u32,
     /// Maximum rate at which agents are marked unreachable, such as 1/10mins; unlimited by default
-    #[arg(long, value_name = "N/DURATION", help_heading = "Agents")]
+    #[arg(long, value_name = "N/DURATION", help_heading = "Tuning")]
     pub agent_removal_rate_limit: Option<String>,
     /// Stop marking agents unreachable while more than this percentage of agents is missing
     #[arg(
         long,
         default_value_t = 20,
         value_name = "PERCENT",
-        help_heading = "Agents"
+        help_heading = "Tuning"
     )]
     pub agent_mass_loss_percent: usize,
     /// Minimum number of missing agents for --agent-mass-loss-percent to apply
-    #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Agents")]
+    #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Tuning")]
     pub agent_mass_loss_minimum: usize,
     /// Stop marking agents unreachable while more than this percentage has not reregistered since
     /// the election
     #[arg(long = "recovery-agent-removal-limit", default_value = "100%")]
     #[arg(value_parser = percent)]
-    #[arg(value_name = "PERCENT", help_heading = "Agents")]
+    #[arg(value_name = "PERCENT", help_heading = "Tuning")]
     pub recovery_agent_removal_limit_percent: usize,
     /// Kill orphaned tasks, whose framework is known only from agent reports, unless the framework
     /// subscribes within this time or its own failover_timeout, whichever is longer
     #[arg(long = "orphan-task-grace", default_value = "10mins", value_parser = milliseconds)]
-    #[arg(value_name = "DURATION", help_heading = "Agents")]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub orphan_task_grace_ms: u64,
 
     /// Maximum number of completed frameworks to keep
-    #[arg(long, default_value_t = 50, help_heading = "Limits")]
+    #[arg(long, default_value_t = 50, help_heading = "Tuning")]
     pub max_completed_frameworks: usize,
     /// Maximum number of completed tasks to keep per framework
-    #[arg(long, default_value_t = 1000, help_heading = "Limits")]
+    #[arg(long, default_value_t = 1000, help_heading = "Tuning")]
     pub max_completed_tasks_per_framework: usize,
     /// Maximum number of unreachable tasks to keep per framework
-    #[arg(long, default_value_t = 1000, help_heading = "Limits")]
+    #[arg(long, default_value_t = 1000, help_heading = "Tuning")]
     pub max_unreachable_tasks_per_framework: usize,
     /// Maximum number of concurrent operator event streams
-    #[arg(long, default_value_t = 1000, help_heading = "Limits")]
+    #[arg(long, default_value_t = 1000, help_heading = "Tuning")]
     pub max_operator_event_stream_subscribers: usize,
     /// Maximum number of scheduler event streams (one per framework); new frameworks are rejected
     /// beyond it
@@ -280,7 +281,7 @@ pub struct MasterConfig {
         long,
         default_value_t = 20_000,
         value_name = "N",
-        help_heading = "Limits"
+        help_heading = "Tuning"
     )]
     pub max_scheduler_streams: usize,
     /// Maximum number of in-flight calls per framework, including SUBSCRIBE
@@ -288,11 +289,11 @@ pub struct MasterConfig {
         long,
         default_value_t = 10_000,
         value_name = "N",
-        help_heading = "Limits"
+        help_heading = "Tuning"
     )]
     pub max_calls_per_framework: usize,
     /// Publish metrics for each framework
-    #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Limits")]
+    #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Tuning")]
     pub publish_per_framework_metrics: bool,
 
     /// Principals and their secrets, as a file path or inline JSON

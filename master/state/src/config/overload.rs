@@ -13,11 +13,11 @@ pub struct AdmissionFlags {
     /// Number of ordinary scheduler calls that are processed at once. Further calls wait, and
     /// clients take turns
     #[arg(long, default_value_t = 384, value_parser = positive())]
-    #[arg(value_name = "N", help_heading = "Limits")]
+    #[arg(value_name = "N", help_heading = "Tuning")]
     pub max_concurrent_calls: usize,
     /// Maximum number of requests of one kind that wait for their turn; one client may have half
     #[arg(long, default_value_t = 16_384, value_parser = positive())]
-    #[arg(value_name = "N", help_heading = "Limits")]
+    #[arg(value_name = "N", help_heading = "Tuning")]
     pub max_queued_calls: usize,
     /// Maximum number of unfinished jobs of one owner. All together may have half as many again
     #[arg(long, default_value_t = caprock_jobs::QueueLimits::default().jobs)]

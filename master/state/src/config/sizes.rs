@@ -16,20 +16,20 @@ pub struct SizeFlags {
     pub max_state_size: usize,
     /// Maximum total size of the completed tasks to keep
     #[arg(long, default_value = "64MB", value_parser = size)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_history_size: usize,
     /// Maximum size of a task with its executor, or of a task group
     #[arg(long, default_value = "16MB", value_parser = size_within::<1, { 32 << 20 }>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_task_size: usize,
     /// Maximum size of a FrameworkInfo, an AgentInfo, or a request for reservations or volumes
     #[arg(long, default_value = "1MB", value_parser = size_within::<{ 4 << 10 }, { 32 << 20 }>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_info_size: usize,
     /// Maximum size of each of the leader's queues: log entries, status updates, and messages from
     /// and to agents
     #[arg(long, default_value = "64MB", value_parser = size_within::<{ 1 << 20 }, { 1 << 30 }>)]
-    #[arg(value_name = "SIZE", help_heading = "Limits")]
+    #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_queue_size: usize,
     #[command(flatten)]
     pub relay: RelayFlags,
