@@ -777,8 +777,10 @@ fn templates<'a>(
 /// A field is missing or has the wrong type.
 pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<String>), D::Error> {
     let mut unknown = Vec::new();
-    let spec: Spec =
-        serde_ignored::deserialize(deserializer, |path| unknown.push(path.to_string()))?;
+    // The type of a closure depends on `D`. Unless it is erased, the code for every nested field
+    // is generated again for each `D`, and the YAML parser alone passes eight of them.
+    let note: &mut dyn FnMut(serde_ignored::Path<'_>) = &mut |path| unknown.push(path.to_string());
+    let spec: Spec = serde_ignored::deserialize(deserializer, note)?;
     if spec.command.is_empty() && spec.image.is_none() && unknown.is_empty() {
         return Err(serde::de::Error::missing_field("command"));
     }
