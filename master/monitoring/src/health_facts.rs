@@ -222,6 +222,10 @@ pub fn agents(
         let on_host = |text: &String| (agent.info.hostname.clone(), text.clone());
         let condition = health.conditions.first();
         (facts.conditions).extend(condition.map(|it| on_host(&it.message)));
+        if !health.refused_files.is_empty() {
+            let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
+            facts.refused_files.push(refusal);
+        }
         let unclaimed = health.unclaimed_volumes.iter();
         facts.unclaimed_volumes += unclaimed.filter(|it| sees_role(&it.role)).count();
         let unusable = health.volume_problems.iter();

@@ -1,7 +1,6 @@
 //! Reads the ACLs, the credentials, the issuers and the rate limits again on SIGHUP.
 
 use std::convert::Infallible;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use caprock_auth::acl;
@@ -26,38 +25,23 @@ fn reload(master: &Master) {
     tracing::info!("received SIGHUP; reloading files");
     let (config, server) = (&master.config, &master.server);
     let (acls, credentials) = (config.acls.as_deref(), config.credentials.as_deref());
-    let mut refused = Refused::default();
-    refused.reload("--acls", acls, || {
+    let reload_acls = || {
         let file = acl::reload(acls)?;
         // A name must be reserved before it has any rights.
         master.pki.keystore.reload_reserved_names(config)?;
         server.acls.set_file(file);
         anyhow::Ok(())
-    });
+    };
     let reload_passwords = || server.authenticator.passwords.reload(credentials);
-    refused.reload("--credentials", credentials, reload_passwords);
     let oidc = config.oidc.as_deref();
-    refused.reload("--oidc", oidc, || server.authenticator.logins.load(oidc));
     let rate_limits = config.admission.rate_limits.as_deref();
     let reload_rate_limits = || server.own_routes.admission.reload_rate_limits(config);
-    refused.reload("--rate-limits", rate_limits, reload_rate_limits);
-    master.admin.refused_files.store(Arc::new(refused.0));
-}
-
-/// The flags whose files were refused, for the health verdict. The reasons stay in the log, because
-/// they can quote a file.
-#[derive(Default)]
-struct Refused(Vec<String>);
-
-impl Refused {
-    fn reload<E: Display>(
-        &mut self,
-        flag: &str,
-        value: Option<&str>,
-        apply: impl FnOnce() -> Result<(), E>,
-    ) {
-        hangup::reload(flag, value, || {
-            apply().inspect_err(|_| self.0.push(flag.to_owned()))
-        });
-    }
+    let refused = [
+        hangup::reload("--acls", acls, reload_acls),
+        hangup::reload("--credentials", credentials, reload_passwords),
+        hangup::reload("--oidc", oidc, || server.authenticator.logins.load(oidc)),
+        hangup::reload("--rate-limits", rate_limits, reload_rate_limits),
+    ];
+    let refused = refused.into_iter().flatten().collect();
+    master.admin.refused_files.store(Arc::new(refused));
 }
