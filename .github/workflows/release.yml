@@ -19,7 +19,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     container:
       image: rust:1.95-bookworm
-      # Building the image's root filesystem needs mounts, and the tests need a reaper of orphans.
+      # The benchmarks for the profile need a network namespace, and the tests a reaper of orphans.
       options: --privileged --init
     timeout-minutes: 240
     steps:
@@ -27,19 +27,17 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag names this version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: script/package --out packages
+      - run: script/package --profile-guided --out packages
       - name: Add the architecture to the name of the image
         run: for image in packages/*-image.tar; do mv "$image" "${image%.tar}-${{ matrix.architecture }}.tar"; done
       - name: Check that the Debian package installs and runs
         run: apt-get install --yes ./packages/*.deb && caprock version
       - name: Run the demo and open the data of earlier releases with each package
         run: script/test-release packages/*
-      - name: Publish the profile and the order of the functions, with which the binary can be built again
+      - name: Publish the profile, with which the binary can be built again
         run: |
           . script/env
-          for file in "$CARGO_TARGET_DIR"/packaged/caprock.*; do
-            cp "$file" "packages/caprock-${{ matrix.architecture }}.${file##*.}"
-          done
+          cp "$CARGO_TARGET_DIR"/*/release/caprock.profdata "packages/caprock-${{ matrix.architecture }}.profdata"
         shell: bash
       - uses: actions/upload-artifact@v4
         with:
