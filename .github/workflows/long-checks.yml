@@ -35,6 +35,7 @@ jobs:
           - script/test-power-failure
           - script/test-spark
           - script/test-examples
+          - script/test-packages cargo
     steps:
       - uses: actions/checkout@v4
         with:
