@@ -43,6 +43,7 @@
 mod acks;
 mod addresses;
 mod blocking;
+mod calls;
 mod compaction;
 mod contact;
 mod contradiction;

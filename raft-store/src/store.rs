@@ -14,6 +14,7 @@ use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use crate::calls;
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::{Applied, Node};
 use crate::{
@@ -63,9 +64,8 @@ impl<S: StateMachine> Store<S> {
     /// A multi-member cluster forms in the background. Watch [`Store::status`], whose `failure`
     /// reports if the cluster rejects this member.
     pub async fn open(options: Options, machine: S) -> Result<Self, OpenError> {
-        let node = Node::open(options, Box::new(Erased(machine)));
         Ok(Self {
-            node: Box::pin(node).await?,
+            node: calls::open(options, Box::new(Erased(machine))).await?,
             _machine: PhantomData,
         })
     }
@@ -77,7 +77,7 @@ impl<S: StateMachine> Store<S> {
 
     /// Proposes a command; returns once it is committed, and applied here.
     pub async fn propose(&self, command: Bytes) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(Box::pin(self.node.propose(None, command)).await?)
+        downcast(calls::propose(&self.node, None, command).await?)
     }
 
     /// Proposes a command like `propose`, but only while this member is the leader in the given
@@ -87,7 +87,7 @@ impl<S: StateMachine> Store<S> {
         term: u64,
         command: Bytes,
     ) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(Box::pin(self.node.propose(Some(term), command)).await?)
+        downcast(calls::propose(&self.node, Some(term), command).await?)
     }
 }
 
@@ -323,19 +323,19 @@ impl<S> Store<S> {
     /// subsequent reads are linearizable. Returns the applied index. It does not depend on clocks,
     /// and concurrent calls share one round of heartbeats.
     pub async fn ensure_linearizable(&self) -> Result<LogIndex, ProposeError> {
-        Box::pin(self.node.ensure_linearizable()).await
+        calls::ensure_linearizable(&self.node).await
     }
 
     /// Does the same on a follower, with the leader's help. It fails quickly if this member lags or
     /// the leader does not confirm, and the read must then go to the leader.
     pub async fn ensure_current(&self) -> Result<LogIndex, ProposeError> {
-        Box::pin(self.node.ensure_current()).await
+        calls::ensure_current(&self.node).await
     }
 
     /// Transfers leadership before `shutdown`, so that followers do not wait for a timeout. Returns
     /// the new leader.
     pub async fn retire(&self) -> Result<MemberId, TransferError> {
-        self.node.retire().await
+        calls::retire(&self.node).await
     }
 
     /// Transfers leadership to the given member, or to the most up-to-date voter, if it is usable.
@@ -344,24 +344,24 @@ impl<S> Store<S> {
         &self,
         to: Option<MemberId>,
     ) -> Result<MemberId, TransferError> {
-        self.node.transfer_leadership(to).await
+        calls::transfer_leadership(&self.node, to).await
     }
 
     /// Adds a learner. Only the leader can do this.
     pub async fn add_learner(&self, id: MemberId, address: String) -> Result<(), MemberError> {
-        Box::pin(self.node.add_learner(id, address)).await
+        calls::add_learner(&self.node, id, address).await
     }
 
     /// Promotes a usable learner if a majority of the resulting voters is usable. `force` skips
     /// these checks. Only the leader can do this.
     pub async fn promote(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
-        Box::pin(self.node.promote(id, force)).await
+        calls::promote(&self.node, id, force).await
     }
 
     /// Removes a member if that loses neither the quorum nor a key. `force` skips this check. Only
     /// the leader can do this, and it cannot remove itself.
     pub async fn remove(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
-        Box::pin(self.node.remove(id, force)).await
+        calls::remove(&self.node, id, force).await
     }
 
     /// Returns the time since each other member last responded to this leader. Empty on followers.
@@ -382,13 +382,13 @@ impl<S> Store<S> {
         saved_at_ms: i64,
         version: String,
     ) -> Result<BoxStream<'static, anyhow::Result<Bytes>>, ProposeError> {
-        Box::pin(self.node.save_snapshot(stale, saved_at_ms, version)).await
+        calls::save_snapshot(&self.node, stale, saved_at_ms, version).await
     }
 
     /// Requests a snapshot regardless of the policy. `Status::snapshot_index` shows when it is
     /// written.
     pub async fn take_snapshot(&self) {
-        self.node.take_snapshot().await;
+        calls::take_snapshot(&self.node).await;
     }
 
     /// Waits until the store fails, and returns the cause with recovery advice.
@@ -406,7 +406,7 @@ impl<S> Store<S> {
     /// Stops immediately and closes the data directory. Other handles return `Stopped` from then
     /// on.
     pub async fn shutdown(self) {
-        Box::pin(self.node.shutdown()).await;
+        calls::shutdown(&self.node).await;
     }
 }
 
