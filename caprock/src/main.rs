@@ -36,6 +36,7 @@ mod user;
 mod wrong_port;
 
 use std::io::IsTerminal;
+use std::pin::{Pin, pin};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -191,10 +192,17 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 
 /// Runs the future of a client command on a single-threaded runtime.
 fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    Ok(runtime.block_on(future))
+    // Behind a trait object, the runtime's code is generated once instead of for every command.
+    fn run(future: Pin<&mut dyn Future<Output = ()>>) -> anyhow::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(future);
+        Ok(())
+    }
+    let (future, mut output) = (Box::pin(future), None);
+    run(pin!(async { output = Some(future.await) }))?;
+    Ok(output.expect("the runtime has completed the future"))
 }
 
 #[cfg(test)]
