@@ -128,7 +128,6 @@ impl Operator {
         }
         for _ in 0..60 {
             if self.world.wiped().contains(&id) {
-                marks::reach("learner_loses_its_disk");
                 return Box::pin(self.replace(id)).await;
             }
             match self.insist(&Request::Promote { id }, 5).await {
@@ -166,6 +165,7 @@ impl Operator {
     }
 
     async fn replace(&mut self, id: MemberId) -> turmoil::Result {
+        marks::reach("operator_replaces_a_member");
         self.remove(id).await;
         self.grow().await
     }

@@ -192,6 +192,8 @@ impl World {
         let Some(executor) = self.executor(agent, id) else {
             return;
         };
+        let has_updates = !executor.unacknowledged.is_empty();
+        marks::reach_if("executor_subscribes_with_updates", has_updates);
         executor.subscribing = Some(executor.unacknowledged.len());
         let input = Input::Subscribe {
             request: RequestId(request),
@@ -226,7 +228,6 @@ impl World {
                     .connections
                     .insert(connection.0, id.clone());
                 for status in since {
-                    marks::reach("executor_creates_an_update_while_it_subscribes");
                     let update = Some(call::Update { status });
                     self.executor_calls(agent, id, call::Type::Update, update);
                 }

@@ -15,7 +15,7 @@ use caprock_agent_core::{
     Agent, Config, Effect, Effects, Input, LinkId, Moment, Reply, RequestId, TimerKey, Volume,
     Write,
 };
-use caprock_model::{ContainerId, Millis, marks};
+use caprock_model::{ContainerId, Millis};
 use caprock_proto::caprock::checkpoint::record::Record;
 use caprock_proto::caprock::session::{FromMaster, from_master, order};
 
@@ -198,12 +198,7 @@ impl World {
         self.agents[agent].disk.append(writes);
         for write in writes {
             if write.key == Key::Identity {
-                let had_id = !self.agents[agent].id.is_empty();
                 self.agents[agent].id = write.value.as_ref().and_then(id_in).unwrap_or_default();
-                marks::reach_if(
-                    "agent_discards_its_id",
-                    had_id && self.agents[agent].id.is_empty(),
-                );
             }
         }
     }

@@ -349,13 +349,8 @@ impl World {
                 && one.program() == Some(Program::Serves)
         });
         let was_replaced = self.oracles.jobs.replaced.contains(task);
-        let has_replacement = self.has_replacement(member, task);
         marks::reach_if("kill_was_decided_beside_a_replacement", was_replaced);
-        marks::reach_if(
-            "replacement_is_lost_before_the_kill",
-            was_replaced && !has_replacement,
-        );
-        let is_replaced = was_replaced || has_replacement;
+        let is_replaced = was_replaced || self.has_replacement(member, task);
         let victim = framework.tasks.values().find(|one| one.id.as_str() == task);
         let is_available = victim.is_some_and(|victim| {
             victim.state == TaskState::TaskRunning

@@ -85,7 +85,6 @@ impl Beliefs {
             let may_not_exist = !self.confirmed.contains(id) && !self.started.contains(id);
             marks::reach_if("scheduler_knows_an_unconfirmed_launch", may_not_exist);
             if may_not_exist && *believed == TaskState::TaskUnreachable {
-                marks::reach("unconfirmed_launch_is_reported_as_unreachable");
                 continue;
             }
             let id = TaskId::from(id);

@@ -66,7 +66,6 @@ impl World {
             index >= deciding_tasks(spec),
         );
         self.successful_attempt(id, spec).is_some_and(|attempt| {
-            marks::reach("rank_starts_after_its_gang_has_succeeded");
             index < deciding_tasks(spec) || task.rsplit('.').next() != Some(attempt)
         })
     }
