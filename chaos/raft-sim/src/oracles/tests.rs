@@ -78,6 +78,7 @@ fn cluster_is_not_idle_before_the_followers_have_the_last_applied_entry() {
     assert!(is_idle_after(status(2, 1, 1, 5)));
     // The leader's status does not show this entry yet.
     assert!(!is_idle_after(applies(1, 6)));
+    assert!(!is_idle_after(status(1, 1, 1, 6)));
     assert!(is_idle_after(status(2, 1, 1, 6)));
 }
 
