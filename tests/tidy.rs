@@ -253,6 +253,23 @@ fn only_the_raft_store_uses_openraft() {
     );
 }
 
+/// The authenticator trusts a `Bearer`, and the crate that verifies tokens has to create it.
+#[test]
+fn only_the_verifier_of_tokens_creates_a_bearer() {
+    let allowed = [
+        "master/access/src/access/authenticator.rs",
+        "master/keys/src/bearer.rs",
+    ];
+    let creates = |(path, text): &(String, String)| {
+        let outside = path.starts_with("master/") && !allowed.contains(&path.as_str());
+        (outside && text.replace("Bearer {token", "").contains("Bearer {")).then(|| path.clone())
+    };
+    assert_none(
+        &sources().iter().filter_map(creates).collect::<Vec<_>>(),
+        "a Bearer is created in",
+    );
+}
+
 /// Returns the rows of the two tables in docs/internals/specification.md: the guarantees, and the
 /// deliberate faults that were shown to violate each.
 fn specification() -> (Vec<String>, Vec<String>) {

@@ -136,7 +136,7 @@ impl Keyring {
         self.file(purpose).keys.load_full()
     }
 
-    pub fn find(&self, wanted: &Wanted) -> Option<UnlockKey> {
+    pub(crate) fn find(&self, wanted: &Wanted) -> Option<UnlockKey> {
         let given = self.given.iter().find(|key| wanted.is(key)).cloned();
         given.or_else(|| self.find_stored(wanted))
     }

@@ -9,8 +9,39 @@ use futures::future::BoxFuture;
 use super::{SecretError, SecretStore};
 use crate::keys::{Holders, KeyError, Wanted, key_id};
 
+/// The current key, in a form that can encrypt but not decrypt. Other crates get only this.
+pub struct Sealer(UnlockKey);
+
+impl Sealer {
+    /// Returns the sealer for new secrets. Only the leader has one.
+    pub fn current(secrets: &SecretStore) -> BoxFuture<'_, Result<Self, SecretError>> {
+        Box::pin(async { current_key(secrets).await.map(Self) })
+    }
+
+    /// Encrypts the value of the secret with this name.
+    pub fn seal(&self, name: &str, value: &[u8]) -> Result<SecretRecord, SecretError> {
+        seal(&self.0, name, value)
+    }
+
+    /// Identifies a value, so that a retry can be recognized.
+    pub fn fingerprint(&self, value: &[u8]) -> Bytes {
+        fingerprint(&self.0, value)
+    }
+}
+
+impl std::fmt::Debug for Sealer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sealer").finish_non_exhaustive()
+    }
+}
+
+/// Returns whether this master has a key, or can fetch it from another one.
+pub async fn has_key(secrets: &SecretStore, id: &Bytes) -> bool {
+    key(secrets, id).await.is_ok()
+}
+
 /// Encrypts a value. The name is included, so that records cannot be swapped on a disk.
-pub fn seal(key: &UnlockKey, name: &str, value: &[u8]) -> Result<SecretRecord, SecretError> {
+pub(crate) fn seal(key: &UnlockKey, name: &str, value: &[u8]) -> Result<SecretRecord, SecretError> {
     Ok(SecretRecord {
         name: name.to_owned(),
         sealed: key.seal(&[name.as_bytes(), b"\0", value].concat())?.into(),
@@ -28,7 +59,7 @@ pub(super) fn open(key: &UnlockKey, record: &SecretRecord) -> Result<Bytes, Secr
 }
 
 /// Identifies a value to those who have the key. The result starts with the key's ID.
-pub fn fingerprint(key: &UnlockKey, value: &[u8]) -> Bytes {
+pub(crate) fn fingerprint(key: &UnlockKey, value: &[u8]) -> Bytes {
     let digest = caprock_registry::request_digest(&[key.as_bytes(), value]);
     Bytes::from([&key_id(key)[..], &digest[..]].concat())
 }
@@ -39,7 +70,7 @@ pub(super) fn find(secrets: &SecretStore, id: &Bytes) -> Option<UnlockKey> {
 }
 
 /// Returns a key. If this master lacks it, it is fetched from another one.
-pub fn key<'a>(
+pub(crate) fn key<'a>(
     secrets: &'a SecretStore,
     id: &'a Bytes,
 ) -> BoxFuture<'a, Result<UnlockKey, SecretError>> {
@@ -76,7 +107,7 @@ pub(super) fn latest_key_id(secrets: &SecretStore) -> Option<Bytes> {
 /// Returns the key for new ciphertext, which a majority has: the one that was used last, until all
 /// masters have another `--unlock-key-file`. A lost key is replaced, so that secrets can be set
 /// again.
-pub fn current_key(secrets: &SecretStore) -> BoxFuture<'_, Result<UnlockKey, SecretError>> {
+pub(crate) fn current_key(secrets: &SecretStore) -> BoxFuture<'_, Result<UnlockKey, SecretError>> {
     Box::pin(choose_key(secrets))
 }
 

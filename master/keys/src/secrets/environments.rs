@@ -28,7 +28,7 @@ const DELETIONS_MAX: usize = 256;
 const NO_TLS: &str = "the masters do not run with --tls require, so the script's environment \
                       crosses the network unencrypted: pass --export=NONE if it holds tokens";
 
-/// Asks the job runner which environments its jobs use. It gives `None` if that is not known.
+/// Asks the job runner which environments its jobs use. It returns `None` if that is not known.
 pub type InUse = Arc<dyn Fn() -> BoxFuture<'static, Option<BTreeSet<String>>> + Send + Sync>;
 
 /// Keeps new environments from being deleted before their jobs exist.

@@ -166,7 +166,7 @@ impl Request {
         let registry = self.secrets.published.registry_to_keep();
         let mut readable = Vec::new();
         for id in registry.secret_key_ids() {
-            if cipher::key(&self.secrets, &id).await.is_ok() {
+            if cipher::has_key(&self.secrets, &id).await {
                 readable.push(id);
             }
         }
@@ -218,9 +218,11 @@ impl Request {
         if registry.secret(name).is_none() {
             self.admit(&registry, name, value.len())?;
         }
-        let key = cipher::current_key(secrets).await;
+        let key = cipher::Sealer::current(secrets).await;
         let key = key.map_err(|error| failed(name, &error))?;
-        let mut secret = cipher::seal(&key, name, value).map_err(|error| failed(name, &error))?;
+        let mut secret = key
+            .seal(name, value)
+            .map_err(|error| failed(name, &error))?;
         secret.updated_ms = clock::wall().0;
         self.caller
             .principal()
@@ -245,7 +247,7 @@ impl Request {
             expected.text(),
         )?;
         for receipt in &mut entry.receipts {
-            receipt.request_digest = cipher::fingerprint(&key, value);
+            receipt.request_digest = key.fingerprint(value);
         }
         self.propose(&approved, entry).await?;
         Ok(answer(version(&secrets.published.registry())))
