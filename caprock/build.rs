@@ -7,7 +7,7 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     record_commit();
-    // Debug assertions do not tell this, because a profile sets them separately.
+    // Debug assertions are no indication, because a profile sets them separately.
     let level = env::var("OPT_LEVEL").map_err(io::Error::other)?;
     println!("cargo::rustc-env=CAPROCK_OPT_LEVEL={level}");
     let target = env::var("TARGET").unwrap_or_default();

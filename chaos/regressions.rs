@@ -1,7 +1,7 @@
 //! Checks a simulator's `regressions.txt`. The tests of both simulators include this module.
 //!
 //! A line `SEED MARK [FLAGS] TEXT` promises that a run reaches the mark and violates no property.
-//! The seed is only a shortcut: if it has taken another course, a search finds one that reaches the
+//! The seed is only a shortcut: if it produces a different run, a search finds one that reaches the
 //! mark. With `CAPROCK_RENEW_SEEDS=N`, the search tries N seeds and stores those that it finds.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! A master: assembles the other crates under `master/`, serves its one port, and stops in order.
+//! A master: assembles the other crates under `master/`, serves its one port, and shuts down.
 //!
 //! These crates are the I/O shell between the sockets and the deterministic core. Decisions are
 //! made in `caprock-leader`, the state is in `caprock-registry`, and the log is in

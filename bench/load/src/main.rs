@@ -1,5 +1,5 @@
-//! `caprock-load`: a front of `caprock bench` for developers. It measures the binary that `CAPROCK`
-//! names, or else the one beside it.
+//! `caprock-load`: a front end of `caprock bench` for developers. It measures the binary that
+//! `CAPROCK` names, or else the one beside it.
 //!
 //! It adds [`overload`] and [`containers`], which need the harness of the end-to-end tests and so
 //! are not in the `caprock` binary, and the earlier spellings in [`failover`].
