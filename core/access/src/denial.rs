@@ -1,6 +1,6 @@
 //! The explanation of a missing permission.
 
-use super::{Action, permissions_name};
+use super::{Action, names, permissions_name};
 
 /// An action that a principal may not perform, and how it can get the permission.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +17,12 @@ impl Denial {
             Some(principal) => format!("principal '{principal}'"),
             None => "an anonymous caller".to_owned(),
         };
+        let is_job = principal.is_some_and(|name| name.starts_with(names::JOB));
         let remedy = match team.zip(action.needed_in_team().map(permissions_name)) {
+            Some((team, needed)) if is_job => format!(
+                "the action '{action}' needs the permissions '{needed}' in the team '{team}', \
+                 which the token of this task cannot get; use the login of a member that has them"
+            ),
             Some((team, needed)) => format!(
                 "the action '{action}' needs the permissions '{needed}' in the team '{team}'; ask \
                  an administrator of the team to run 'caprock team add {team} {} --as {needed}'",

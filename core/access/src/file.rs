@@ -109,10 +109,12 @@ impl TryFrom<Map<String, Value>> for File {
                 lists.insert(action, entries);
             }
         }
+        // An empty list counts too, or removing the last binding would allow everything.
+        let implied = file.contains_key("role_bindings").then_some(false);
         let bindings: Vec<Binding> = take(&mut file, "role_bindings")?.unwrap_or_default();
         bindings.iter().try_for_each(Binding::validate)?;
         Ok(Self {
-            permissive: take(&mut file, "permissive")?,
+            permissive: take(&mut file, "permissive")?.or(implied),
             lists,
             bindings,
         })
@@ -253,7 +255,7 @@ impl File {
     }
 
     fn is_permissive(&self) -> bool {
-        self.permissive.unwrap_or(self.bindings.is_empty())
+        self.permissive.unwrap_or(true)
     }
 
     /// Returns whether every principal may see all frameworks, tasks and executors.

@@ -181,3 +181,26 @@ fn restricted_principals_get_only_the_secrets_that_are_granted() {
         }
     }
 }
+
+#[test]
+fn removing_the_last_role_binding_allows_nothing() {
+    for (file, is_open) in [
+        (json!({"role_bindings": []}), false),
+        (json!({"role_bindings": null}), false),
+        (json!({"role_bindings": [], "permissive": true}), true),
+        (json!({}), true),
+    ] {
+        let rules = acls(file.clone());
+        let runs = rules.allows(Action::RunTasks, Some("ann"), Some("root"));
+        assert_eq!(runs, is_open, "{file}");
+        assert_eq!(administration(&rules, "ann"), [is_open; 5], "{file}");
+    }
+}
+
+#[test]
+fn job_is_not_advised_to_become_a_member() {
+    for (principal, can_join) in [("ann", true), ("job:flow@shop", false)] {
+        let text = Denial::new(Some(principal), Action::ViewTasks, Some("blog")).to_string();
+        assert_eq!(text.contains("team add blog"), can_join, "{text}");
+    }
+}
