@@ -14,7 +14,7 @@ use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 
-/// Renders principals with their secrets.
+/// Principals with their secrets.
 #[derive(Default)]
 pub struct Credentials {
     secrets: BTreeMap<String, String>,
@@ -167,6 +167,8 @@ fn by_line(text: &str) -> Result<BTreeMap<String, String>, BadCredentials> {
         let mut words = line.split_whitespace();
         match (words.next(), words.next(), words.next()) {
             (None, ..) => {}
+            // Otherwise `# monitoring` would be a principal and its secret, as it is in Mesos.
+            (Some(first), ..) if first.starts_with('#') => {}
             (Some(principal), Some(secret), None) => {
                 secrets.insert(principal.to_owned(), secret.to_owned());
             }
@@ -240,6 +242,14 @@ mod tests {
             Credentials::parse(array).unwrap().secrets["alice"],
             "wonder"
         );
+    }
+
+    #[test]
+    fn comment_is_not_a_login() {
+        let text = "# monitoring\n#carl old\n  # left in May\n#\nann #1\n";
+        let parsed = Credentials::parse(text).unwrap();
+        assert_eq!(format!("{parsed:?}"), r#"{"ann"}"#);
+        assert!(parsed.has("ann", "#1"));
     }
 
     #[test]
