@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use caprock_auth::jwt::{KeySet, SigningKey};
 use caprock_local_cluster::Signal;
 use caprock_tests::cluster::{LASTING_LEADER, test_dir};
@@ -79,6 +79,17 @@ async fn person_has_only_the_rights_of_teams_and_loses_them_when_revoked() -> Re
     cluster
         .fails(&with_token("Dora", "team create blog"), "manage_teams")
         .await?;
+
+    let submit = with_token("Dora", "job submit --name sweep --command true");
+    cluster.output(&submit).await?;
+    for list in ["job list --submitter", "cluster audit --who"] {
+        for (name, is_found) in [("DORA@Example.com", true), ("eve@example.com", false)] {
+            let text = cluster
+                .output(&format!("caprock {list} oidc:{name}"))
+                .await?;
+            ensure!(text.contains("sweep") == is_found, "{list} {name}: {text}");
+        }
+    }
 
     let remove = "caprock team remove shop oidc:dora@example.com";
     cluster

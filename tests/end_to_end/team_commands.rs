@@ -43,6 +43,10 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
         ("caprock job submit --team blog --name once --command true --wait", "once@blog"),
         ("caprock team delete blog --yes && ! caprock team create blog", "--inherit"),
         ("caprock team create blog --inherit", "created"),
+        ("caprock team create old && caprock team delete old --yes", "old"),
+        ("caprock team create old && echo x | caprock secret set key --team old", "created"),
+        ("caprock secret delete key --team old", "key"),
+        ("caprock team delete old --yes && ! caprock team create old", "audit records"),
     ];
     for (script, expected) in steps {
         cluster
@@ -243,6 +247,21 @@ async fn password_gives_the_same_rights_as_a_certificate() -> Result<()> {
             .await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn login_warns_if_the_context_selects_a_team_that_the_user_has_left() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &[]).await?;
+    let script = "caprock team create shop && caprock team create blog && \
+                  caprock team add shop ben && caprock context set ben --masters $MASTERS";
+    cluster.output(script).await?;
+    let login = "caprock login --context ben --data-dir master-1 --name ben";
+    cluster.prints(login, "now selects it").await?;
+    let again = cluster.output(login).await?;
+    ensure!(!again.contains("selects"), "{again}");
+    let script = "caprock team remove shop ben && caprock team add blog ben";
+    cluster.output(script).await?;
+    cluster.prints(login, "context set ben --team blog").await
 }
 
 #[tokio::test]

@@ -33,7 +33,8 @@ impl Row for ContextRow {
         let identity = login.identity.as_ref().filter(|path| path.exists());
         let login = match (&login.principal, login.client_cert.as_ref().or(identity)) {
             (Some(principal), _) => format!("password of {principal}"),
-            (None, Some(path)) => format!("certificate in {}", path.display()),
+            // `caprock login` stores a certificate or the tokens of a provider there.
+            (None, Some(path)) => format!("credentials in {}", path.display()),
             (None, None) => "-".to_owned(),
         };
         let current = if self.current { "*" } else { "" };

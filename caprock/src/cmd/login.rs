@@ -131,12 +131,22 @@ fn report_rights(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
 }
 
 /// Stores the user's team in a context that selects none, so that commands stay in it when the user
-/// is added to a second team.
+/// is added to a second team. Another selection is kept, because the user may have chosen it.
 fn remember_team(team: &str) -> anyhow::Result<()> {
     let connection = Connection::current();
-    let (Some(name), None) = (&connection.context, &connection.team) else {
+    let Some(name) = &connection.context else {
         return Ok(());
     };
+    if let Some(selected) = &connection.team {
+        if selected != team {
+            eprintln!(
+                "warning: the context '{name}' selects the team '{selected}'; to change that, run \
+                 'caprock context set {name} --team {}'",
+                output::visible(team)
+            );
+        }
+        return Ok(());
+    }
     Contexts::update(|all| {
         if let Some(context) = all.contexts.get_mut(name) {
             context.team = Some(team.to_owned());
@@ -145,7 +155,7 @@ fn remember_team(team: &str) -> anyhow::Result<()> {
     })?;
     eprintln!(
         "the context '{name}' now selects it; to change that, run 'caprock context set {name} \
-         --team'"
+         --team NAME'"
     );
     Ok(())
 }

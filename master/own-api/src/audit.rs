@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use caprock_auth::acl::Action;
+use caprock_auth::names;
 use caprock_http::reply;
 use caprock_master_access::Caller;
 use caprock_master_state::audit::{KIND_PREFIX, Kind};
@@ -52,6 +53,11 @@ fn attribute<'a>(record: &'a AuditRecord, name: &str) -> Option<&'a str> {
 fn team_of(record: &AuditRecord) -> Option<&str> {
     let own = Some(record.team.as_str()).filter(|team| !team.is_empty());
     own.or_else(|| attribute(record, "team"))
+}
+
+/// Returns whether a record is about something that a team has owned, such as a secret or a job.
+pub(crate) fn is_about_work_of(record: &AuditRecord, team: &str) -> bool {
+    team_of(record) == Some(team) && record.kind != Kind::Team.to_string()
 }
 
 impl From<&AuditRecord> for Shown {
@@ -154,7 +160,9 @@ fn filter(query: Filter) -> anyhow::Result<impl Fn(&AuditRecord) -> bool> {
         record.index > after
             && !record.kind.starts_with(KIND_PREFIX)
             && record.time_ms >= since_ms
-            && who.as_ref().is_none_or(|who| *who == record.principal)
+            && who
+                .as_ref()
+                .is_none_or(|who| names::same(who, &record.principal))
             && (team.as_deref()).is_none_or(|team| is_of_team(record, team))
             && job.as_deref().is_none_or(|job| is_of_job(record, job))
             && what.as_ref().is_none_or(|what| *what == record.kind)

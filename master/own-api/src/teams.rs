@@ -470,12 +470,14 @@ async fn check_nothing_left(master: &JobContext, call: &Approved<ChangeTeam>) ->
     let (name, registry) = (call.name.as_str(), master.published.registry());
     let mut frameworks = registry.completed_frameworks();
     let has_frameworks = frameworks.any(|it| team::of_framework(&it.info) == Some(name));
-    if !has_jobs && !has_frameworks {
+    let mut records = registry.audit_records();
+    let has_records = records.any(|it| crate::audit::is_about_work_of(it, name));
+    if !has_jobs && !has_frameworks && !has_records {
         return Ok(());
     }
     let text = format!(
-        "a deleted team had the name '{name}', and a new one could read its jobs, their output and \
-         its usage: choose another name or, for the same people, add --inherit"
+        "a deleted team had the name '{name}', and a new one could read its jobs, their output, \
+         its usage and audit records: choose another name or, for the same people, add --inherit"
     );
     Err(refuse(StatusCode::CONFLICT, text))
 }

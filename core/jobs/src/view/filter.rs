@@ -3,6 +3,8 @@
 use std::num::NonZeroUsize;
 use std::ops::Bound;
 
+use caprock_access::names;
+
 use super::{State, Summary, counts, state, summary};
 use crate::job::{Job, JobId};
 use crate::jobs::{Explainer, Jobs};
@@ -39,9 +41,10 @@ impl Filter {
         let has_name = |name: &String| {
             caprock_model::team::resolve(name, spec.team()) == spec.qualified_name()
         };
+        let is_from = |name: &str| job.principal.iter().any(|own| names::same(own, name));
         self.name.as_ref().is_none_or(has_name)
             && self.user.as_ref().is_none_or(|user| *user == spec.user)
-            && (self.submitter.is_none() || self.submitter == job.principal)
+            && self.submitter.as_deref().is_none_or(is_from)
             && self.labels.iter().all(has_label)
             && match self.states.is_empty() {
                 true => self.all || !job.phase.is_finished(),
