@@ -9,6 +9,16 @@ use tracing_subscriber::{EnvFilter, fmt};
 
 /// The default filter. The Raft library logs every failed call to a member that is down.
 const DEFAULT_FILTER: &str = "info,openraft=error";
+/// The crates of the master, each without the prefix `caprock_master_`.
+const MASTER_CRATES: [&str; 7] = [
+    "access",
+    "driver",
+    "keys",
+    "mesos_api",
+    "monitoring",
+    "own_api",
+    "state",
+];
 
 #[derive(Debug, Args)]
 pub struct LogFlags {
@@ -28,9 +38,22 @@ enum Format {
     Json,
 }
 
+/// Applies a directive such as `caprock_master::jobs=debug` to that module in every crate of the
+/// master, so that a filter does not depend on how the code is divided.
+fn in_all_master_crates(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        directives.push(directive.to_owned());
+        if let Some(rest) = directive.trim().strip_prefix("caprock_master::") {
+            directives.extend(MASTER_CRATES.map(|name| format!("caprock_master_{name}::{rest}")));
+        }
+    }
+    directives.join(",")
+}
+
 /// Starts logging to stderr and to the buffer that READ_LOG serves.
 pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&flags.log)
+    let filter = EnvFilter::try_new(in_all_master_crates(&flags.log))
         .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))?;
     let stderr = fmt::layer().with_writer(std::io::stderr).with_target(false);
     let stderr = match flags.log_format {
@@ -52,4 +75,28 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .with(stderr)
         .init();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    #[test]
+    fn filter_for_a_module_of_the_master_applies_in_each_of_its_crates() {
+        let filter = in_all_master_crates("info,caprock_master::jobs=debug");
+        let filter: Targets = filter.parse().unwrap();
+        let packages = include_str!("../../Cargo.toml").split_whitespace();
+        // caprock-master-api is shared with the gateway.
+        let packages =
+            packages.filter(|it| it.starts_with("caprock-master") && *it != "caprock-master-api");
+        let crates = Vec::from_iter(packages.map(|it| it.replace('-', "_")));
+        assert_eq!(crates.len(), MASTER_CRATES.len() + 1);
+        for name in crates {
+            assert!(filter.would_enable(&format!("{name}::jobs"), &Level::DEBUG));
+            assert!(!filter.would_enable(&format!("{name}::pki"), &Level::DEBUG));
+        }
+    }
 }
