@@ -103,8 +103,8 @@ fn expected(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Senders {
     All,
-    /// The callers take turns.
-    One,
+    /// The guest, who has no rights and so reveals a missing check, and the others in turn.
+    Two,
 }
 
 async fn walk(security: Security, senders: Senders) -> Result<()> {
@@ -121,7 +121,7 @@ async fn walk(security: Security, senders: Senders) -> Result<()> {
             for (number, row) in reference.rows.iter().filter(is_served).enumerate() {
                 // Each process receives a row from another caller.
                 let sender = (number + to as usize) % world.callers.len();
-                if senders == Senders::One && sender != turn {
+                if senders == Senders::Two && sender != turn && caller.name != "guest" {
                     continue;
                 }
                 let mut sample = samples::of(row, &world.work_dir());
@@ -183,7 +183,7 @@ async fn table_holds_with_passwords_and_roles() -> Result<()> {
 
 #[tokio::test]
 async fn every_row_holds_for_one_caller_with_passwords_and_roles() -> Result<()> {
-    walk(PASSWORDS_AND_ROLES, Senders::One).await
+    walk(PASSWORDS_AND_ROLES, Senders::Two).await
 }
 
 #[tokio::test]
