@@ -391,10 +391,12 @@ impl Drop for Cluster {
     }
 }
 
-/// Creates the directory of a cluster. A temporary one is removed when its handle is dropped.
+/// Creates the directory of a cluster. A temporary one is removed when its handle is dropped,
+/// unless `CAPROCK_TEST_KEEP` is set.
 fn directory(options: &Options) -> Result<(PathBuf, Option<TempDir>)> {
     let Some(dir) = &options.dir else {
-        let temporary = TempDir::with_prefix("caprock-bench-")?;
+        let mut temporary = TempDir::with_prefix("caprock-bench-")?;
+        temporary.disable_cleanup(std::env::var_os("CAPROCK_TEST_KEEP").is_some());
         return Ok((temporary.path().to_owned(), Some(temporary)));
     };
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
