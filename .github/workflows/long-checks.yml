@@ -25,6 +25,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          - script/demo && script/test --quick
           - script/soak 60
           - script/broken-promises
           - script/rolling-upgrade 1e90909
