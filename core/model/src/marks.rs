@@ -1,6 +1,6 @@
 //! Marks: names for the states in which a simulator has once found a bug.
 //!
-//! A seed takes another course whenever the code or a random draw changes. The regression files of
+//! A seed produces a different run when the code or a random draw changes. The regression files of
 //! the simulators therefore name a mark, and their test checks that a run still reaches it. Only
 //! builds that have deliberate faults record marks.
 

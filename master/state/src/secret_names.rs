@@ -1,4 +1,4 @@
-//! Tells the secrets of users from those that the masters store for themselves.
+//! Distinguishes the secrets of users from those that the masters store for themselves.
 
 use caprock_jobs::identity::Algorithm;
 use caprock_jobs::slurm::ENVIRONMENT_PREFIX;

@@ -318,7 +318,7 @@ impl<'a> Round<'a> {
         pools
     }
 
-    /// Returns the same without the bookings. That takes a look at every task, and a forecast asks
+    /// Returns the pools without the bookings. This examines every task, and a forecast asks
     /// for each of its runs, so the result is kept until a task starts.
     fn unbooked_pools(&mut self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
         let standing = run.standing();
