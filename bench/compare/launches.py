@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from clusters import WAIT_TIMEOUT, read_all_processes, running
-from load import Scheduler
+from load import Framework, Scheduler
 from report import Row
 from systems import MesosApi
 
@@ -55,9 +55,11 @@ def master_megabytes(pid: int) -> tuple[float, float]:
     return total, private
 
 
-def warm(address: str, agents: int, command: str | None = None) -> Scheduler:
+def warm(
+    address: str, agents: int, command: str | None = None, framework: Framework | None = None
+) -> Scheduler:
     """Returns a scheduler whose executors are running."""
-    scheduler = Scheduler(address, command)
+    scheduler = Scheduler(address, command, framework)
     scheduler.run("warm", 50 * agents, 10 * agents, agents)
     return scheduler
 

@@ -11,10 +11,11 @@ import json
 import os
 import select
 import socket
+import ssl
 import statistics
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 from uuid import uuid4
 
@@ -44,6 +45,18 @@ class Run:
     ms_to_running: float
 
 
+@dataclass(frozen=True)
+class Framework:
+    """How a scheduler connects, and whose tasks it runs."""
+
+    user: str = field(default_factory=getpass.getuser)
+    role: str = "*"
+    # This file, or a copy that the user can read.
+    executor: str = os.path.abspath(__file__)
+    tls: ssl.SSLContext | None = None
+    headers: str = ""
+
+
 def head(host: str, path: str, headers: str = "") -> str:
     return (
         f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\n"
@@ -51,19 +64,21 @@ def head(host: str, path: str, headers: str = "") -> str:
     )
 
 
-def connect(host: str) -> socket.socket:
+def connect(host: str, tls: ssl.SSLContext | None) -> socket.socket:
     name, port = host.rsplit(":", 1)
     connection = socket.create_connection((name, int(port)), WAIT_TIMEOUT)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return connection
+    return tls.wrap_socket(connection, server_hostname=name) if tls else connection
 
 
 class Events:
     """The events of one subscription, read as records from a chunked response."""
 
-    def __init__(self, host: str, path: str, body: str) -> None:
-        self.connection = connect(host)
-        self.connection.sendall(f"{head(host, path)}{len(body)}\r\n\r\n{body}".encode())
+    def __init__(
+        self, host: str, path: str, body: str, headers: str = "", tls: ssl.SSLContext | None = None
+    ) -> None:
+        self.connection = connect(host, tls)
+        self.connection.sendall(f"{head(host, path, headers)}{len(body)}\r\n\r\n{body}".encode())
         self.chunks, self.records = bytearray(), bytearray()
         while b"\r\n\r\n" not in self.chunks:
             self.read()
@@ -105,10 +120,13 @@ class Events:
 class Calls:
     """Pipelined calls on one connection, whose responses are only checked for success."""
 
-    def __init__(self, host: str, path: str, headers: str = "") -> None:
+    def __init__(
+        self, host: str, path: str, headers: str = "", tls: ssl.SSLContext | None = None
+    ) -> None:
         self.head = head(host, path, headers)
-        self.connection, self.answers = connect(host), b""
+        self.connection, self.answers = connect(host, tls), b""
         self.waiting: list[str] = []
+        self.has_sent = False
 
     def add(self, body: str) -> None:
         self.waiting.append(f"{self.head}{len(body)}\r\n\r\n{body}")
@@ -117,6 +135,7 @@ class Calls:
         if self.waiting:
             self.connection.sendall("".join(self.waiting).encode())
             self.waiting.clear()
+            self.has_sent = True
 
     def check(self) -> None:
         self.answers += self.connection.recv(1 << 18)
@@ -140,22 +159,26 @@ def resources(cpus: float, memory: float) -> list[Json]:
 class Scheduler:
     """A framework that runs tasks which exit immediately, on our executor or as commands."""
 
-    def __init__(self, host: str, command: str | None = None) -> None:
-        self.command = command
+    def __init__(
+        self, host: str, command: str | None = None, framework: Framework | None = None
+    ) -> None:
+        framework = framework or Framework()
+        self.command, self.executor = command, framework.executor
         self.offers: dict[str, str] = {}
         self.offered: dict[str, tuple[float, float]] = {}
         self.executors: set[str] = set()
         info = {
-            "user": getpass.getuser(),
+            "user": framework.user,
             "name": "load",
-            "roles": ["*"],
+            "roles": [framework.role],
             "capabilities": [{"type": "MULTI_ROLE"}, {"type": "PARTITION_AWARE"}],
         }
         path = "/api/v1/scheduler"
         subscribe = {"type": "SUBSCRIBE", "subscribe": {"framework_info": info}}
-        self.events = Events(host, path, json.dumps(subscribe))
+        headers, tls = framework.headers, framework.tls
+        self.events = Events(host, path, json.dumps(subscribe), headers, tls)
         stream = self.events.headers["mesos-stream-id"]
-        self.calls = Calls(host, path, f"Mesos-Stream-Id: {stream}\r\n")
+        self.calls = Calls(host, path, f"{headers}Mesos-Stream-Id: {stream}\r\n", tls)
         self.id: str | None = None
         self.early: list[Json] = []
         while self.id is None:
@@ -173,7 +196,10 @@ class Scheduler:
         # Some events may have arrived together with the response headers.
         if waiting := self.events.take():
             return waiting
-        connections = [self.events.connection, self.calls.connection]
+        connections = [self.events.connection]
+        # A TLS session ticket makes a new connection readable, although a read would block.
+        if self.calls.has_sent:
+            connections.append(self.calls.connection)
         ready, _, _ = select.select(connections, [], [], timeout)
         if self.calls.connection in ready:
             self.calls.check()
@@ -200,7 +226,7 @@ class Scheduler:
             if self.command:
                 info["command"] = {"value": self.command}
             else:
-                words = f"exec {sys.executable} {os.path.abspath(__file__)} executor"
+                words = f"exec {sys.executable} {self.executor} executor"
                 info["executor"] = {
                     "type": "CUSTOM",
                     "executor_id": {"value": "load"},

@@ -12,6 +12,7 @@ import launches
 import overload
 import preemption
 import quorum
+import secured
 from report import BASELINE, Results, Row, chart, table
 from secured import LimitedCaprock, SecuredCaprock
 from systems import Caprock, Etcd, Mesos, Nomad
@@ -85,10 +86,11 @@ def main() -> None:
         print(f"\nBare `sh -c true`: {quorum.bare_process_rate():,.0f} /s")
     if flags.only in (None, "secured"):
         print("\nWith --tls require, ACLs and a team:")
+        unsecured = partial(LimitedCaprock, flags.caprock)
         alternate(
             {
-                **of_each(lambda binary: quorum.measure(SecuredCaprock(binary), flags.scale)),
-                "Unsecured": lambda: quorum.measure(LimitedCaprock(flags.caprock), flags.scale),
+                **of_each(lambda it: secured.measure(partial(SecuredCaprock, it), flags.scale)),
+                "Unsecured": lambda: secured.measure(unsecured, flags.scale),
             },
             flags.rounds,
         )

@@ -4,9 +4,16 @@ import base64
 import json
 import os
 import secrets
+import shutil
 import ssl
+import tempfile
+from collections.abc import Callable
 
-from clusters import Login, request, wait_until
+import launches
+import load
+import quorum
+from clusters import Login, request, running, wait_until
+from report import Row
 from systems import Caprock
 
 ADMINISTRATOR, MEMBER, TEAM, USER = "ops", "ann", "shop", "nobody"
@@ -21,15 +28,25 @@ class LimitedCaprock(Caprock):
         # Only the tasks of teams are confined.
         return True
 
+    def framework(self, executor: str) -> load.Framework:
+        return load.Framework(executor=executor)
+
 
 class SecuredCaprock(LimitedCaprock):
-    """A member of the team submits the jobs, and an administrator sends the other requests."""
+    """A member of the team runs the jobs and the framework, and an administrator does the rest."""
 
     def file(self, name: str, text: str) -> str:
         path = self.directory / name
         with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
             file.write(text)
         return str(path)
+
+    def authorization(self, principal: str) -> str:
+        return f"Basic {base64.b64encode(f'{principal}:{self.password}'.encode()).decode()}"
+
+    def framework(self, executor: str) -> load.Framework:
+        headers = f"Authorization: {self.authorization(MEMBER)}\r\n"
+        return load.Framework(USER, TEAM, executor, self.tls, headers)
 
     def start(self, agents: int) -> None:
         # The team's tasks run as a user without privileges, who must reach its sandboxes.
@@ -38,10 +55,11 @@ class SecuredCaprock(LimitedCaprock):
         acls = {"role_bindings": [{"role": "admin", "principals": [ADMINISTRATOR]}]}
         common = ["--tls=require", f"--acls={self.file('acls.json', json.dumps(acls))}"]
         token = self.run([self.installation, "token", "create", "--new-cluster"])
+        credentials = f"{ADMINISTRATOR} {self.password}\n{MEMBER} {self.password}\n"
         self.master_flags = [
             *common,
             f"--join-token-file={self.file('new-cluster', token)}",
-            f"--credentials={self.file('credentials', f'{ADMINISTRATOR} {self.password}')}",
+            f"--credentials={self.file('credentials', credentials)}",
         ]
         self.agent_flags += (*common, f"--join-token-file={self.directory / 'agent-token'}")
         self.job_flags = [f"--team={TEAM}"]
@@ -55,9 +73,8 @@ class SecuredCaprock(LimitedCaprock):
         token = self.run([self.installation, "token", "create", "--role=agent", masters])
         self.file("agent-token", token)
         self.run([*login, f"--name={MEMBER}"])
-        basic = base64.b64encode(f"{ADMINISTRATOR}:{self.password}".encode()).decode()
-        context = ssl.create_default_context(cafile=data / "tls" / "authorities.pem")
-        self.login = Login(context, f"Basic {basic}")
+        self.tls = ssl.create_default_context(cafile=data / "tls" / "authorities.pem")
+        self.login = Login(self.tls, self.authorization(ADMINISTRATOR))
         address, team = self.masters[0], json.dumps({"name": TEAM, "users": [USER]})
         request(address, "/teams", team, login=self.login)
         request(address, f"/teams/{TEAM}/members/{MEMBER}", "{}", "PUT", login=self.login)
@@ -70,3 +87,15 @@ class SecuredCaprock(LimitedCaprock):
         settings = json.dumps({"users": [USER], "relaxed": ["processes", "tmp", "files"]})
         request(address, f"/teams/{TEAM}", settings, "PUT", login=self.login)
         return True
+
+
+def measure(create: Callable[[], LimitedCaprock], scale: float) -> dict[Row, float]:
+    # The team's user may be unable to read this checkout, and does not see the machine's /tmp.
+    with tempfile.TemporaryDirectory(dir="/run") as shared, running(create(), 1) as cluster:
+        executor = shutil.copy(load.__file__, shared)
+        for path in shared, executor:
+            os.chmod(path, 0o755)
+        scheduler = launches.warm(cluster.leader(), 1, framework=cluster.framework(executor))
+        rate = scheduler.run("many", max(10, int(4000 * scale)), 64).tasks_per_second
+        scheduler.leave()
+    return {launches.ONE_AGENT: rate} | quorum.measure(create(), scale)
