@@ -45,7 +45,7 @@ async fn program_is_warned_and_then_saves_its_work_at_the_time_limit() -> Result
         (trap '' TERM; sleep 600; echo child died >> log) & while :; do wait; done";
     fs::write(project.path().join("program"), program)?;
     let spec = json!({"command": "sh program; echo wrapper continued >> log",
-        "work_dir": project.path(), "time_limit": "6s", "warn_before": "2s", "stop_grace": "2s"});
+        "work_dir": project.path(), "time_limit": "20s", "warn_before": "5s", "stop_grace": "5s"});
     let (status, log) = run(&cluster, spec)?;
     assert_eq!(
         status["reason"], "it exceeded its time limit",

@@ -27,8 +27,10 @@ export SLURM_JOB_GPUS=0,1
 { srun -n1 --gres=gpu:1 sh -c "$hold" & srun -n1 -G1 sh -c "$hold"; wait; } | sort | xargs
 "#;
 
+/// A warning is sent once, by the clock. It comes after 20 seconds here and below, because a script
+/// on a busy machine needs seconds to reach its `trap`.
 const CHECKPOINT: &str = "#!/bin/bash
-#SBATCH --time=0:06 --signal=B:USR1@3 --mem=100
+#SBATCH --time=0:25 --signal=B:USR1@5 --mem=100
 trap 'echo warned' USR1
 trap 'echo saved; exit 0' TERM
 while :; do sleep 900 & wait; done
@@ -36,7 +38,7 @@ while :; do sleep 900 & wait; done
 
 /// Without `B:`, only steps are warned. The signal would end the script and its `sleep`.
 const WARNED_STEP: &str = r#"#!/bin/bash
-#SBATCH --time=0:06 --signal=USR2@3 --mem=100
+#SBATCH --time=1:00 --signal=USR2@40 --mem=100
 sleep 900 &
 srun sh -c 'trap "echo step; exit" USR2; while :; do sleep 0.1; done'
 kill $! && echo script
