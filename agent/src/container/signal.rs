@@ -131,7 +131,15 @@ pub fn send_warning(run: &RunDir, container: Processes) {
     let all = mains
         .into_iter()
         .flat_map(|main| recipients(&below, main, is_wrapper));
-    for pid in all.filter(|pid| !is_wrapper(*pid)) {
+    let programs: Vec<u32> = all.filter(|pid| !is_wrapper(*pid)).collect();
+    if programs.is_empty() {
+        let pid = container.command;
+        tracing::warn!(
+            pid,
+            "no program of a task could be warned of its time limit"
+        );
+    }
+    for pid in programs {
         with_pid(pid, |pid| kill_process(pid, signal));
     }
 }
