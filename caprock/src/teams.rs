@@ -2,6 +2,7 @@
 //! or else the one that the masters choose for the caller.
 
 use anyhow::{Context, bail, ensure};
+use caprock_auth::names;
 use caprock_client::{AccessProblem, ClientError, Operator};
 use caprock_master::teams::ShownPolicy;
 use caprock_model::role;
@@ -199,7 +200,15 @@ impl Selection {
 }
 
 fn not_a_member(team: &str) -> String {
-    let principal = crate::operator::principal().unwrap_or("PRINCIPAL");
+    membership_advice(team, crate::operator::principal().unwrap_or("PRINCIPAL"))
+}
+
+fn membership_advice(team: &str, principal: &str) -> String {
+    if principal.starts_with(names::JOB) {
+        return format!(
+            "the token of this task has no permissions in the team '{team}': use a member's login"
+        );
+    }
     format!(
         "you are not a member of the team '{team}': ask one of its administrators to run 'caprock \
          team add {team} {principal}'"
@@ -233,6 +242,12 @@ mod tests {
         assert_eq!(role("shop", true, Some("blog")), None);
         assert_eq!(role("default", true, Some("blog")), None);
         assert_eq!(role("hidden", true, None), None);
+    }
+
+    #[test]
+    fn job_is_not_advised_to_become_a_member() {
+        assert!(membership_advice("blog", "ann").contains("team add blog ann"));
+        assert!(!membership_advice("blog", "job:flow@shop").contains("team add"));
     }
 
     #[test]

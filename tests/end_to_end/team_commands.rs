@@ -189,6 +189,7 @@ async fn names_mean_those_of_the_selected_team() -> Result<()> {
         ("caprock job list --team nope", "there is no team 'nope'"),
         ("caprock run --team shop --role blog --name a --command true", "does not belong"),
         ("caprock run --team blog $ANN --name a --command true", "not a member"),
+        ("caprock team add blog job:web@shop", "a job cannot be a member"),
         ("caprock team remove shop nobody ann", "ann in team shop: removed"),
     ];
     for (script, expected) in failures {

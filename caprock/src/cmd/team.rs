@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use caprock_auth::names;
 use caprock_client::ClientError;
 use caprock_jobs::spec::Span;
 use caprock_master::allocation::{Amounts, RoleQuota};
@@ -179,6 +180,11 @@ async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::R
         let path = format!("/teams/{team}/members/{encoded}");
         let sent = match is_unreachable {
             true => Err(anyhow::anyhow!("not sent, because no master is available")),
+            // The API accepts such a name with a warning, but it grants nothing.
+            false if body.is_some() && principal.starts_with(names::JOB) => Err(anyhow::anyhow!(
+                "a job cannot be a member; to let it act in its own team, see --jobs-submit-jobs \
+                 of 'caprock team update'"
+            )),
             false => send(query, method.clone(), &path, body.as_ref()).await,
         };
         let (result, text) = match &sent {
