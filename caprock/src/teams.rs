@@ -67,6 +67,13 @@ impl Listing {
     }
 }
 
+/// Returns whether the leader supports teams and reports that none has this name.
+pub async fn is_unknown(operator: &Operator, name: &str) -> bool {
+    let path = format!("/teams?team={name}");
+    matches!(Listing::get(operator, &path).await, Ok(None))
+        && matches!(Listing::fetch(operator).await, Ok(Some(_)))
+}
+
 /// Returns the name of the team that the user has selected, which may be `default`.
 pub fn named() -> Option<&'static str> {
     Connection::current().team.as_deref()

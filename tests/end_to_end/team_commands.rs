@@ -39,6 +39,8 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
         ("caprock volume list $ANN", "jobs.db@shop.0.data"),
         ("caprock job list --submitter admin", "db"),
         ("caprock cluster audit --team shop --job db $ANN", "moved 1 to shop (db@shop)"),
+        ("caprock cluster audit $ANN", "added ann to shop"),
+        ("! caprock cluster audit --team shpo", "there is no team 'shpo'"),
         ("! caprock cluster audit --team blog $ANN", "admin"),
         ("caprock job submit --team blog --name once --command true --wait", "once@blog"),
         ("caprock team delete blog --yes && ! caprock team create blog", "--inherit"),
@@ -47,6 +49,7 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
         ("caprock team create old && echo x | caprock secret set key --team old", "created"),
         ("caprock secret delete key --team old", "key"),
         ("caprock team delete old --yes && ! caprock team create old", "audit records"),
+        ("caprock cluster audit --team old", "deleted old"),
     ];
     for (script, expected) in steps {
         cluster
