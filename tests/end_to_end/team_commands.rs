@@ -57,6 +57,17 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
             .await?;
     }
     cluster.until("caprock job logs db $ANN", "runs: 2").await;
+
+    cluster
+        .output("caprock team add blog ann --as admin")
+        .await?;
+    for (login, sees_predecessor) in [("", true), ("$ANN", false)] {
+        let script = format!("caprock cluster audit --team blog {login}");
+        let text = cluster.output(&script).await?;
+        ensure!(text.contains("ann to blog as admin"), "{text}");
+        ensure!(text.contains("once@blog"), "{text}");
+        ensure!(text.contains("as viewer") == sees_predecessor, "{text}");
+    }
     Ok(())
 }
 

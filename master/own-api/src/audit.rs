@@ -115,12 +115,31 @@ pub(crate) async fn list(
                     read its records with --team NAME";
         return Err(reply::text(StatusCode::FORBIDDEN, text).into());
     }
-    let is_wanted = filter(query).map_err(|error| reply::bad_request(error.to_string()))?;
     let registry = published.registry_to_keep();
-    let wanted = registry.audit_records().filter(|record| is_wanted(record));
+    // A team's admin must not read the members and settings of a deleted team of the same name.
+    let deleted_at = match own {
+        Some(name) if !reads_all => last_deletion(registry.audit_records(), name),
+        _ => None,
+    };
+    let team_kind = Kind::Team.to_string();
+    let is_hidden = |record: &AuditRecord| {
+        deleted_at.is_some_and(|index| record.index <= index) && record.kind == team_kind
+    };
+    let is_wanted = filter(query).map_err(|error| reply::bad_request(error.to_string()))?;
+    let wanted = registry
+        .audit_records()
+        .filter(|record| is_wanted(record) && !is_hidden(record));
     let mut shown: Vec<Shown> = wanted.map(Shown::from).collect();
     shown.sort_by_key(|record| record.index);
     Ok(Json::of(&shown))
+}
+
+/// Returns the log index at which a team of this name was last deleted. Records of one kind are
+/// dropped oldest first, so that of the deletion outlives those of the team's members.
+fn last_deletion<'a>(records: impl Iterator<Item = &'a AuditRecord>, team: &str) -> Option<u64> {
+    let (kind, text) = (Kind::Team.to_string(), format!("deleted {team}"));
+    let deletions = records.filter(|record| record.kind == kind && record.text == text);
+    deletions.map(|record| record.index).max()
 }
 
 fn is_of_team(record: &AuditRecord, team: &str) -> bool {
