@@ -129,6 +129,12 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
             .await?;
         ensure!(!text.contains("blog") && !text.contains("rank"), "{text}");
     }
+    cluster.output("caprock weight set spark 2").await?;
+    for (role, warns) in [("shpo", true), ("blog", false), ("spark", false)] {
+        let script = format!("caprock quota set {role} --limits gpus:8");
+        let text = cluster.output(&script).await?;
+        ensure!(text.contains("no team has") == warns, "{role}: {text}");
+    }
     Ok(())
 }
 

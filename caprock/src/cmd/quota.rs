@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
-use caprock_client::Operator;
+use caprock_client::{ClientError, Operator};
 use caprock_explain::answer::Amounts;
 use caprock_model::Quantities;
+use caprock_model::role::is_within;
+use caprock_model::team::DEFAULT;
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
@@ -17,6 +19,7 @@ use super::{lookup, resource_names};
 use crate::block_on;
 use crate::cli::{QueryFlags, QuotaCommand, QuotaFlags};
 use crate::output::{self, Format, Row};
+use crate::teams::Listing;
 
 /// The quota of one role.
 #[derive(Debug, Serialize)]
@@ -54,6 +57,13 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
                 limits: scalars(limits)?,
             };
             check_names(query, &config, *force)?;
+            if block_on(is_unknown_role(&lookup::operator(&query.target), role))?? {
+                eprintln!(
+                    "warning: no team has the role '{}', and nothing uses it yet: check the name \
+                     with 'caprock team list'",
+                    output::visible(role)
+                );
+            }
             update(query, config, *force)
         }
         QuotaCommand::Remove { role, query } => {
@@ -64,6 +74,28 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
             update(query, config, true)
         }
     }
+}
+
+/// Returns whether the cluster has teams, and the role is neither theirs nor in use.
+async fn is_unknown_role(operator: &Operator, role: &str) -> anyhow::Result<bool> {
+    let teams = match Listing::fetch(operator).await {
+        Ok(Some(listing)) if listing.sees_all_roles => listing.teams,
+        Err(error) if error.downcast_ref().is_some_and(ClientError::is_retryable) => {
+            return Err(error);
+        }
+        // A caller may set quotas without the permission to list teams or roles.
+        _ => return Ok(false),
+    };
+    let mut owned = teams.iter().flat_map(|team| &team.roles);
+    let is_owned = owned.any(|it| is_within(it, role) || is_within(role, it));
+    if is_owned || teams.iter().all(|team| team.name == DEFAULT) {
+        return Ok(false);
+    }
+    let response = operator.get(call::Type::GetRoles).await;
+    Ok(response.is_ok_and(|response| {
+        let known = response.get_roles.unwrap_or_default().roles;
+        !known.iter().any(|it| is_within(&it.name, role))
+    }))
 }
 
 /// Rejects a misspelled resource, and warns about a custom one that no agent has yet.
