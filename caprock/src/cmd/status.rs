@@ -68,6 +68,24 @@ fn without_answer(error: ClientError) -> Verdict {
 }
 
 fn unknown(name: &str, error: anyhow::Error) -> Check {
-    let error = connection::explain(error);
-    Check::new(name, Health::Unknown, format!("{error:#}"))
+    // A response may end with a line break, which a table would show as an escape sequence.
+    let mut detail = format!("{:#}", connection::explain(error));
+    detail.truncate(detail.trim_end().len());
+    Check::new(name, Health::Unknown, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tls_error_has_no_line_break() {
+        let verdict = without_answer(ClientError::Status {
+            address: "m:1".to_owned(),
+            status: 400,
+            text: "This port accepts only TLS: use https:// instead of http://.\n".to_owned(),
+        });
+        let detail = &verdict.checks[0].detail;
+        assert!(detail.ends_with("http://."), "{detail:?}");
+    }
 }
