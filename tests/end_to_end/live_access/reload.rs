@@ -103,6 +103,20 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
     reported(&world, Some("--acls")).await;
     world.reload("acls", &acls(&[])).await?;
     reported(&world, None).await;
+
+    // The header encodes `#:monitoring`. Ann's 403 shows that the new file is in use.
+    let comment: Login = ("Authorization", "Basic Izptb25pdG9yaW5n");
+    world
+        .reload("passwords", "# monitoring\nops p\nann p\n")
+        .await?;
+    assert_eq!(status(&world, ANN).await?, 403);
+    assert_eq!(status(&world, comment).await?, 401);
+
+    assert_eq!(status(&world, OPS).await?, 200);
+    world.reload("acls", r#"{"role_bindings":[]}"#).await?;
+    for who in [OPS, ANN] {
+        assert_eq!(status(&world, who).await?, 403);
+    }
     Ok(())
 }
 
