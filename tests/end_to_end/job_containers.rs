@@ -50,7 +50,7 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
     let cluster = Cluster::start(1, 1).await?;
     let script = "#!/bin/sh\ncat etc/greeting > host/seen; \
                   echo $MESOS_ALLOCATION_ROLE >> host/seen\n\
-                  trap 'echo USR1 >> host/seen; exit' USR1; sleep 900 & wait\n";
+                  trap 'echo USR1 >> host/seen; exit' USR1; sleep 900 & : > host/ready; wait\n";
     let uri = write(&cluster, "start.sh", script)?;
     let sum = std::process::Command::new("sha256sum").arg(&uri).output()?;
     let sum = String::from_utf8(sum.stdout[..64].to_vec())?;
@@ -65,6 +65,10 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
     spec["fetch"]["sha256"] = sum.to_uppercase().into();
     spec["service"] = json!({"min_healthy_time": "1s"});
     assert_eq!(submit(&cluster, &spec)?, Ok(()));
+    eventually("the script to set its trap", async || {
+        fs::metadata(cluster.dir.path().join("ready"))
+    })
+    .await;
     job(&cluster, &["cancel", "web"]);
     eventually("the stop signal", async || {
         let seen = fs::read_to_string(cluster.dir.path().join("seen")).unwrap_or_default();

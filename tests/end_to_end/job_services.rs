@@ -16,7 +16,7 @@ fn submit(cluster: &Cluster, spec: &Value) -> Result<()> {
 
 fn web(command: &str) -> Value {
     let service = json!({"min_healthy_time": "2s"});
-    json!({"name": "web", "command": command, "lost_after": "3s", "service": service})
+    json!({"name": "web", "command": command, "service": service})
 }
 
 fn instance(cluster: &Cluster) -> Value {
@@ -30,7 +30,10 @@ async fn drain_waits_for_the_replacement_of_a_service_across_a_failover() -> Res
     let file = events.display();
     let trap = format!("trap 'echo stop >> {file}; exit' TERM");
     let command = format!("{trap}; echo start >> {file}; sleep 900 & wait");
-    submit(&cluster, &web(&command))?;
+    let mut spec = web(&command);
+    // The replacement must write its line within this time, which takes seconds on a busy machine.
+    spec["service"]["min_healthy_time"] = json!("7s");
+    submit(&cluster, &spec)?;
     let agent = instance(&cluster)["agent"]["id"].clone();
     let drain = json!({"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": agent}}});
     let operator = cluster.operator();
@@ -100,7 +103,9 @@ async fn repeated_drain_without_grace_does_not_wait_for_services() -> Result<()>
 async fn instance_on_a_dead_agent_is_replaced_after_lost_after() -> Result<()> {
     let flags = ["--agent-ping-timeout=10mins"];
     let mut cluster = Cluster::start_with(1, 1, &flags).await?;
-    submit(&cluster, &web("exec sleep 60"))?;
+    let mut spec = web("exec sleep 60");
+    spec["lost_after"] = json!("3s");
+    submit(&cluster, &spec)?;
     let old = instance(&cluster)["agent"].clone();
     cluster.start_agent(&[])?;
     cluster.agents[0].kill();

@@ -50,8 +50,9 @@ async fn variables_and_flags_change_a_submitted_file() -> Result<()> {
             "caprock job submit --command 'sleep 900' --wait --deadline 1s; echo exit $?",
             "exit 124",
         ),
+        // The deadline includes the first read of the job, which a busy machine may delay.
         (
-            "caprock job wait sleep --deadline 3s -o json || true",
+            "caprock job wait sleep --deadline 8s -o json || true",
             "\"name\": \"sleep\"",
         ),
     ] {
