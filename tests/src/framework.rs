@@ -322,7 +322,7 @@ pub fn info(name: &str) -> FrameworkInfo {
         capability::Type::ReservationRefinement,
     ];
     FrameworkInfo {
-        user: "root".to_owned(),
+        user: own_user(),
         name: name.to_owned(),
         roles: vec!["test".to_owned()],
         failover_timeout: Some(3600.0),
@@ -368,4 +368,12 @@ pub fn scalar(resources: &[Resource], name: &str) -> f64 {
         .filter_map(|r| r.scalar.as_ref())
         .map(|s| s.value)
         .sum()
+}
+
+/// Returns the user who runs the tests. An agent without root can start only that user's tasks.
+fn own_user() -> String {
+    match std::env::var("USER") {
+        Ok(name) if !rustix::process::geteuid().is_root() => name,
+        _ => "root".to_owned(),
+    }
 }
