@@ -165,8 +165,54 @@ impl Operator {
     }
 
     async fn replace(&mut self, id: MemberId) -> turmoil::Result {
-        marks::reach("operator_replaces_a_member");
         self.remove(id).await;
         self.grow().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use turmoil::net::TcpListener;
+
+    use super::*;
+    use crate::call::{CLIENT_PORT, OPERATOR_HOST, host, receive, send};
+    use crate::plan::{Choices, Plan};
+
+    /// Acts as a leader whose learner 2 reports a rollback instead of catching up.
+    async fn lead(world: World) -> turmoil::Result {
+        let listener = TcpListener::bind(("0.0.0.0", CLIENT_PORT)).await?;
+        loop {
+            let (mut stream, _) = listener.accept().await?;
+            let response = match receive(&mut stream).await? {
+                Request::Promote { id: 2 } => {
+                    world.note_rolled_back(2);
+                    world.note_stopped(2, "the disk was rolled back".to_owned());
+                    Response::Refused("the learner is behind".to_owned())
+                }
+                _ => Response::Done,
+            };
+            send(&mut stream, &response).await?;
+        }
+    }
+
+    #[test]
+    fn operator_replaces_a_learner_whose_disk_was_rolled_back() -> turmoil::Result {
+        let world = World::new(Plan::of(0, Choices::default()));
+        let mut operator = Operator {
+            world: world.clone(),
+            rng: Rng::new(0),
+            voters: [1].into(),
+            next_id: 2,
+        };
+        let mut simulation = turmoil::Builder::new().rng_seed(0).build();
+        simulation.host(host(1), move || lead(world.clone()));
+        simulation.client(OPERATOR_HOST, async move {
+            operator.grow().await?;
+            assert_eq!(operator.voters, [1, 3].into());
+            let requests = operator.world.take_requests();
+            assert!(requests.contains(&OperatorRequest::Retire(2)));
+            Ok(())
+        });
+        simulation.run()
     }
 }

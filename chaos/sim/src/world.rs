@@ -161,6 +161,29 @@ impl World {
         }
     }
 
+    /// Starts a cluster with one agent, and without faults, frameworks or an operator.
+    #[cfg(test)]
+    pub(crate) fn calm(job_requests: Vec<crate::case::Planned<crate::jobs::Request>>) -> Self {
+        let case = Case {
+            seed: 0,
+            pace: crate::pace::Pace::Dense,
+            members: 3,
+            agents: 1,
+            frameworks: Vec::new(),
+            trouble: 0,
+            faults: Vec::new(),
+            operations: Vec::new(),
+            job_requests,
+            snapshot_every: 300,
+            lends: false,
+            has_gpus: false,
+        };
+        let mut world = Self::new(case, Trace::keep());
+        world.quiet = true;
+        world.begin();
+        world
+    }
+
     fn begin(&mut self) {
         let tick = self.case.pace.tick();
         self.found_cluster();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use caprock_agent_core::{ConnectionId, Input, LaunchSpec, Reply, RequestId};
-use caprock_model::{ContainerId, ExecutorId, FrameworkId, marks, task::is_terminal};
+use caprock_model::{ContainerId, ExecutorId, FrameworkId, task::is_terminal};
 use caprock_proto::mesos::v1::executor::{self, Call, call, event};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState, TaskStatus};
 
@@ -192,8 +192,6 @@ impl World {
         let Some(executor) = self.executor(agent, id) else {
             return;
         };
-        let has_updates = !executor.unacknowledged.is_empty();
-        marks::reach_if("executor_subscribes_with_updates", has_updates);
         executor.subscribing = Some(executor.unacknowledged.len());
         let input = Input::Subscribe {
             request: RequestId(request),
@@ -355,5 +353,56 @@ impl World {
         for id in doomed {
             self.end_container(agent, &id, 0);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent::container::{Container, State};
+
+    #[test]
+    fn executor_sends_the_updates_that_arose_while_it_subscribed() {
+        let (mut world, id) = (World::calm(Vec::new()), ContainerId::from("container"));
+        let task = Running {
+            info: TaskInfo::default(),
+            state: TaskState::TaskStaging,
+            changes_at: 0,
+        };
+        let executor = Executor {
+            framework: "framework".into(),
+            id: "executor".into(),
+            checkpoint: true,
+            connection: None,
+            subscribing: None,
+            tasks: [("task".to_owned(), task)].into(),
+            unacknowledged: Vec::new(),
+            shutting_down: false,
+        };
+        let container = Container {
+            framework: "framework".to_owned(),
+            task: None,
+            command: String::new(),
+            pid: 1,
+            state: State::Running,
+            executor: Some(executor),
+        };
+        world.agents[0].containers.insert(id.clone(), container);
+
+        // The SUBSCRIBE carries the first update, so only the second needs a call.
+        world.executor_reports(0, &id, "task", TaskState::TaskRunning);
+        world.executor_subscribes(0, &id);
+        world.executor_reports(0, &id, "task", TaskState::TaskFinished);
+        world.handle_executor_reply(0, &id, &Reply::Stream(ConnectionId(1)));
+
+        let mut sent = Vec::new();
+        while let Some((_, event)) = world.queue.pop_until(i64::MAX) {
+            if let Event::ContainerTold { input, .. } = event
+                && let Input::Call { call, .. } = *input
+            {
+                sent.extend(call.update.map(|update| update.status.state()));
+            }
+        }
+        assert_eq!(sent, [TaskState::TaskFinished]);
     }
 }

@@ -13,6 +13,8 @@ mod rollbacks;
 mod services;
 mod sharing;
 mod teams;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -349,7 +351,6 @@ impl World {
                 && one.program() == Some(Program::Serves)
         });
         let was_replaced = self.oracles.jobs.replaced.contains(task);
-        marks::reach_if("kill_was_decided_beside_a_replacement", was_replaced);
         let is_replaced = was_replaced || self.has_replacement(member, task);
         let victim = framework.tasks.values().find(|one| one.id.as_str() == task);
         let is_available = victim.is_some_and(|victim| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use caprock_model::task::is_terminal;
-use caprock_model::{FrameworkId, TaskId, marks};
+use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Event;
@@ -78,25 +78,30 @@ impl Beliefs {
         }
     }
 
-    fn check(&self, registry: &Registry, framework: &Framework) -> Result<()> {
+    fn check_tasks(&self, state_of: impl Fn(&TaskId) -> Option<TaskState>) -> Result<()> {
         for (id, believed) in &self.tasks {
             // As in Mesos, reconciling any task ID on an unreachable agent returns
             // TASK_UNREACHABLE, even if the launch never reached a leader.
             let may_not_exist = !self.confirmed.contains(id) && !self.started.contains(id);
-            marks::reach_if("scheduler_knows_an_unconfirmed_launch", may_not_exist);
             if may_not_exist && *believed == TaskState::TaskUnreachable {
                 continue;
             }
-            let id = TaskId::from(id);
-            let task = framework.task(&id);
-            let task = task.or_else(|| framework.unreachable_tasks.get(&id));
-            let recorded = task.map(|task| task.state);
+            let recorded = state_of(&TaskId::from(id));
             let is_finished =
                 |state: TaskState| is_terminal(state) || state == TaskState::TaskUnknown;
             if !is_finished(*believed) && recorded.is_none_or(is_finished) {
                 bail!("believes {id} to be {believed:?}, not {recorded:?}");
             }
         }
+        Ok(())
+    }
+
+    fn check(&self, registry: &Registry, framework: &Framework) -> Result<()> {
+        self.check_tasks(|id| {
+            let task = framework.task(id);
+            let task = task.or_else(|| framework.unreachable_tasks.get(id));
+            task.map(|task| task.state)
+        })?;
         for id in &self.agents {
             let agent = registry.agent(&id.into());
             if agent.is_none_or(|agent| !agent.is_reachable()) {
@@ -143,5 +148,24 @@ impl World {
         if let Some(text) = found {
             self.fail(VIEWS, text);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unconfirmed_launch_may_be_unreachable_without_a_record() {
+        let believes = |state| Beliefs {
+            tasks: [("task".to_owned(), state)].into(),
+            ..Beliefs::default()
+        };
+        let is_legal = |beliefs: &Beliefs| beliefs.check_tasks(|_| None).is_ok();
+        assert!(!is_legal(&believes(TaskState::TaskRunning)));
+        let mut beliefs = believes(TaskState::TaskUnreachable);
+        assert!(is_legal(&beliefs));
+        beliefs.confirmed.insert("task".to_owned());
+        assert!(!is_legal(&beliefs));
     }
 }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::view::Detail;
 use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
-use caprock_model::marks;
 
 use super::sharing::details;
 use super::{JOBS, Slot, parse};
@@ -61,10 +60,6 @@ impl World {
     /// Returns whether a task that starts repeats the work of a gang. The launch of a task that
     /// does not decide the result may still be on its way when its own attempt succeeds.
     pub(super) fn repeats_gang(&self, task: &str, (id, index): Slot, spec: &Spec) -> bool {
-        marks::reach_if(
-            "rank_that_does_not_decide_starts",
-            index >= deciding_tasks(spec),
-        );
         self.successful_attempt(id, spec).is_some_and(|attempt| {
             index < deciding_tasks(spec) || task.rsplit('.').next() != Some(attempt)
         })
