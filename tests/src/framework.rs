@@ -372,8 +372,9 @@ pub fn scalar(resources: &[Resource], name: &str) -> f64 {
 
 /// Returns the user who runs the tests. An agent without root can start only that user's tasks.
 fn own_user() -> String {
-    match std::env::var("USER") {
-        Ok(name) if !rustix::process::geteuid().is_root() => name,
-        _ => "root".to_owned(),
-    }
+    // Containers often do not set USER.
+    let id = std::process::Command::new("id").arg("-un").output();
+    let id = id.expect("id can be started");
+    assert!(id.status.success(), "the tests need a user with a name");
+    String::from_utf8_lossy(&id.stdout).trim().to_owned()
 }
