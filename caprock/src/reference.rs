@@ -10,10 +10,14 @@ use crate::cli::{self, aliases, help};
 const HEAD: &str = "\
 # Commands and flags
 
-This page is generated from `caprock COMMAND --help`. Each flag except `--port` is also an
+This page is generated from `caprock COMMAND --help`. Each flag is also an
 environment variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`,
 a key in the TOML file that `--config` names. A flag overrides the environment, which overrides the
 file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
+
+Some flags ignore the environment, because an inherited value would do harm. They include `--port`,
+`--watch`, `--idempotency-key`, `--index` of `job cancel` and `job retry`, `--masters` where it is a
+count, `--tls` of `dev`, and all flags of `context`.
 ";
 
 const TUNING: &str = "The defaults of these flags suit nearly every cluster.";
