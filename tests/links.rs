@@ -80,12 +80,17 @@ fn links_between_pages_resolve() {
 fn pages_named_in_help_texts_and_comments_exist() {
     let mut missing = Vec::new();
     for (file, text) in files() {
+        if !text.contains("docs/") {
+            continue;
+        }
         // Comments also cite the manual of Mesos.
         let mut parts = text.split("(Mesos:");
         let first = parts.next();
         let rest = parts.filter_map(|part| Some(part.split_once(')')?.1));
         let text: String = first.into_iter().chain(rest).collect();
-        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c));
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c);
+        let lines = text.lines().filter(|line| line.contains("docs/"));
+        let words = lines.flat_map(|line| line.split(is_separator));
         let pages = words.map(|word| word.trim_end_matches('.'));
         for page in pages.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
             if !root().join(page).exists() {

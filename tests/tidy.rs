@@ -125,17 +125,31 @@ fn listed(path: &str) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-fn declares(sources: &[(String, String)], function: &str) -> bool {
-    let declaration = format!("fn {function}(");
-    sources.iter().any(|(_, text)| text.contains(&declaration))
+/// Returns each name that stands between `before` and `after` in one of the sources.
+fn names_between<'a>(
+    sources: &'a [(String, String)],
+    before: &str,
+    after: char,
+) -> BTreeSet<&'a str> {
+    let rests = sources
+        .iter()
+        .flat_map(|(_, text)| text.split(before).skip(1));
+    rests
+        .filter_map(|rest| Some(rest.split_once(after)?.0))
+        .collect()
+}
+
+fn functions(sources: &[(String, String)]) -> BTreeSet<&str> {
+    names_between(sources, "fn ", '(')
 }
 
 #[test]
 fn every_listed_test_exists() {
     let sources = sources();
+    let functions = functions(&sources);
     for list in ["tests/long.txt", "tests/not-quick.txt"] {
         let mut missing = listed(list);
-        missing.retain(|name| !declares(&sources, name));
+        missing.retain(|name| !functions.contains(name.as_str()));
         assert_none(&missing, &format!("{list} names tests that do not exist"));
     }
 }
@@ -146,6 +160,7 @@ fn every_regression_names_a_test_or_a_mark_and_every_mark_is_named() {
     let code = sources.iter().filter(|(path, _)| !is_test(path));
     let calls = code.flat_map(|(_, text)| text.split("marks::reach").skip(1));
     let marks: BTreeSet<&str> = calls.filter_map(|call| call.split('"').nth(1)).collect();
+    let functions = functions(&sources);
     let (mut unnamed, mut problems) = (marks.clone(), Vec::new());
     for list in [
         "chaos/sim/regressions.txt",
@@ -155,7 +170,7 @@ fn every_regression_names_a_test_or_a_mark_and_every_mark_is_named() {
             let name = line.split(' ').nth(1).unwrap_or_default();
             unnamed.remove(name);
             let exists = match line.starts_with("test ") {
-                true => declares(&sources, name),
+                true => functions.contains(name),
                 false => marks.contains(name),
             };
             if !exists {
@@ -292,7 +307,9 @@ fn specification() -> (Vec<String>, Vec<String>) {
 #[test]
 fn every_promise_can_be_broken_on_purpose() {
     let (promises, failures) = specification();
-    let sources = sources();
+    let mut code = sources();
+    code.retain(|(path, _)| !is_test(path));
+    let faults = names_between(&code, "Fault::", ')');
     let cells = |row: &str| {
         row.split('|')
             .map(|c| c.trim().to_owned())
@@ -309,9 +326,7 @@ fn every_promise_can_be_broken_on_purpose() {
         if !promise[3].contains(test.as_str()) {
             problems.push(format!("promise {number} does not name {test}"));
         }
-        let made = format!("Fault::{fault})");
-        let is_made = |(path, text): &(String, String)| !is_test(path) && text.contains(&made);
-        if !sources.iter().any(is_made) {
+        if !faults.contains(fault.as_str()) {
             problems.push(format!("promise {number}: nothing makes the fault {fault}"));
         }
     }
@@ -322,12 +337,7 @@ fn every_promise_can_be_broken_on_purpose() {
 fn every_promise_names_tests_that_exist() {
     let (promises, _) = specification();
     let sources = sources();
-    let exists = |name: &str| {
-        let definition = format!("fn {name}(");
-        sources
-            .iter()
-            .any(|(_, source)| source.contains(&definition))
-    };
+    let functions = functions(&sources);
     let mut problems = Vec::new();
     for promise in &promises {
         let guards = promise.split('|').nth(3).unwrap_or_default();
@@ -338,7 +348,7 @@ fn every_promise_names_tests_that_exist() {
         problems.extend(
             names
                 .iter()
-                .filter(|n| !exists(n))
+                .filter(|n| !functions.contains(*n))
                 .map(|n| format!("no such test: {n}")),
         );
     }

@@ -10,6 +10,10 @@ mod regressions;
 use caprock_sim::run::{replay_command, run_traced};
 use caprock_sim::{Case, Cut, Trace, run_case};
 
+/// The same allocator as in the binary. A simulation mostly allocates and frees small objects.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The default number of seeds per test. There are four tests, so that they run on several CPUs.
 const SEEDS: u64 = 40;
 

@@ -74,7 +74,9 @@ pub struct World {
 pub struct Link {
     address: String,
     password: Option<&'static str>,
-    http: Client<Connector, Full<VecDeque<u8>>>,
+    pooled: Client<Connector, Full<VecDeque<u8>>>,
+    /// A process may close a connection whose request it rejected before reading the body.
+    fresh: Client<Connector, Full<VecDeque<u8>>>,
     grpc: Client<Connector, Full<VecDeque<u8>>>,
 }
 
@@ -206,10 +208,7 @@ impl World {
             tls.replace(material.clone())?;
         }
         let connector = tls.link(to).with_timeout(Duration::from_secs(30));
-        let mut builder = Client::builder(TokioExecutor::new());
-        // A process may close a connection whose request it rejected before reading the body.
-        let http = builder.pool_max_idle_per_host(0).build(connector.clone());
-        let mut builder = Client::builder(TokioExecutor::new());
+        let builder = || Client::builder(TokioExecutor::new());
         Ok(Link {
             address: match to {
                 Role::Agent => self.cluster.agents[0].address(),
@@ -217,8 +216,9 @@ impl World {
                 Role::Master | Role::Operator => self.cluster.addresses(),
             },
             password: caller.password,
-            http,
-            grpc: builder.http2_only(true).build(connector),
+            pooled: builder().build(connector.clone()),
+            fresh: builder().pool_max_idle_per_host(0).build(connector.clone()),
+            grpc: builder().http2_only(true).build(connector),
         })
     }
 }
@@ -286,7 +286,8 @@ impl Link {
         let grpc = ("content-type", "application/grpc");
         Ok(match sample.headers.contains(&grpc) {
             true => self.grpc.request(request),
-            false => self.http.request(request),
+            false if sample.body.is_empty() => self.pooled.request(request),
+            false => self.fresh.request(request),
         })
     }
 

@@ -1,6 +1,8 @@
 //! Every flag that describes a job either changes the job or is refused.
 
-use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
+use std::cell::RefCell;
+
+use clap::{Args, Command, CommandFactory, FromArgMatches};
 use serde_json::json;
 
 use super::*;
@@ -37,7 +39,11 @@ service: {parallel: 2, keep_count: true, health: {http: /, interval: 3s}}"),
     ("values", "v: 3"),
 ];
 
-struct Files(tempfile::TempDir);
+struct Files {
+    directory: tempfile::TempDir,
+    /// Building the parser takes far longer than using it.
+    parser: RefCell<Command>,
+}
 
 impl Files {
     fn new() -> Self {
@@ -45,12 +51,13 @@ impl Files {
         for (name, text) in FILES {
             std::fs::write(directory.path().join(name), text).unwrap();
         }
-        Self(directory)
+        let parser = RefCell::new(Cli::command());
+        Self { directory, parser }
     }
 
     fn words(&self, line: &str) -> Vec<String> {
         let word = |word: &str| match FILES.iter().any(|(name, _)| *name == word) {
-            true => self.0.path().join(word).display().to_string(),
+            true => self.directory.path().join(word).display().to_string(),
             false => word.to_owned(),
         };
         line.split_whitespace().map(word).collect()
@@ -58,7 +65,9 @@ impl Files {
 
     /// Returns the jobs that a command line would send.
     fn jobs(&self, line: &str) -> anyhow::Result<Vec<Spec>> {
-        let cli = Cli::try_parse_from(self.words(&format!("caprock job {line}")))?;
+        let words = self.words(&format!("caprock job {line}"));
+        let matches = self.parser.borrow_mut().try_get_matches_from_mut(words)?;
+        let cli = Cli::from_arg_matches(&matches)?;
         let crate::cli::Command::Job(job) = cli.command else {
             bail!("not a job command");
         };
