@@ -208,7 +208,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     // Master 1 cannot start yet, because Mesos has its port. The other two form a quorum.
     let flags = ["--orphan-task-grace=1ms", "--leader-min-tenure=1hrs"];
     // The frameworks resubscribe only after the failovers that the test causes.
-    let flags = [flags, LASTING_LEADER].concat();
+    let flags = [&flags[..], &LASTING_LEADER].concat();
     let mut cluster = Cluster::start_masters(test_dir()?, &ports, &flags)?;
     ensure!(!cluster.masters[0].ended().await.success());
     let servers = free_ports(3)?.into_iter();

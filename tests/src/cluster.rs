@@ -19,12 +19,16 @@ use crate::wait::eventually;
 /// that no election happens, that relies on a stream or on the memory of one leader, or that must
 /// act before the next election. All other tests, and especially those of failover, use the
 /// default timers.
-pub const LASTING_LEADER: [&str; 2] = [
+///
+/// Heartbeats are also rarer, because they take most of the CPU time of an unoptimized quorum.
+pub const LASTING_LEADER: [&str; 3] = [
+    "--heartbeat-interval=200ms",
     "--election-timeout-min=2secs",
     "--election-timeout-max=4secs",
 ];
 /// The same as [`LASTING_LEADER`], for masters that another process starts.
-pub const LASTING_LEADER_VARIABLES: [(&str, &str); 2] = [
+pub const LASTING_LEADER_VARIABLES: [(&str, &str); 3] = [
+    ("CAPROCK_HEARTBEAT_INTERVAL", "200ms"),
     ("CAPROCK_ELECTION_TIMEOUT_MIN", "2secs"),
     ("CAPROCK_ELECTION_TIMEOUT_MAX", "4secs"),
 ];

@@ -13,8 +13,9 @@ export const DEADLINE_MS = 60_000;
 export const USER = userInfo().username;
 
 export const BINARY = process.env.CAPROCK ?? "caprock";
-/** Keeps a busy machine from causing an election. */
-const LASTING_LEADER = "--election-timeout-min 2secs --election-timeout-max 4secs";
+/** Keeps a busy machine from causing an election, and saves the CPU time of most heartbeats. */
+const LASTING_LEADER =
+  "--heartbeat-interval 200ms --election-timeout-min 2secs --election-timeout-max 4secs";
 const PRINCIPALS = ["ann", "bob", "vic", "sam", "bea"];
 const CREDENTIALS = PRINCIPALS.map((name) => `${name} secret-of-${name}\n`).join("");
 const ACLS = {

@@ -47,9 +47,7 @@ impl Edge {
             let mut master = master.args([format!("--dns-listen={dns}")]);
             if let Some(net) = net {
                 net.serve(&master.name, peers[place], listen[place]).await?;
-                master = master
-                    .args(LASTING_LEADER)
-                    .args(["--heartbeat-interval=200ms"]);
+                master = master.args(LASTING_LEADER);
             }
             let master = Process::launch(master, listen[place].port())?;
             if let Some(net) = net {
