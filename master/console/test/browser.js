@@ -7,9 +7,11 @@ import { chromium } from "playwright-core";
 import { DEADLINE_MS } from "./cluster.js";
 
 export function launch() {
-  const candidates = (process.env.PATH ?? "").split(delimiter).map((it) => join(it, "chromium"));
+  // The same engine as the browser, without the CPU time for windows that nobody sees.
+  const name = "chromium-headless-shell";
+  const candidates = (process.env.PATH ?? "").split(delimiter).map((it) => join(it, name));
   const executablePath = process.env.CHROMIUM ?? candidates.find((path) => existsSync(path));
-  if (!executablePath) throw new Error("chromium is not on PATH: install it, or set CHROMIUM");
+  if (!executablePath) throw new Error(`${name} is not on PATH: install it, or set CHROMIUM`);
   return chromium.launch({
     executablePath,
     // Chromium's sandbox does not work as root.
