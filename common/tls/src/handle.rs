@@ -338,9 +338,11 @@ impl Settings {
 
 /// Creates a self-signed certificate, which authenticates nothing.
 fn self_made() -> Result<OwnCertificate, rcgen::Error> {
-    let made = rcgen::generate_simple_self_signed(["caprock".to_owned()])?;
+    // Every process and command makes one, and rcgen's default of P-384 takes milliseconds.
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let parameters = rcgen::CertificateParams::new(["caprock".to_owned()])?;
     Ok(OwnCertificate {
-        chain: vec![made.cert.into()],
-        key: PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()).into(),
+        chain: vec![parameters.self_signed(&key)?.into()],
+        key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
     })
 }
