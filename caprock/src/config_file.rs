@@ -29,8 +29,10 @@ pub enum Failure {
 /// The file's keys become the defaults of the flags with the same names, so clap applies the
 /// precedence and validates the values.
 pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli, Failure> {
-    let command = with_mesos_spelling(with_environment(cli::command()));
-    let arguments = script::arguments::separate(&command, aliases::expand(arguments));
+    let arguments = aliases::expand(arguments);
+    let command = only_chosen(cli::command(), &arguments);
+    let command = with_mesos_spelling(with_environment(command));
+    let arguments = script::arguments::separate(&command, arguments);
     let arguments = without_empty_flags(&command, arguments.into_iter());
     let matches = command
         .clone()
@@ -60,6 +62,19 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .try_get_matches_from(&arguments)
         .map_err(Failure::Usage)?;
     with_shown_flags(&command, &matches)
+}
+
+/// Empties the commands other than the one that the first argument names, if it names one.
+/// Preparing and copying their flags would take longer than most requests.
+fn only_chosen(root: clap::Command, arguments: &[OsString]) -> clap::Command {
+    let chosen = arguments.get(1).and_then(|it| root.find_subcommand(it));
+    let Some(chosen) = chosen.map(|it| it.get_name().to_owned()) else {
+        return root;
+    };
+    root.mut_subcommands(|command| match command.get_name() {
+        name if name == chosen => command,
+        name => clap::Command::new(name.to_owned()),
+    })
 }
 
 /// Builds the command, and gives a master or an agent the content of its `/flags`.
