@@ -15,6 +15,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub async fn eventually<T, E: Debug>(what: &str, mut ask: impl AsyncFnMut() -> Result<T, E>) -> T {
     let started = Instant::now();
     loop {
+        let asked = Instant::now();
         match ask().await {
             Ok(answer) => return answer,
             Err(reason) => assert!(
@@ -22,7 +23,8 @@ pub async fn eventually<T, E: Debug>(what: &str, mut ask: impl AsyncFnMut() -> R
                 "gave up waiting for {what}; last: {reason:?}"
             ),
         }
-        // Many polls start a process, so a long wait would otherwise occupy a whole CPU.
-        tokio::time::sleep((started.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        // Many polls start a process, so a wait would otherwise occupy a whole CPU.
+        let pause = (started.elapsed() / 20).max(asked.elapsed() * 2);
+        tokio::time::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
