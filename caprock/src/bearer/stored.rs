@@ -13,6 +13,7 @@ use caprock_auth::names;
 use caprock_client::{ClientError, Operator};
 use caprock_login::api::{LoginProgress, LoginStep, LoginTokens};
 use caprock_login::now;
+use caprock_tls::certificate::names_issuer;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
@@ -62,12 +63,10 @@ pub async fn step(masters: &Operator, step: &LoginStep) -> anyhow::Result<LoginP
 impl Stored {
     /// Describes a new login at this command's masters, which were verified with these CAs.
     pub fn new(tokens: LoginTokens, trusted: &[CertificateDer<'_>]) -> Self {
-        let authorities: Vec<_> = trusted.iter().map(|der| STANDARD.encode(der)).collect();
         let mut stored = Self {
             masters: Connection::current().masters.clone(),
-            has_own_ca: !authorities.is_empty()
-                && authorities.iter().any(|it| tokens.authorities.contains(it)),
-            authorities,
+            has_own_ca: trusted.iter().any(|it| is_own_ca(it, &tokens)),
+            authorities: trusted.iter().map(|der| STANDARD.encode(der)).collect(),
             ..Self::default()
         };
         stored.update(tokens);
@@ -210,6 +209,17 @@ impl Stored {
     }
 }
 
+/// Returns whether a CA belongs to the cluster that has sent these tokens, and not, for example, to
+/// a proxy. The previous CA counts even if it is retired, because it still verifies the masters.
+fn is_own_ca(authority: &[u8], tokens: &LoginTokens) -> bool {
+    let has_signed = |cross: &String| {
+        let cross = STANDARD.decode(cross);
+        cross.is_ok_and(|cross| names_issuer(&cross, authority))
+    };
+    tokens.authorities.contains(&STANDARD.encode(authority))
+        || tokens.cross_certificate.as_ref().is_some_and(has_signed)
+}
+
 fn warn(error: &anyhow::Error) {
     eprintln!("warning: {}", output::visible(&format!("{error:#}")));
 }
@@ -229,4 +239,34 @@ fn open(directory: &Path) -> anyhow::Result<File> {
 
 fn cannot_lock(directory: &Path) -> String {
     format!("cannot lock {}", directory.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use caprock_pki::Authority;
+
+    use super::*;
+
+    #[test]
+    fn login_follows_the_cluster_from_its_current_or_retired_ca_but_from_no_other() {
+        let create = |previous| Authority::new("shop", previous, SystemTime::now()).unwrap();
+        let (retired, other) = (create(None), create(None));
+        let current = create(Some(&retired));
+        for (trusted, kept) in [(&current, &current), (&retired, &current), (&other, &other)] {
+            let tokens = LoginTokens {
+                principal: "oidc:ann".to_owned(),
+                token: "token".to_owned(),
+                refresh_token: None,
+                needs_consent: false,
+                expires_in_seconds: 60,
+                refresh_in_seconds: 30,
+                authorities: vec![STANDARD.encode(current.certificate())],
+                cross_certificate: current.cross_certificate().map(|it| STANDARD.encode(it)),
+            };
+            let stored = Stored::new(tokens, std::slice::from_ref(trusted.certificate()));
+            assert_eq!(stored.authorities().unwrap(), [kept.certificate().clone()]);
+        }
+    }
 }

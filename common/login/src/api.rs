@@ -95,6 +95,9 @@ pub struct LoginTokens {
     pub refresh_in_seconds: u64,
     /// The cluster's CA certificates in base64 DER, with which a client follows a rotation.
     pub authorities: Vec<String>,
+    /// The signing CA's certificate as the previous CA has signed it, in base64 DER.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cross_certificate: Option<String>,
 }
 
 /// Tokens must not appear in logs.

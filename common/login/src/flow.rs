@@ -168,6 +168,7 @@ impl Flow {
             expires_in_seconds: caller.expires.saturating_sub(now()),
             refresh_in_seconds: 0,
             authorities: Vec::new(),
+            cross_certificate: None,
         };
         Ok(Answer::Done(Box::new((tokens, caller))))
     }

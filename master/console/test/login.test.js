@@ -85,7 +85,9 @@ test("people and pipelines log in through a provider", async (context) => {
   const browser = await launched;
   const page = await open(browser, `${consoleUrl}#/jobs`, problems);
   const step = steps(context, page, problems);
-  const authority = /[0-9a-f]{64}/.exec(await cluster.run("cert list --authorities -o json"));
+  /** The last one signs. @returns {Promise<{sha256: string}[]>} */
+  const authorities = async () => JSON.parse(await cluster.run("cert list --authorities -o json"));
+  const authority = (await authorities()).at(-1)?.sha256;
   const caFile = join(cluster.directory, ".config/caprock/identity/authorities.pem");
   /** @param {string} token @param {string} words */
   const inPipeline = (token, words) =>
@@ -204,6 +206,20 @@ test("people and pipelines log in through a provider", async (context) => {
     await assert.rejects(run("ben", "job list"), /no longer valid; run `caprock login`/);
     assert.doesNotMatch(await run("ann", "job list"), /web/);
     await see(page, "Your session has expired");
+  });
+
+  await step("a login outlasts the retirement of the CA with which it has started", async () => {
+    accounts.set("finn", ["shop"]);
+    const login = start("finn", `login --browser --authority ${authority}`);
+    const form = await open(browser, await printed(login, /https:\S+(?=\n)/), problems);
+    await cluster.run("cert rotate-ca --yes");
+    await eventually(async () => {
+      await cluster.run("login --data-dir master-1 --name operator");
+      assert.equal((await authorities()).length, 1);
+    });
+    await signIn(form, "finn");
+    await printed(login, /logged in as oidc:finn/);
+    assert.match(await run("finn", `job list --masters ${cluster.gateway}`), /web/);
   });
 
   await step("tokens and certificates work after the provider and the leader fail", async () => {

@@ -143,10 +143,15 @@ async fn step(console: &Console, body: &Body<LoginStep>) -> Built<LoginProgress>
         }
         announce(console, &tokens.token);
         let registry = console.published.registry();
-        let authorities = registry.pki().authorities().iter();
+        let authorities = registry.pki().authorities();
         tokens.authorities = authorities
+            .iter()
             .map(|it| STANDARD.encode(&it.certificate))
             .collect();
+        tokens.cross_certificate = authorities
+            .last()
+            .filter(|it| !it.cross_certificate.is_empty())
+            .map(|it| STANDARD.encode(&it.cross_certificate));
     }
     Ok(progress)
 }
