@@ -278,6 +278,17 @@ mod tests {
     }
 
     #[test]
+    fn only_the_chosen_command_keeps_its_flags() {
+        let with_flags = |first: &str| {
+            let root = only_chosen(cli::command(), &["caprock".into(), first.into()]);
+            let has_flags = |name| root.find_subcommand(name).unwrap().get_arguments().count() > 0;
+            ["master", "gateway"].map(has_flags)
+        };
+        assert_eq!(with_flags("master"), [true, false]);
+        assert_eq!(with_flags("--help"), [true, true]);
+    }
+
+    #[test]
     fn flag_overrides_the_file() {
         let cli = parse("id = 3\nhostname = 'h'\n", &["--id", "2"]).unwrap();
         let Command::Master(flags) = cli.command else {
