@@ -65,6 +65,24 @@ impl Case {
         case
     }
 
+    /// Returns a cluster with one agent, and without faults, frameworks, jobs or an operator.
+    pub(crate) fn calm(seed: u64) -> Self {
+        Self {
+            seed,
+            pace: Pace::Dense,
+            members: 3,
+            agents: 1,
+            frameworks: Vec::new(),
+            trouble: 0,
+            faults: Vec::new(),
+            operations: Vec::new(),
+            job_requests: Vec::new(),
+            snapshot_every: 300,
+            lends: false,
+            has_gpus: false,
+        }
+    }
+
     /// Returns the scenario of a seed without guarantees, GPUs or revocable resources.
     fn without_lending(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);

@@ -177,7 +177,6 @@ fn likely_seed(mutant: Mutant) -> u64 {
         ("ReclaimBeyondGuarantee", _) => 93,
         ("IgnoreRefusedClaims", _) => 20,
         ("IgnoreParentGuarantee", _) | ("IgnoreStateQuota", "was admitted") => 39,
-        ("RepeatGangs", _) => 149,
         ("ChargeWholeAgents", _) => 150,
         ("KeepSurplus", _) => 223,
         ("IgnoreParallel", _) => 705,
@@ -190,7 +189,10 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     faults::set(Some(mutant.fault));
     let mut first = None;
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
-        let case = Case::of(seed);
+        let case = match mutant.fault {
+            "RepeatGangs" => Case::of_late_evictions(seed),
+            _ => Case::of(seed),
+        };
         if mutant.caught_by == [property::JOBS] && !may_expose(mutant.fault, &case) {
             continue;
         }

@@ -161,22 +161,12 @@ impl World {
         }
     }
 
-    /// Starts a cluster with one agent, and without faults, frameworks or an operator.
+    /// Starts the cluster of [`Case::calm`].
     #[cfg(test)]
     pub(crate) fn calm(job_requests: Vec<crate::case::Planned<crate::jobs::Request>>) -> Self {
         let case = Case {
-            seed: 0,
-            pace: crate::pace::Pace::Dense,
-            members: 3,
-            agents: 1,
-            frameworks: Vec::new(),
-            trouble: 0,
-            faults: Vec::new(),
-            operations: Vec::new(),
             job_requests,
-            snapshot_every: 300,
-            lends: false,
-            has_gpus: false,
+            ..Case::calm(0)
         };
         let mut world = Self::new(case, Trace::keep());
         world.quiet = true;

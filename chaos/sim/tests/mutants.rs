@@ -3,6 +3,7 @@
 #![cfg(debug_assertions)]
 
 use caprock_sim::mutants::{SEEDS, all, hunt};
+use caprock_sim::{Case, run_case};
 
 #[test]
 fn every_mutant_is_caught() {
@@ -16,4 +17,11 @@ fn every_mutant_is_caught() {
     // Without the default hook, the message below would not be printed.
     drop(std::panic::take_hook());
     assert!(survivors.is_empty(), "not caught: {survivors:#?}");
+}
+
+#[test]
+fn gang_that_succeeds_during_its_eviction_runs_again_only_with_the_fault() {
+    let mutant = all().into_iter().find(|it| it.fault == "RepeatGangs");
+    let (seed, _) = hunt(mutant.unwrap(), 100).first.expect("a seed exposes it");
+    run_case(Case::of_late_evictions(seed)).unwrap();
 }

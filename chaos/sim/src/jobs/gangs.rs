@@ -70,6 +70,31 @@ fn job(case: &Case, rng: &mut Rng, number: usize, size: u64) -> Spec {
 }
 
 impl Case {
+    /// Returns a scenario in which urgent jobs evict gangs at about the time when they finish. Some
+    /// gangs then succeed before their signal arrives, which hardly any seed's own scenario shows.
+    pub fn of_late_evictions(seed: u64) -> Self {
+        let mut case = Self::calm(seed);
+        case.has_gpus = true;
+        let tick = case.pace.tick();
+        for round in 0..20 {
+            let mut gang = small_job(&case, &format!("ranks{round}"), "succeed");
+            (gang.count, gang.gpus) = (GPUS_PER_AGENT as u32, 1);
+            (gang.gang, gang.preemptible) = (true, true);
+            let mut urgent = small_job(&case, &format!("urgent{round}"), "succeed");
+            (urgent.gpus, urgent.priority) = (gang.count, 1);
+            // A task runs for at most 30 ticks, so each round ends before the next one.
+            for (spec, ticks) in [(gang, 25), (urgent, 75)] {
+                case.job_requests.push(Planned {
+                    number: case.job_requests.len(),
+                    at: case.trouble,
+                    what: Request::Submit(vec![spec]),
+                });
+                case.trouble += ticks * tick;
+            }
+        }
+        case
+    }
+
     /// Returns the GPUs of each machine.
     pub(crate) fn gpus(&self) -> Vec<Resource> {
         let text = format!("gpus:{}", GPUS_PER_AGENT * u64::from(self.has_gpus));
