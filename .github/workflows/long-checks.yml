@@ -31,8 +31,9 @@ jobs:
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade adfa61a7
+          - script/rolling-upgrade b59d11f5
           - script/test-cgroup2
-          - script/test-systemd adfa61a7
+          - script/test-systemd b59d11f5
           - script/test-power-failure
           - script/test-spark
           - script/test-examples
