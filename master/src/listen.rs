@@ -10,6 +10,7 @@ use caprock_http::{accept, reply};
 use caprock_master_access::{self as access, Access};
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
 use caprock_master_mesos_api::mesos_agents::MesosAgents;
+use caprock_master_state::announcement;
 use caprock_master_state::audit::Requester;
 use caprock_master_state::config::MemberId;
 use caprock_master_state::epochs::{clients, probe};
@@ -119,9 +120,11 @@ impl Service for Port {
         if let Some(text) = clients::refusal(store, request.headers()) {
             return reply::text(StatusCode::SERVICE_UNAVAILABLE, text).map(any_body);
         }
+        let members = announcement::header(store, &request);
         let answer = requester.scope(self.http.handle(request.map(Either::Left)));
         let mut answer = answer.await.map(any_body);
         clients::announce(store, is_probe, answer.headers_mut());
+        answer.headers_mut().extend(members);
         answer
     }
 }

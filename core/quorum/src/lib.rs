@@ -9,6 +9,7 @@
 //! masters of a recovery and the previous ones.
 
 mod digests;
+pub mod directory;
 pub mod epochs;
 pub mod faults;
 mod keys;

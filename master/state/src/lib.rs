@@ -13,6 +13,7 @@
 // The comments of flags are also their help text, where markup would be printed.
 #![allow(rustdoc::bare_urls)]
 
+pub mod announcement;
 pub mod audit;
 pub mod chores;
 pub mod config;
