@@ -16,7 +16,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Returns the p99 latency in milliseconds outside a snapshot and during one.
 pub async fn p99_ms(leader: &str, admin: &Admin, timeout: Duration) -> Result<[f64; 2]> {
-    let operator = Operator::new(leader.parse::<Masters>()?, timeout);
+    let operator = Operator::new(leader.parse::<Masters>()?.pinned(), timeout);
     let quiet = async {
         tokio::time::sleep(QUIET_SPAN).await;
         Ok(())

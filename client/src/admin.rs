@@ -1,5 +1,6 @@
 //! The administrator's gRPC service of each member: quorum status and leadership.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,12 +10,15 @@ use caprock_proto::caprock::admin::{
     QuorumStatusRequest, QuorumStatusResponse, RemoveMemberRequest, SaveSnapshotRequest,
     SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse,
 };
+use futures::FutureExt;
+use futures::future::join_all;
 use tonic::Streaming;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::failover::Retries;
 use crate::http::{Http, expect_status, in_time};
-use crate::{ClientError, Masters, credentials, tls};
+use crate::{ClientError, Failover, Masters, credentials, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,11 +44,39 @@ impl Admin {
 
     /// Returns each member's own status, in the order of the list.
     pub async fn status_of_each(&self) -> Vec<(String, Result<QuorumStatusResponse, ClientError>)> {
-        let mut all = Vec::new();
-        for address in self.masters.addresses() {
-            all.push((address.clone(), self.status(address).await));
-        }
-        all
+        let addresses = self.masters.addresses().to_vec();
+        let ask = |address: String| async move { (address.clone(), self.status(&address).await) };
+        join_all(addresses.into_iter().map(ask)).await
+    }
+
+    /// Returns the leader's address and its status.
+    ///
+    /// # Errors
+    /// Fails if no member knows a leader, or if the leader does not respond.
+    pub async fn leader_status(&self) -> Result<(String, QuorumStatusResponse), ClientError> {
+        let address = self.leader_address().await?;
+        let status = self.status(&address).boxed();
+        let status = self.failover().unless_silent(&address, status).await?;
+        Ok((address, status))
+    }
+
+    /// Creates the connections on demand, because a caller may set its certificates after `new`.
+    fn failover(&self) -> Failover {
+        Failover::new(self.masters.clone(), Http::default())
+    }
+
+    /// Makes one call to the leader. Only the caller knows whether it may be repeated.
+    async fn call_leader<T, F>(&self, call: impl FnOnce(Client) -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let (leader, _) = self.leader_status().await?;
+        let answer = Box::pin(async {
+            let answer = call(connect(&leader).await?).await;
+            answer.map_err(|status| refused(&leader, &status))
+        });
+        let answer = self.failover().unless_silent(&leader, answer).await?;
+        Ok(answer.into_inner())
     }
 
     /// Returns one member's own status.
@@ -79,15 +111,11 @@ impl Admin {
         &self,
         to: Option<u64>,
     ) -> Result<TransferLeaderResponse, ClientError> {
-        let address = self.leader_address().await?;
-        let mut client = connect(&address).await?;
         let request = TransferLeaderRequest {
             to_member_id: to.unwrap_or(0),
         };
-        let answer = client.transfer_leader(request).await;
-        answer
-            .map(tonic::Response::into_inner)
-            .map_err(|s| refused(&address, &s))
+        let call = |mut client: Client| async move { client.transfer_leader(request).await };
+        self.call_leader(call).await
     }
 
     /// Adds a learner, which has no vote. Returns all members.
@@ -96,12 +124,9 @@ impl Admin {
         member_id: u64,
         address: String,
     ) -> Result<Vec<Member>, ClientError> {
-        let leader = self.leader_address().await?;
         let request = AddMemberRequest { member_id, address };
-        let answer = connect(&leader).await?.add_member(request).await;
-        answer
-            .map(|a| a.into_inner().members)
-            .map_err(|s| refused(&leader, &s))
+        let call = |mut client: Client| async move { client.add_member(request).await };
+        Ok(self.call_leader(call).await?.members)
     }
 
     /// Promotes a learner that has caught up. Returns all members.
@@ -114,16 +139,13 @@ impl Admin {
         member_id: u64,
         force: bool,
     ) -> Result<Vec<Member>, ClientError> {
-        let leader = self.leader_address().await?;
         let request = PromoteMemberRequest {
             member_id,
             lag_entries_max: 0,
             force,
         };
-        let answer = connect(&leader).await?.promote_member(request).await;
-        answer
-            .map(|a| a.into_inner().members)
-            .map_err(|s| refused(&leader, &s))
+        let call = |mut client: Client| async move { client.promote_member(request).await };
+        Ok(self.call_leader(call).await?.members)
     }
 
     /// Removes a member permanently. Returns the remaining members.
@@ -136,19 +158,16 @@ impl Admin {
         member_id: u64,
         force: bool,
     ) -> Result<Vec<Member>, ClientError> {
-        let leader = self.leader_address().await?;
         let request = RemoveMemberRequest { member_id, force };
-        let answer = connect(&leader).await?.remove_member(request).await;
-        answer
-            .map(|a| a.into_inner().members)
-            .map_err(|s| refused(&leader, &s))
+        let call = |mut client: Client| async move { client.remove_member(request).await };
+        Ok(self.call_leader(call).await?.members)
     }
 
     /// Streams a snapshot file of the registry from the leader. With `stale`, it comes from the
     /// first master that responds.
     pub async fn save_snapshot(&self, stale: bool) -> Result<SnapshotPieces, ClientError> {
         let address = match stale {
-            false => self.leader_address().await?,
+            false => self.leader_status().await?.0,
             true => self.first_address().await?,
         };
         let mut client = connect_within(&address, SNAPSHOT_TIMEOUT).await?;
@@ -162,18 +181,12 @@ impl Admin {
     }
 
     async fn first_address(&self) -> Result<String, ClientError> {
-        let mut last = "no master address is known".to_owned();
-        for address in self.masters.addresses() {
-            match self.status(address).await {
-                Ok(_) => return Ok(address.clone()),
-                Err(error) if is_denial(&error) => return Err(error),
-                Err(error) => last = error.to_string(),
-            }
-        }
-        Err(ClientError::Unreachable {
-            tried: self.masters.addresses().join(", "),
-            last,
-        })
+        let attempt = |address: String| async move {
+            Ok(unless_denied(self.status(&address).await)?.map(|_| address))
+        };
+        // The user has chosen whose copy to save, so no other member stands in.
+        let given = Failover::new(self.masters.pinned(), Http::default());
+        given.ask(&Retries::default(), attempt).await?
     }
 
     /// Returns the leader's `host:port`, from the first responding member that knows it. A leader
@@ -182,30 +195,22 @@ impl Admin {
     /// # Errors
     /// Fails if no member knows a leader.
     pub async fn leader_address(&self) -> Result<String, ClientError> {
-        let (mut last, mut doubtful) = ("no master address is known".to_owned(), None);
-        let mut leaderless = Vec::new();
-        for address in self.masters.addresses() {
-            match self.status(address).await {
-                Ok(status) => {
-                    let is_doubtful = status.role() == MemberRole::Leader && !status.serving;
-                    match status.leader {
-                        Some(leader) if is_doubtful => doubtful = Some(leader.address),
-                        Some(leader) => return Ok(leader.address),
-                        None => leaderless.push(address.as_str()),
-                    }
-                }
-                Err(e) if is_denial(&e) => return Err(e),
-                Err(e) => last = e.to_string(),
+        let doubtful = &OnceLock::new();
+        let attempt = |address: String| async move {
+            let status = match unless_denied(self.status(&address).await)? {
+                Ok(status) => status,
+                Err(denial) => return Ok(Err(denial)),
+            };
+            let is_doubtful = status.role() == MemberRole::Leader && !status.serving;
+            match status.leader {
+                Some(leader) if is_doubtful => _ = doubtful.get_or_init(|| leader.address),
+                Some(leader) => return Ok(Ok(leader.address)),
+                None => {}
             }
-        }
-        let all = self.masters.addresses();
-        doubtful.ok_or_else(|| match leaderless.is_empty() {
-            true => ClientError::Unreachable {
-                tried: all.join(", "),
-                last,
-            },
-            false => ClientError::without_leader(all, &leaderless),
-        })
+            Err(ClientError::leaderless(address))
+        };
+        let found = self.failover().ask(&Retries::default(), attempt).await;
+        found.unwrap_or_else(|failures| doubtful.get().cloned().ok_or_else(|| failures.into()))
     }
 }
 
@@ -231,9 +236,14 @@ impl SnapshotPieces {
     }
 }
 
-/// Returns whether a member responded, and denied access.
-fn is_denial(error: &ClientError) -> bool {
-    matches!(error, ClientError::Status { .. }) && error.access_problem().is_some()
+/// Makes a member's denial of access final. After any other error, the next member is asked.
+fn unless_denied<T>(result: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
+    match result {
+        Err(error @ ClientError::Status { .. }) if error.access_problem().is_some() => {
+            Ok(Err(error))
+        }
+        result => result.map(Ok),
+    }
 }
 
 /// Finds the cause of an error with a plain HTTP request, because gRPC reports a refused plaintext

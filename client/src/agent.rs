@@ -1,5 +1,6 @@
 //! Reaches one agent through any master or gateway: `/agents/{agent_id}/...`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,10 +10,11 @@ use hyper::body::Incoming;
 use percent_encoding::utf8_percent_encode;
 use serde::de::DeserializeOwned;
 
+use crate::failover::{Failures, Kind, Retries};
 use crate::http::{ANSWER_TIMEOUT, Http, body_of, expect_status, in_time, next_piece};
 use crate::sandbox::LogChunk;
 use crate::session::Session;
-use crate::{ClientError, Masters, sandbox};
+use crate::{ClientError, Failover, Masters, sandbox};
 
 /// The header that marks errors of the proxy itself. A 404 without it comes from a master or an
 /// agent that predates the proxy.
@@ -23,8 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A client of one agent.
 #[derive(Debug, Clone)]
 pub struct Agent {
-    http: Http,
-    masters: Masters,
+    failover: Failover,
     id: String,
     direct: Option<String>,
     /// The URL prefix of the agent's paths, once a route has worked.
@@ -43,8 +44,7 @@ impl Agent {
     /// only if the masters or the agent are too old for the proxy.
     pub fn new(http: Http, masters: Masters, id: &str, direct: Option<&str>) -> Self {
         Self {
-            http,
-            masters,
+            failover: Failover::new(masters, http),
             id: id.to_owned(),
             direct: direct.filter(|at| !at.is_empty()).map(str::to_owned),
             route: None,
@@ -56,21 +56,10 @@ impl Agent {
     /// # Errors
     /// Fails if the agent is unreachable, access is denied, or the file does not exist.
     pub async fn read(&mut self, path: &str, offset: u64) -> Result<LogChunk, ClientError> {
-        let had_route = self.route.is_some();
-        match self.read_once(path, offset).await {
-            // The master that was used so far may have stopped.
-            Err(_) if had_route && self.route.is_none() => self.read_once(path, offset).await,
-            read => read,
-        }
-    }
-
-    async fn read_once(&mut self, path: &str, offset: u64) -> Result<LogChunk, ClientError> {
-        let route = self.route().await?;
-        let read = sandbox::read_log(&self.http, &route, path, offset).await;
-        if read.as_ref().is_err_and(is_route_broken) {
-            self.route = None;
-        }
-        read
+        let http = &self.failover.http.clone();
+        let read =
+            |route: String| async move { sandbox::read_log(http, &route, path, offset).await };
+        self.through_any(Kind::Read, read).await
     }
 
     /// Returns the number of bytes that have been written to a log, including its rotated files.
@@ -123,47 +112,75 @@ impl Agent {
         command: CommandInfo,
         terminal: Option<TtyInfo>,
     ) -> Result<Session, ClientError> {
-        Session::open(&self.route().await?, container, command, terminal).await
+        let route = self.through_any(Kind::Change, |route| async { Ok(route) });
+        Session::open(&route.await?, container, command, terminal).await
     }
 
     async fn get(&mut self, path: &str) -> Result<(String, Response<Incoming>), ClientError> {
-        let route = self.route().await?;
-        let (address, response) = in_time(&route, TIMEOUT, self.http.get(&route, path)).await?;
-        let response = expect_status(&address, response, &[StatusCode::OK]).await?;
-        Ok((address, response))
+        let http = &self.failover.http.clone();
+        let get = |route: String| async move {
+            let (address, response) = in_time(&route, TIMEOUT, http.get(&route, path)).await?;
+            let response = expect_status(&address, response, &[StatusCode::OK]).await?;
+            Ok((address, response))
+        };
+        self.through_any(Kind::Read, get).await
     }
 
-    /// Finds a master that reaches the agent.
-    async fn route(&mut self) -> Result<String, ClientError> {
-        if let Some(route) = &self.route {
-            return Ok(route.clone());
-        }
-        let mut is_too_old = false;
-        let mut failure = None;
-        for (_, master) in self.masters.in_order() {
-            let id = utf8_percent_encode(&self.id, sandbox::PATH);
-            let route = format!("{master}/agents/{id}");
-            match self.probe(master, &route).await {
-                Ok(true) => return Ok(self.route.insert(route).clone()),
-                Ok(false) => is_too_old = true,
-                // Prefer the error of a master that responded, because it says more about the agent
-                // than a connection failure.
-                Err(error @ ClientError::Status { .. }) => failure = Some(error),
-                Err(error) => failure = failure.or(Some(error)),
+    /// Calls `request` with the URL prefix of a master that reaches the agent.
+    async fn through_any<T: Send, F>(
+        &mut self,
+        kind: Kind,
+        request: impl Fn(String) -> F + Send + Sync,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>> + Send,
+    {
+        if let Some(direct) = self.direct.clone().filter(|_| self.route == self.direct) {
+            let result = request(direct).await;
+            if !result.as_ref().is_err_and(is_route_broken) {
+                return result;
             }
         }
-        if let Some(direct) = self.direct.clone().filter(|_| is_too_old) {
-            return Ok(self.route.insert(direct).clone());
+        let (agent, request, is_too_old) = (&*self, &request, &AtomicBool::new(false));
+        let attempt = |master: String| async move {
+            let id = utf8_percent_encode(&agent.id, sandbox::PATH).to_string();
+            let route = format!("{master}/agents/{id}");
+            if agent.route.as_ref() != Some(&route) && !agent.probe(&master, &route).await? {
+                is_too_old.store(true, Ordering::Relaxed);
+                let last = format!("the address of agent {} is unknown", agent.id);
+                return Err(ClientError::Unreachable {
+                    tried: master,
+                    last,
+                });
+            }
+            match request(route.clone()).await {
+                Err(error) if is_route_broken(&error) => Err(error),
+                result => Ok((route, result)),
+            }
+        };
+        // A connection from the pool may have been closed, so a known route gets a second attempt.
+        let retries = Retries {
+            kind,
+            ..Retries::default()
+        };
+        let mut found = self.failover.ask(&retries, attempt).await;
+        if found.is_err() && self.route.is_some() {
+            found = self.failover.ask(&retries, attempt).await;
         }
-        Err(failure.unwrap_or_else(|| ClientError::Unreachable {
-            tried: self.masters.addresses().join(", "),
-            last: format!("the address of agent {} is unknown", self.id),
-        }))
+        self.route = None;
+        let (route, result) = match (found, self.direct.clone()) {
+            (Err(_), Some(direct)) if is_too_old.load(Ordering::Relaxed) => {
+                (direct.clone(), request(direct).await)
+            }
+            (found, _) => found.map_err(Failures::most_specific)?,
+        };
+        self.route = Some(route);
+        result
     }
 
     /// Returns whether both the master and the agent support the proxy.
     async fn probe(&self, master: &str, route: &str) -> Result<bool, ClientError> {
-        let sent = self.http.get(route, "/health");
+        let sent = self.failover.http.get(route, "/health");
         let (_, response) = in_time(master, ANSWER_TIMEOUT, sent).await?;
         let is_of_proxy = response.headers().contains_key(PROXY_ERROR);
         if response.status() == StatusCode::NOT_FOUND && !is_of_proxy {

@@ -50,6 +50,12 @@ pub(crate) fn note(address: &str, response: &HeaderMap) {
     }
 }
 
+/// Returns the cluster that a master names in its response to a probe.
+pub(crate) fn cluster_id(response: &HeaderMap) -> Option<&str> {
+    let text = response.get(HEADER)?.to_str().ok()?;
+    Some(Claim::from_header(text).ok()?.0)
+}
+
 /// Returns the value of the header for a request, if an epoch is known.
 pub(crate) fn header() -> Option<HeaderValue> {
     let mut all: Vec<String> = (locked().values())

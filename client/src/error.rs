@@ -71,6 +71,15 @@ impl ClientError {
         Self::Unreachable { tried, last }
     }
 
+    /// Creates the error of one master that knows no leader.
+    pub(crate) fn leaderless(address: String) -> Self {
+        Self::Status {
+            address,
+            status: 503,
+            text: NO_LEADER_RESPONSE.to_owned(),
+        }
+    }
+
     /// Returns whether a master has responded that there is no leader.
     pub(crate) fn is_leaderless(&self) -> bool {
         matches!(self, Self::Status { status: 503, text, .. } if text.contains(NO_LEADER_RESPONSE))

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use caprock_tls::Connector;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 
 use crate::ClientError;
+use crate::failover::Request;
 use crate::tls::{self, HTTPS};
 
 /// Media type of the endpoints that are not protobuf.
@@ -47,13 +48,17 @@ pub struct Http {
 
 impl Default for Http {
     fn default() -> Self {
-        Http {
-            client: Client::builder(TokioExecutor::new()).build(tls::connector()),
-        }
+        Self::with_connector(tls::connector())
     }
 }
 
 impl Http {
+    /// Creates a pool with other certificates than those of [`tls::share`].
+    pub fn with_connector(connector: Connector) -> Self {
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        Http { client }
+    }
+
     /// Sends a protobuf body with POST. Returns the response, whatever its status, and the address
     /// that sent it.
     pub async fn post(
@@ -89,36 +94,61 @@ impl Http {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<(String, Response<Incoming>), ClientError> {
-        let mut at = address.to_owned();
-        for _ in 0..=MAX_REDIRECTS {
-            let mut request = Request::builder()
-                .method(method.clone())
-                .uri(tls::url(&at, path))
-                .body(Full::new(body.clone()))
-                .map_err(|_| ClientError::BadAddress(at.clone()))?;
-            request.headers_mut().extend(headers.clone());
-            crate::credentials::add_to(request.headers_mut());
-            let response = self
-                .client
-                .request(request)
-                .await
-                .map_err(|e| broken(&at, &e))?;
-            crate::epochs::note(&at, response.headers());
-            if response.status() != StatusCode::TEMPORARY_REDIRECT {
-                return Ok((at, response));
-            }
-            let encrypted = at.starts_with(HTTPS);
-            let target = redirect_target(&response, encrypted);
-            at = target.ok_or_else(|| ClientError::BadAnswer {
-                address: at.clone(),
-                reason: "a redirect has no usable Location header".to_owned(),
-            })?;
-        }
-        Err(ClientError::Unreachable {
-            tried: address.to_owned(),
-            last: "too many redirects".to_owned(),
-        })
+        let mut request = Request {
+            method,
+            path,
+            headers,
+            body,
+        };
+        crate::credentials::add_to(&mut request.headers);
+        let request = &request;
+        let send = |at: String| async move { self.exchange(&at, request.clone()).await };
+        follow_redirects(address, send).await
     }
+
+    /// Sends a request as it is, without credentials, and does not follow a redirect.
+    pub(crate) async fn exchange(
+        &self,
+        address: &str,
+        request: Request<'_>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let mut built = http::Request::builder()
+            .method(request.method)
+            .uri(tls::url(address, request.path))
+            .body(Full::new(request.body))
+            .map_err(|_| ClientError::BadAddress(address.to_owned()))?;
+        *built.headers_mut() = request.headers;
+        let response = self.client.request(built).await;
+        let response = response.map_err(|error| broken(address, &error))?;
+        crate::epochs::note(address, response.headers());
+        Ok(response)
+    }
+}
+
+/// Calls `send` with this address, and again with each one that it is redirected to.
+pub(crate) async fn follow_redirects<F>(
+    address: &str,
+    send: impl Fn(String) -> F,
+) -> Result<(String, Response<Incoming>), ClientError>
+where
+    F: Future<Output = Result<Response<Incoming>, ClientError>>,
+{
+    let mut at = address.to_owned();
+    for _ in 0..=MAX_REDIRECTS {
+        let response = send(at.clone()).await?;
+        if response.status() != StatusCode::TEMPORARY_REDIRECT {
+            return Ok((at, response));
+        }
+        let target = redirect_target(&response, at.starts_with(HTTPS));
+        at = target.ok_or_else(|| ClientError::BadAnswer {
+            address: at.clone(),
+            reason: "a redirect has no usable Location header".to_owned(),
+        })?;
+    }
+    Err(ClientError::Unreachable {
+        tried: address.to_owned(),
+        last: "too many redirects".to_owned(),
+    })
 }
 
 /// Waits at most `limit` for data from `address`.

@@ -1,7 +1,7 @@
 //! The Rust SDK of Caprock: schedulers, executors and operator tools.
 //!
 //! It uses the Mesos v1 HTTP API in protobuf with any master or gateway, finds the leader, and
-//! tries the next master when one does not respond. The SDK is optional: every Mesos v1 client
+//! continues at another master when one is lost. The SDK is optional: every Mesos v1 client
 //! works with Caprock unchanged.
 //!
 //! ```text
@@ -16,9 +16,9 @@
 //!   Session ────────── open(), input() ────► POST /api/v1 of the agent
 //! ```
 //!
-//! Reading order: [`masters`], [`http`], [`stream`], [`scheduler`], [`executor`],
-//! [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`], [`credentials`],
-//! [`epochs`], [`retry_after`], [`error`].
+//! Reading order: [`masters`], [`http`], [`failover`], [`members`], [`stream`], [`scheduler`],
+//! [`executor`], [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`],
+//! [`credentials`], [`epochs`], [`retry_after`], [`error`].
 
 pub mod admin;
 pub mod agent;
@@ -26,9 +26,11 @@ pub mod credentials;
 pub mod epochs;
 pub mod error;
 pub mod executor;
+pub mod failover;
 pub mod http;
 pub mod lines;
 pub mod masters;
+pub mod members;
 pub mod operator;
 pub mod retry_after;
 pub mod sandbox;
@@ -41,6 +43,7 @@ pub use admin::Admin;
 pub use agent::Agent;
 pub use error::{AccessProblem, ClientError};
 pub use executor::Executor;
+pub use failover::Failover;
 pub use masters::Masters;
 pub use operator::Operator;
 pub use scheduler::Scheduler;

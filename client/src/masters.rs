@@ -1,20 +1,71 @@
 //! The addresses of the quorum, or of gateways.
 
+use std::fmt;
 use std::str::FromStr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::ClientError;
+use crate::members::Members;
 use crate::tls::HTTPS;
 
-/// A list of `host:port` or `https://host:port` addresses. They are tried in order, starting with
-/// the one that responded last.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A list of `host:port` or `https://host:port` addresses. Clients learn the other members of the
+/// cluster from them, and start with the master that responded last. Clones share what is learned.
+#[derive(Clone)]
 pub struct Masters {
     addresses: Vec<String>,
     preferred: usize,
+    learns: bool,
+    /// It is created on first use, because a program parses its flags before it sets a store.
+    members: Arc<OnceLock<Mutex<Members>>>,
 }
 
+impl fmt::Debug for Masters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Masters")
+            .field("addresses", &self.addresses)
+            .field("preferred", &self.preferred)
+            .finish()
+    }
+}
+
+impl PartialEq for Masters {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.addresses, self.preferred) == (&other.addresses, other.preferred)
+    }
+}
+
+impl Eq for Masters {}
+
 impl Masters {
-    /// Returns all addresses, starting with the preferred one.
+    /// Returns a list whose clients use only these addresses, for example to inspect one master.
+    #[must_use]
+    pub fn pinned(&self) -> Self {
+        Self {
+            learns: false,
+            members: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the given and the learned addresses, starting with the one that answered last.
+    pub fn known(&self) -> Vec<String> {
+        self.members().directory.in_order()
+    }
+
+    /// Returns whether any of them has answered this client and identified itself as a master.
+    pub fn has_reached_a_master(&self) -> bool {
+        self.members().has_reached_a_master
+    }
+
+    pub(crate) fn members(&self) -> MutexGuard<'_, Members> {
+        let members = self.members.get_or_init(|| {
+            let given = self.in_order().map(|(_, it)| it.to_owned()).collect();
+            Mutex::new(Members::new(given, self.learns))
+        });
+        members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the given addresses, starting with the preferred one.
     pub fn in_order(&self) -> impl Iterator<Item = (usize, &str)> {
         let n = self.addresses.len();
         (0..n).map(move |i| {
@@ -28,9 +79,10 @@ impl Masters {
         &self.addresses[self.preferred]
     }
 
-    /// Prefers the address that has just responded.
+    /// Starts at this address. Earlier clones are not affected.
     pub fn prefer(&mut self, at: usize) {
         self.preferred = at % self.addresses.len();
+        self.members = Arc::default();
     }
 
     /// Moves to the next address after a failure.
@@ -78,6 +130,8 @@ impl FromStr for Masters {
         Ok(Masters {
             addresses,
             preferred: 0,
+            learns: true,
+            members: Arc::default(),
         })
     }
 }

@@ -1,6 +1,8 @@
 //! The operator's side of the v1 API: calls to any master.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_proto::mesos::v1::master::{Call, Event, Response, call};
@@ -8,22 +10,24 @@ use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use prost::Message;
 
+use crate::failover::handover::{Handover, Opened};
+use crate::failover::{Kind, Request, Retries, unless_retryable};
 use crate::http::{
     ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, JSON, PROTOBUF, body_of, expect_status, in_time, new_key,
 };
-use crate::retry_after::RetryAfter;
-use crate::stream::MASTER_SILENCE_MAX;
-use crate::{ClientError, EventStream, Masters};
+use crate::{ClientError, EventStream, Failover, Masters};
 
 const PATH: &str = "/api/v1";
-const PAUSE: Duration = Duration::from_millis(100);
 
-/// One request, as it is sent to one master after another.
-struct Request<'a> {
-    method: Method,
-    path: &'a str,
-    headers: HeaderMap,
-    body: Bytes,
+/// Returns whether a path describes the master that answers it, rather than the cluster.
+fn is_about_one_master(path: &str) -> bool {
+    const OWN: [&str; 8] = [
+        "flags", "health", "log", "logging", "metrics", "ready", "system", "version",
+    ];
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    let endpoint = path.trim_start_matches("/master").split('/').nth(1);
+    let mut parameters = query.split('&').filter_map(|it| it.split('=').next());
+    endpoint.is_some_and(|it| OWN.contains(&it)) || parameters.any(|it| it == "local")
 }
 
 fn headers_for(media: &'static str) -> HeaderMap {
@@ -31,12 +35,25 @@ fn headers_for(media: &'static str) -> HeaderMap {
     HeaderMap::from_iter([(CONTENT_TYPE, media.clone()), (ACCEPT, media)])
 }
 
+fn request_of(call: &Call) -> Request<'static> {
+    // All attempts share one key, so a change whose response was lost is applied once.
+    let mut headers = headers_for(PROTOBUF);
+    headers.insert(IDEMPOTENCY_KEY, new_key());
+    Request {
+        method: Method::POST,
+        path: PATH,
+        headers,
+        body: Bytes::from(call.encode_to_vec()),
+    }
+}
+
 /// An operator's client.
 #[derive(Debug, Clone)]
 pub struct Operator {
-    http: Http,
-    masters: Masters,
+    failover: Failover,
     timeout: Duration,
+    is_local: bool,
+    age_ms: Arc<AtomicU64>,
 }
 
 impl Operator {
@@ -44,10 +61,24 @@ impl Operator {
     /// or 503 after the time in `Retry-After`, unless that is beyond the timeout.
     pub fn new(masters: Masters, timeout: Duration) -> Self {
         Operator {
-            http: Http::default(),
-            masters,
+            failover: Failover::new(masters, Http::default()),
             timeout,
+            is_local: false,
+            age_ms: Arc::default(),
         }
+    }
+
+    /// Makes GET requests and the call GET_STATE read the last known state of the master that
+    /// answers, which needs no leader.
+    #[must_use]
+    pub fn last_known(mut self) -> Self {
+        self.is_local = true;
+        self
+    }
+
+    /// Returns the age of the state in the latest response that has reported one.
+    pub fn state_age(&self) -> Duration {
+        Duration::from_millis(self.age_ms.load(Ordering::Relaxed))
     }
 
     /// Sends a call that has no arguments, such as GET_AGENTS.
@@ -65,43 +96,63 @@ impl Operator {
     /// # Errors
     /// Fails if no master responds in time, or if the call is rejected.
     pub async fn call(&self, call: Call) -> Result<Response, ClientError> {
-        let (address, response) = self.send(&call).await?;
-        let body = body_of(&address, response).await?;
+        let is_read = call.r#type().as_str_name().starts_with("GET_");
+        let kind = if is_read { Kind::Read } else { Kind::Change };
+        let (address, response) = self.fetch(kind, &request_of(&call)).await?;
+        let body = response.into_body();
         Response::decode(body).map_err(|e| ClientError::BadAnswer {
             address,
             reason: e.to_string(),
         })
     }
 
-    /// Subscribes to the cluster's events; the first one carries the whole state.
+    /// Subscribes to the cluster's events; the first one, SUBSCRIBED, carries the whole state. If
+    /// its master falls silent, the stream continues at another one with a new SUBSCRIBED.
     pub async fn subscribe(&self) -> Result<EventStream<Event>, ClientError> {
-        let kind = Some(call::Type::Subscribe as i32);
-        let (address, response) = self
-            .send(&Call {
-                r#type: kind,
-                ..Default::default()
-            })
-            .await?;
-        Ok(EventStream::new(
-            address,
-            response.into_body(),
-            MASTER_SILENCE_MAX,
-        ))
+        let (opened, operator) = (self.open_stream().await?, self.clone());
+        let handover = Handover::start(self.failover.clone(), &opened, move || {
+            let operator = operator.clone();
+            Box::pin(async move { operator.open_stream().await })
+        });
+        Ok(EventStream::movable(opened, handover, |_| false))
     }
 
-    /// Fetches an endpoint, such as `/explain?role=eng`, and returns the raw response body.
+    async fn open_stream(&self) -> Result<Opened, ClientError> {
+        let request = &request_of(&Call {
+            r#type: Some(call::Type::Subscribe as i32),
+            ..Default::default()
+        });
+        let retries = &self.retries(Kind::Read);
+        let attempt = |address: String| async move {
+            unless_retryable(self.send_to(&address, request, retries).await)
+        };
+        self.failover.ask(retries, attempt).await?
+    }
+
+    /// Fetches an endpoint, such as `/explain?role=eng`, and returns the raw response body. A path
+    /// about one master, such as `/metrics` or `/state?local`, goes only to the given addresses.
     ///
     /// # Errors
     /// Fails if no master responds in time, or if the request is rejected.
     pub async fn get_path(&self, path: &str) -> Result<Bytes, ClientError> {
+        if is_about_one_master(path) {
+            let mut given = self.clone();
+            given.failover.masters = self.failover.masters.pinned();
+            return Ok(given.get_response(path).await?.into_body());
+        }
+        Ok(self.get_response(path).await?.into_body())
+    }
+
+    /// Fetches an endpoint from any member, and returns the response with its headers.
+    ///
+    /// # Errors
+    /// Fails if no master responds in time, or if the request is rejected.
+    pub async fn get_response(&self, path: &str) -> Result<http::Response<Bytes>, ClientError> {
         let request = Request {
-            method: Method::GET,
-            path,
             headers: headers_for(JSON),
-            body: Bytes::new(),
+            ..Request::get(path)
         };
-        let (address, response) = self.send_request(&request).await?;
-        body_of(&address, response).await
+        Ok(self.fetch(Kind::Read, &request).await?.1)
     }
 
     /// Fetches an endpoint like [`Self::get_path`], and also returns its entity tag. The body is
@@ -117,14 +168,12 @@ impl Operator {
         let mut headers = headers_for(JSON);
         headers.extend(known.map(|tag| (IF_NONE_MATCH, tag)));
         let request = Request {
-            method: Method::GET,
-            path,
             headers,
-            body: Bytes::new(),
+            ..Request::get(path)
         };
-        let (address, response) = self.send_request(&request).await?;
+        let (_, response) = self.fetch(Kind::Read, &request).await?;
         let tag = response.headers().get(ETAG).cloned();
-        Ok((body_of(&address, response).await?, tag))
+        Ok((response.into_body(), tag))
     }
 
     /// Posts JSON to an idempotent endpoint. The request is retried if a master does not respond.
@@ -132,14 +181,7 @@ impl Operator {
     /// # Errors
     /// Fails if no master responds in time, or if the request is rejected.
     pub async fn post_path(&self, path: &str, json: String) -> Result<Bytes, ClientError> {
-        let request = Request {
-            method: Method::POST,
-            path,
-            headers: headers_for(JSON),
-            body: Bytes::from(json),
-        };
-        let (address, response) = self.send_request(&request).await?;
-        body_of(&address, response).await
+        self.send_json(Method::POST, path, json).await
     }
 
     /// Posts a protobuf message to an endpoint for which a repeated request is harmless.
@@ -151,14 +193,8 @@ impl Operator {
         path: &str,
         body: &impl Message,
     ) -> Result<Bytes, ClientError> {
-        let request = Request {
-            method: Method::POST,
-            path,
-            headers: headers_for(PROTOBUF),
-            body: Bytes::from(body.encode_to_vec()),
-        };
-        let (address, response) = self.send_request(&request).await?;
-        body_of(&address, response).await
+        let body = Bytes::from(body.encode_to_vec());
+        self.send_bytes(Method::POST, path, PROTOBUF, body).await
     }
 
     /// Sends JSON to an endpoint with an idempotency key, and returns the raw response body.
@@ -239,76 +275,61 @@ impl Operator {
             headers,
             body,
         };
-        let (address, response) = self.send_request(&request).await?;
-        body_of(&address, response).await
+        Ok(self.fetch(Kind::Change, &request).await?.1.into_body())
     }
 
-    async fn send(
-        &self,
-        call: &Call,
-    ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
-        // All attempts share one key, so a change whose response was lost is applied once.
-        let mut headers = headers_for(PROTOBUF);
-        headers.insert(IDEMPOTENCY_KEY, new_key());
-        let request = Request {
-            method: Method::POST,
-            path: PATH,
-            headers,
-            body: Bytes::from(call.encode_to_vec()),
-        };
-        self.send_request(&request).await
-    }
-
-    async fn send_request(
-        &self,
-        request: &Request<'_>,
-    ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
-        let (started, retry_after) = (Instant::now(), RetryAfter::default());
-        let (mut last, mut leaderless) = (String::new(), Vec::new());
-        loop {
-            // Waiting does not help if every master rejects the certificate, or is not trusted.
-            let mut may_recover = false;
-            for (_, address) in self.masters.in_order() {
-                if !retry_after.remaining(address).is_zero() {
-                    may_recover = true;
-                    continue;
-                }
-                match self.send_to(address, request, &retry_after).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(e) if e.is_retryable() => {
-                        may_recover |= e.access_problem().is_none();
-                        last = e.to_string();
-                        leaderless.retain(|it| *it != address);
-                        leaderless.extend(e.is_leaderless().then_some(address));
-                    }
-                    Err(e) => return Err(e),
-                }
-            }
-            let wait = retry_after.earliest(self.masters.addresses());
-            if !may_recover || started.elapsed() + wait >= self.timeout {
-                let all = self.masters.addresses();
-                if !leaderless.is_empty() {
-                    return Err(ClientError::without_leader(all, &leaderless));
-                }
-                let tried = all.join(", ");
-                return Err(ClientError::Unreachable { tried, last });
-            }
-            tokio::time::sleep(wait.max(PAUSE)).await;
+    fn retries(&self, kind: Kind) -> Retries {
+        Retries {
+            kind,
+            timeout: self.timeout,
+            ..Retries::default()
         }
+    }
+
+    /// Returns a whole response, and the address that sent it.
+    async fn fetch(
+        &self,
+        kind: Kind,
+        request: &Request<'_>,
+    ) -> Result<(String, http::Response<Bytes>), ClientError> {
+        let retries = &self.retries(kind);
+        let attempt = |address: String| async move {
+            let whole = async {
+                let (address, response) = self.send_to(&address, request, retries).await?;
+                let (head, body) = response.into_parts();
+                let body = body_of(&address, http::Response::new(body)).await?;
+                Ok((address, http::Response::from_parts(head, body)))
+            };
+            unless_retryable(whole.await)
+        };
+        self.failover.ask(retries, attempt).await?
     }
 
     async fn send_to(
         &self,
         address: &str,
         request: &Request<'_>,
-        retry_after: &RetryAfter,
-    ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
-        let (method, headers) = (request.method.clone(), request.headers.clone());
-        let body = request.body.clone();
-        let answer = self.http.send(method, address, request.path, headers, body);
+        retries: &Retries,
+    ) -> Result<Opened, ClientError> {
+        let separator = if request.path.contains('?') { '&' } else { '?' };
+        let path = self
+            .is_local
+            .then(|| format!("{}{separator}local", request.path));
+        let local = path.as_deref().map(|path| Request {
+            path,
+            ..request.clone()
+        });
+        let answer = self
+            .failover
+            .send(address, local.as_ref().unwrap_or(request));
         let answer = in_time(address, ANSWER_TIMEOUT, answer).await?;
-        retry_after.note(address, &answer.1);
+        retries.retry_after.note(address, &answer.1);
         let (address, response) = answer;
+        let age = response.headers().get("caprock-age-ms");
+        let age = age.filter(|_| !response.status().is_server_error());
+        if let Some(ms) = age.and_then(|it| it.to_str().ok()?.parse().ok()) {
+            self.age_ms.store(ms, Ordering::Relaxed);
+        }
         let expected = [
             StatusCode::OK,
             StatusCode::ACCEPTED,

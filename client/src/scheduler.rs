@@ -1,39 +1,49 @@
 //! The scheduler's side of the v1 API: one event stream, and calls on separate requests.
 
+mod subscribe;
+
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use caprock_proto::MediaType;
+use caprock_model::scheduler_view::MOVED;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, OfferConstraints, call};
 use caprock_proto::mesos::v1::{
     AgentId, Credential, FrameworkId, FrameworkInfo, OfferId, TaskStatus,
 };
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use futures::FutureExt;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use prost::Message;
+use tokio::sync::watch;
 
-use crate::http::{ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, expect_status, in_time, new_key};
+use crate::failover::handover::{Handover, Position, STREAM_ID};
+use crate::http::{
+    ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, PROTOBUF, expect_status, in_time, new_key,
+};
 use crate::retry_after::{self, RetryAfter};
 use crate::stream::MASTER_SILENCE_MAX;
-use crate::{ClientError, EventStream, Masters};
+use crate::{ClientError, EventStream, Failover, Masters};
+use subscribe::{Counters, Subscriber};
 
 const PATH: &str = "/api/v1/scheduler";
-const STREAM_ID: &str = "mesos-stream-id";
 
 /// A framework's scheduler. When the stream ends, subscribe again with the framework ID from the
 /// first SUBSCRIBED event to continue as the same framework.
+///
+/// If its master falls silent, the stream moves to another one, and so do the calls in flight. It
+/// then continues with another SUBSCRIBED event: forget earlier offers, and reconcile.
 ///
 /// A call that gets 429 or 503 fails, and the next call of the same type first waits for the time
 /// in `Retry-After`. Other types do not wait, so that a rejected REVIVE does not delay a KILL.
 #[derive(Debug, Clone)]
 pub struct Scheduler {
-    http: Http,
-    masters: Masters,
-    info: FrameworkInfo,
-    suppressed_roles: Vec<String>,
-    offer_constraints: Option<OfferConstraints>,
+    failover: Failover,
+    /// The content of the next SUBSCRIBE that the application asks for.
+    settings: call::Subscribe,
+    counters: Arc<Counters>,
     stream: Option<Stream>,
     /// The idempotency key of the first SUBSCRIBE, so that a retry does not create a second
     /// framework.
@@ -47,8 +57,22 @@ pub struct Scheduler {
 
 #[derive(Debug, Clone)]
 struct Stream {
-    address: String,
-    id: HeaderValue,
+    position: watch::Receiver<Position>,
+    /// The content of the SUBSCRIBE that would move this stream.
+    settings: Arc<Mutex<call::Subscribe>>,
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns whether an event ends the stream. An application that replaces its own stream receives
+/// the same message as from Mesos.
+fn inspect(event: &mut Event) -> bool {
+    if let Some(error) = event.error.as_mut().filter(|it| it.message == MOVED) {
+        "Framework failed over".clone_into(&mut error.message);
+    }
+    event.error.is_some()
 }
 
 /// The idempotency key that all attempts of one call share.
@@ -70,11 +94,12 @@ impl Scheduler {
     /// Creates a scheduler that is not subscribed yet.
     pub fn new(masters: Masters, info: FrameworkInfo) -> Self {
         Scheduler {
-            http: Http::default(),
-            masters,
-            info,
-            suppressed_roles: Vec::new(),
-            offer_constraints: None,
+            failover: Failover::new(masters, Http::default()),
+            settings: call::Subscribe {
+                framework_info: info,
+                ..Default::default()
+            },
+            counters: Arc::default(),
             stream: None,
             first_key: new_key(),
             resumptions: 0,
@@ -90,9 +115,7 @@ impl Scheduler {
     }
 
     fn retry_after(&self, kind: call::Type) -> RetryAfter {
-        let by_type = self.retry_after.lock();
-        let mut by_type = by_type.unwrap_or_else(PoisonError::into_inner);
-        by_type.entry(kind).or_default().clone()
+        locked(&self.retry_after).entry(kind).or_default().clone()
     }
 
     fn headers(&self) -> HeaderMap {
@@ -102,32 +125,38 @@ impl Scheduler {
 
     /// Replaces the masters, starting with the next subscription.
     pub fn set_masters(&mut self, masters: Masters) {
-        self.masters = masters;
+        // An equal list keeps what was learned, such as which master is lost.
+        if self.failover.masters != masters {
+            self.failover.masters = masters;
+        }
     }
 
     /// Sets the ID that the master assigned, to resubscribe as the same framework.
     pub fn set_framework_id(&mut self, id: FrameworkId) {
-        self.info.id = Some(id);
+        if let Some(stream) = &self.stream {
+            locked(&stream.settings).framework_info.id = Some(id.clone());
+        }
+        self.settings.framework_info.id = Some(id);
     }
 
     /// Returns the framework's ID, once it is known.
     pub fn framework_id(&self) -> Option<&FrameworkId> {
-        self.info.id.as_ref()
+        self.settings.framework_info.id.as_ref()
     }
 
     /// Sets the roles that receive no offers, starting with the next subscription.
     pub fn set_suppressed_roles(&mut self, roles: Vec<String>) {
-        self.suppressed_roles = roles;
+        self.settings.suppressed_roles = roles;
     }
 
     /// Sets the offer constraints for the next subscription.
     pub fn set_offer_constraints(&mut self, constraints: Option<OfferConstraints>) {
-        self.offer_constraints = constraints;
+        self.settings.offer_constraints = constraints;
     }
 
     /// Replaces the `FrameworkInfo` for the next subscription, as needed after UPDATE_FRAMEWORK.
     pub fn set_framework_info(&mut self, info: FrameworkInfo) {
-        self.info = info;
+        self.settings.framework_info = info;
     }
 
     /// Opens the event stream at the first master that accepts it.
@@ -136,15 +165,34 @@ impl Scheduler {
     /// Fails if no master responds or the request is rejected. A framework with an invalid
     /// `FrameworkInfo` gets a stream with an ERROR event instead.
     pub async fn subscribe(&mut self) -> Result<EventStream<Event>, ClientError> {
-        let mut headers = self.headers();
-        headers.insert(IDEMPOTENCY_KEY, self.first_key.clone());
-        let body = self.subscribe_call();
-        self.open(headers, MediaType::Protobuf.as_str(), body).await
+        let number = self.counters.streams.fetch_add(1, Ordering::Relaxed) + 1;
+        let subscriber = self.subscriber(self.first_key.clone(), PROTOBUF);
+        let body = subscribe::encode(&self.settings);
+        let opened = subscriber.open(body, false).await?;
+        let settings = Arc::new(Mutex::new(self.settings.clone()));
+        let current = Arc::clone(&settings);
+        let handover = Handover::start(self.failover.clone(), &opened, move || {
+            let (subscriber, body) = (subscriber.clone(), subscribe::encode(&locked(&current)));
+            // A stream that the application has replaced must not evict its replacement.
+            let is_newest = subscriber.counters.streams.load(Ordering::Relaxed) == number;
+            Box::pin(async move {
+                match is_newest {
+                    true => subscriber.open(body, true).await,
+                    false => Err(ClientError::NotSubscribed),
+                }
+            })
+        });
+        let position = handover.position.clone();
+        self.stream = Some(Stream { position, settings });
+        Ok(EventStream::movable(opened, handover, inspect))
     }
 
     /// Subscribes for a library that hides reconnects from its scheduler. The leader sends the
     /// events that `view` lacks, then a baseline (see `caprock_model::scheduler_view`). With
     /// `resumes`, the stream ends with an ERROR if another scheduler has taken the framework over.
+    ///
+    /// This stream does not move by itself, because that needs a current view. Call this again when
+    /// [`Failover::lost`] reports its master, and only then drop the old stream.
     ///
     /// # Errors
     /// Fails like [`Scheduler::subscribe`]. A master that does not support views responds with 415.
@@ -159,101 +207,39 @@ impl Scheduler {
         let id = String::from_utf8_lossy(self.first_key.as_bytes());
         let key = format!("driver-{id}~{:020}", self.resumptions);
         let key = HeaderValue::from_str(&key).expect("a key is visible ASCII");
-        let mut headers = self.headers();
-        headers.insert(IDEMPOTENCY_KEY, key);
         let tracked = TrackedSubscribe {
-            call: self.subscribe_call(),
+            call: subscribe::encode(&self.settings),
             view: Some(view),
             resumes,
         };
+        self.counters.streams.fetch_add(1, Ordering::Relaxed);
+        let subscriber = self.subscriber(key, TRACKED_SUBSCRIBE);
         let body = tracked.encode_to_vec().into();
-        self.open(headers, TRACKED_SUBSCRIBE, body).await
-    }
-
-    fn subscribe_call(&self) -> Bytes {
-        let call = Call {
-            r#type: Some(call::Type::Subscribe as i32),
-            framework_id: self.info.id.clone(),
-            subscribe: Some(call::Subscribe {
-                framework_info: self.info.clone(),
-                suppressed_roles: self.suppressed_roles.clone(),
-                offer_constraints: self.offer_constraints.clone(),
-            }),
-            ..Default::default()
-        };
-        call.encode_to_vec().into()
-    }
-
-    async fn open(
-        &mut self,
-        mut headers: HeaderMap,
-        media: &'static str,
-        body: Bytes,
-    ) -> Result<EventStream<Event>, ClientError> {
-        let protobuf = HeaderValue::from_static(MediaType::Protobuf.as_str());
-        headers.insert(header::ACCEPT, protobuf);
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
-        let retry_after = self.retry_after(call::Type::Subscribe);
-        retry_after::wait(retry_after.earliest(self.masters.addresses())).await;
-        let tries: Vec<(usize, String)> = self
-            .masters
-            .in_order()
-            .map(|(i, a)| (i, a.to_owned()))
-            .collect();
-        // This remains if a clone of the scheduler was asked to wait again in the meantime.
-        let mut last = ClientError::Unreachable {
-            tried: self.masters.addresses().join(", "),
-            last: "the masters have asked to retry later".to_owned(),
-        };
-        for (at, address) in tries {
-            if !retry_after.remaining(&address).is_zero() {
-                continue;
-            }
-            match self
-                .subscribe_at(&address, headers.clone(), body.clone())
-                .await
-            {
-                Ok(stream) => {
-                    self.masters.prefer(at);
-                    return Ok(stream);
-                }
-                // That there is no leader says more than that another master is down.
-                Err(e) if e.is_retryable() && last.is_leaderless() => {}
-                Err(e) if e.is_retryable() => last = e,
-                Err(e) => return Err(e),
-            }
-        }
-        Err(last)
-    }
-
-    async fn subscribe_at(
-        &mut self,
-        address: &str,
-        headers: HeaderMap,
-        body: Bytes,
-    ) -> Result<EventStream<Event>, ClientError> {
-        let answer = self.http.send(Method::POST, address, PATH, headers, body);
-        let answer = in_time(address, ANSWER_TIMEOUT, answer).await?;
-        let retry_after = self.retry_after(call::Type::Subscribe);
-        retry_after.note(address, &answer.1);
-        let (address, response) = answer;
-        let response = expect_status(&address, response, &[StatusCode::OK]).await?;
-        let id = response.headers().get(STREAM_ID).cloned().ok_or_else(|| {
-            let reason = "the stream has no Mesos-Stream-Id header".to_owned();
-            ClientError::BadAnswer {
-                address: address.clone(),
-                reason,
-            }
-        })?;
+        let opened = subscriber.open(body, resumes).await?;
         self.stream = Some(Stream {
-            address: address.clone(),
-            id,
+            position: watch::channel(Position::of(&opened)).1,
+            settings: Arc::default(),
         });
-        Ok(EventStream::new(
-            address,
-            response.into_body(),
-            MASTER_SILENCE_MAX,
-        ))
+        let (address, body) = (opened.0, opened.1.into_body());
+        Ok(EventStream::new(address, body, MASTER_SILENCE_MAX))
+    }
+
+    /// Returns this scheduler's way to the masters.
+    pub fn failover(&self) -> &Failover {
+        &self.failover
+    }
+
+    fn subscriber(&self, key: HeaderValue, media: &'static str) -> Subscriber {
+        let mut headers = self.headers();
+        headers.insert(IDEMPOTENCY_KEY, key);
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+        Subscriber {
+            failover: self.failover.clone(),
+            scheduler_id: String::from_utf8_lossy(self.first_key.as_bytes()).into_owned(),
+            counters: Arc::clone(&self.counters),
+            headers,
+            retry_after: self.retry_after(call::Type::Subscribe),
+        }
     }
 
     /// Sends a call, filling in the framework ID. Returns when the master has accepted it, which
@@ -279,14 +265,54 @@ impl Scheduler {
 
     async fn send(&self, mut call: Call, mut headers: HeaderMap) -> Result<(), ClientError> {
         let stream = self.stream.as_ref().ok_or(ClientError::NotSubscribed)?;
-        call.framework_id = self.info.id.clone();
-        headers.insert(STREAM_ID, stream.id.clone());
+        call.framework_id = self.settings.framework_info.id.clone();
+        // Of the calls that are repeated after a move, only ACCEPT could take effect twice.
+        if call.accept.is_some() {
+            headers.entry(IDEMPOTENCY_KEY).or_insert_with(new_key);
+        }
+        let mut position = stream.position.clone();
+        loop {
+            let at = position.borrow().clone();
+            let moved = position.wait_for(|it| it.stream_id != at.stream_id);
+            let result = tokio::select! {
+                biased;
+                result = self.send_at(&at, &call, headers.clone()).boxed() => result,
+                true = moved.map(|it| it.is_ok()) => Err(ClientError::Broken {
+                    address: at.address.clone(),
+                    reason: "the stream has moved to another master".to_owned(),
+                }),
+            };
+            let may_need_repeating = match &result {
+                // A move that is in progress subscribes with the previous settings.
+                Ok(()) => subscribe::apply(&mut locked(&stream.settings), &call),
+                // A MESSAGE may be lost, but must not be delivered twice.
+                Err(it) => it.is_stream_lost() || (it.is_retryable() && call.message.is_none()),
+            };
+            if !may_need_repeating {
+                return result;
+            }
+            let settled = position.wait_for(|it| !it.is_moving);
+            let has_moved = settled.map(|it| it.is_ok_and(|it| it.stream_id != at.stream_id));
+            if tokio::time::timeout(ANSWER_TIMEOUT, has_moved).await != Ok(true) {
+                return result;
+            }
+        }
+    }
+
+    async fn send_at(
+        &self,
+        at: &Position,
+        call: &Call,
+        mut headers: HeaderMap,
+    ) -> Result<(), ClientError> {
+        let id = at.stream_id.clone().ok_or(ClientError::NotSubscribed)?;
+        headers.insert(STREAM_ID, id);
         let body = Bytes::from(call.encode_to_vec());
         let retry_after = self.retry_after(call.r#type());
-        retry_after::wait(retry_after.remaining(&stream.address)).await;
-        let answer = self.http.post(&stream.address, PATH, &headers, body);
-        let (address, response) = in_time(&stream.address, ANSWER_TIMEOUT, answer).await?;
-        retry_after.note(&stream.address, &response);
+        retry_after::wait(retry_after.remaining(&at.address)).await;
+        let answer = self.failover.http.post(&at.address, PATH, &headers, body);
+        let (address, response) = in_time(&at.address, ANSWER_TIMEOUT, answer).await?;
+        retry_after.note(&at.address, &response);
         let accepted = [StatusCode::ACCEPTED, StatusCode::OK];
         let response = expect_status(&address, response, &accepted).await?;
         crate::http::body_of(&address, response).await.map(|_| ())

@@ -1,14 +1,15 @@
 //! An open event stream: RecordIO over a chunked HTTP response.
 
-use std::marker::PhantomData;
 use std::time::Duration;
 
+use bytes::Bytes;
 use caprock_proto::recordio::Decoder;
 use hyper::body::Incoming;
 use prost::Message;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::ClientError;
+use crate::failover::handover::{Handover, Opened};
 use crate::http::{next_piece, silent};
 
 /// The maximum size of a record. A larger one means that the stream is not RecordIO.
@@ -26,7 +27,11 @@ pub struct EventStream<E> {
     decoder: Decoder,
     heard_at: Instant,
     silence_max: Duration,
-    events: PhantomData<fn() -> E>,
+    handover: Option<Handover>,
+    /// Adjusts an event for the application, and returns whether it ends the stream.
+    inspect: fn(&mut E) -> bool,
+    /// How the current response has ended, until it is known whether a successor continues it.
+    end: Option<Result<Option<Bytes>, ClientError>>,
 }
 
 impl<E: Message + Default> EventStream<E> {
@@ -39,7 +44,22 @@ impl<E: Message + Default> EventStream<E> {
             decoder,
             heard_at: Instant::now(),
             silence_max,
-            events: PhantomData,
+            handover: None,
+            inspect: |_| false,
+            end: None,
+        }
+    }
+
+    /// Creates a stream of a master that continues with the successors from `handover`.
+    pub(crate) fn movable(
+        (address, response): Opened,
+        handover: Handover,
+        inspect: fn(&mut E) -> bool,
+    ) -> Self {
+        Self {
+            handover: Some(handover),
+            inspect,
+            ..Self::new(address, response.into_body(), MASTER_SILENCE_MAX)
         }
     }
 
@@ -55,16 +75,52 @@ impl<E: Message + Default> EventStream<E> {
     /// events.
     pub async fn next(&mut self) -> Result<Option<E>, ClientError> {
         loop {
+            if self.end.is_none() {
+                let record = self.next_record().await;
+                if let Ok(Some(record)) = &record
+                    && let (event, false) = self.decode(record.clone())?
+                {
+                    return Ok(Some(event));
+                }
+                self.end = Some(record);
+            }
+            // A successor ends the old response, and that may arrive before the successor itself.
+            let deadline = self.heard_at + self.silence_max;
+            if let Some(handover) = &mut self.handover
+                && let Ok(Some(successor)) = timeout_at(deadline, handover.outcome()).await
+            {
+                self.continue_with(successor);
+                continue;
+            }
+            self.handover = None;
+            let last = self.end.take().transpose()?.flatten();
+            return last.map(|record| Ok(self.decode(record)?.0)).transpose();
+        }
+    }
+
+    /// Returns an event, and whether it ends the stream.
+    fn decode(&self, record: Bytes) -> Result<(E, bool), ClientError> {
+        let mut event = E::decode(record).map_err(|e| self.bad(&e.to_string()))?;
+        let is_last = (self.inspect)(&mut event);
+        Ok((event, is_last))
+    }
+
+    async fn next_record(&mut self) -> Result<Option<Bytes>, ClientError> {
+        loop {
             if let Some(record) = self.decoder.next().map_err(|e| self.bad(&e.to_string()))? {
-                return E::decode(record)
-                    .map(Some)
-                    .map_err(|e| self.bad(&e.to_string()));
+                return Ok(Some(record));
             }
             // Callers may cancel and repeat this call, so measure from the last received data.
             let left = self.silence_max.saturating_sub(self.heard_at.elapsed());
-            let piece = next_piece(&self.address, &mut self.body);
-            let Ok(piece) = tokio::time::timeout(left, piece).await else {
-                return Err(silent(&self.address, self.silence_max));
+            let piece = tokio::time::timeout(left, next_piece(&self.address, &mut self.body));
+            let successor = async { self.handover.as_mut()?.successors.recv().await };
+            let piece = tokio::select! {
+                biased;
+                piece = piece => piece.map_err(|_| silent(&self.address, self.silence_max))?,
+                Some(successor) = successor => {
+                    self.continue_with(successor);
+                    continue;
+                }
             };
             let Some(piece) = piece? else {
                 return Ok(None);
@@ -72,6 +128,13 @@ impl<E: Message + Default> EventStream<E> {
             self.heard_at = Instant::now();
             self.decoder.feed(&piece);
         }
+    }
+
+    fn continue_with(&mut self, (address, response): Opened) {
+        (self.address, self.body) = (address, response.into_body());
+        self.decoder = Decoder::new(MAX_RECORD_BYTES);
+        self.heard_at = Instant::now();
+        self.end = None;
     }
 
     fn bad(&self, reason: &str) -> ClientError {

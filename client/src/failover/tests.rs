@@ -1,0 +1,259 @@
+//! Tests the clients against imitated masters that can be frozen or cut off.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use caprock_model::scheduler_view::MOVED;
+use caprock_proto::mesos::v1::FrameworkInfo;
+use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
+use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use http::{HeaderMap, Response};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
+
+use crate::{EventStream, Masters, Operator, Scheduler};
+
+/// This is below the timeout of an attempt, so a client that waits for that timeout fails.
+const DEADLINE: Duration = Duration::from_secs(12);
+
+type Piece = Result<Frame<Bytes>, Infallible>;
+type Reply = Response<StreamBody<UnboundedReceiver<Piece>>>;
+
+/// A request other than a probe, which the test answers.
+struct Received {
+    headers: HeaderMap,
+    body: Bytes,
+    reply: oneshot::Sender<Reply>,
+}
+
+impl Received {
+    /// Sends the head of the response, and returns the sender of its body.
+    fn answer(self, status: u16) -> UnboundedSender<Piece> {
+        let (sender, mut reply) = reply(status);
+        let id = crate::http::new_key();
+        reply.headers_mut().insert("mesos-stream-id", id);
+        assert!(self.reply.send(reply).is_ok(), "the client has left");
+        sender
+    }
+}
+
+fn reply(status: u16) -> (UnboundedSender<Piece>, Reply) {
+    let (sender, body) = unbounded();
+    let reply = Response::builder().status(status);
+    (sender, reply.body(StreamBody::new(body)).unwrap())
+}
+
+struct Master {
+    address: String,
+    /// The status of `/ready`, or `None` while the master is frozen.
+    readiness: watch::Sender<Option<u16>>,
+    probes: watch::Sender<usize>,
+    sender: mpsc::UnboundedSender<Received>,
+    requests: Mutex<mpsc::UnboundedReceiver<Received>>,
+}
+
+impl Master {
+    async fn start(readiness: Option<u16>) -> Arc<Self> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (sender, requests) = mpsc::unbounded_channel();
+        let master = Arc::new(Self {
+            address: listener.local_addr().unwrap().to_string(),
+            readiness: watch::Sender::new(readiness),
+            probes: watch::Sender::new(0),
+            sender,
+            requests: Mutex::new(requests),
+        });
+        let served = Arc::clone(&master);
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let master = Arc::clone(&served);
+                let service = hyper::service::service_fn(move |it| Arc::clone(&master).serve(it));
+                let server = hyper::server::conn::http1::Builder::new();
+                tokio::spawn(server.serve_connection(TokioIo::new(socket), service));
+            }
+        });
+        master
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        request: http::Request<Incoming>,
+    ) -> Result<Reply, oneshot::error::RecvError> {
+        if request.uri().path() == "/ready" {
+            self.probes.send_modify(|count| *count += 1);
+            let mut readiness = self.readiness.subscribe();
+            let status = readiness.wait_for(Option::is_some).await.unwrap().unwrap();
+            return Ok(reply(status).1);
+        }
+        let headers = request.headers().clone();
+        let body = request.collect().await.unwrap().to_bytes();
+        let (reply, replied) = oneshot::channel();
+        let received = Received {
+            headers,
+            body,
+            reply,
+        };
+        assert!(self.sender.send(received).is_ok());
+        replied.await
+    }
+
+    async fn next(&self) -> Received {
+        soon(self.requests.lock().await.recv()).await.unwrap()
+    }
+
+    async fn has_request(&self) -> bool {
+        !self.requests.lock().await.is_empty()
+    }
+}
+
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(DEADLINE, future).await.unwrap()
+}
+
+async fn pair(first: Option<u16>, second: u16) -> (Arc<Master>, Arc<Master>, Masters) {
+    let (a, b) = tokio::join!(Master::start(first), Master::start(Some(second)));
+    let masters = format!("{},{}", a.address, b.address).parse().unwrap();
+    (a, b, masters)
+}
+
+fn read(masters: &Masters) -> tokio::task::JoinHandle<Bytes> {
+    let operator = Operator::new(masters.clone(), Duration::ZERO);
+    tokio::spawn(async move { operator.get_path("/jobs").await.unwrap() })
+}
+
+fn change(masters: &Masters) -> tokio::task::JoinHandle<Bytes> {
+    let operator = Operator::new(masters.clone(), Duration::ZERO);
+    tokio::spawn(async move { operator.post_path("/jobs", String::new()).await.unwrap() })
+}
+
+#[tokio::test]
+async fn read_leaves_for_a_healthier_master_and_the_next_one_starts_there() {
+    for (first, second) in [(None, 200), (Some(503), 200), (None, 503)] {
+        let (_first, b, masters) = pair(first, second).await;
+        let result = read(&masters);
+        b.next().await.answer(200);
+        soon(result).await.unwrap();
+        assert_eq!(masters.known()[0], b.address);
+    }
+}
+
+#[tokio::test]
+async fn slow_request_stays_with_a_healthy_master() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    let result = read(&masters);
+    let (request, mut probes) = (a.next().await, a.probes.subscribe());
+    soon(probes.wait_for(|count| *count >= 3)).await.unwrap();
+    request.answer(200);
+    soon(result).await.unwrap();
+    assert!(!b.has_request().await);
+}
+
+#[tokio::test]
+async fn change_is_not_left_at_a_frozen_master() {
+    let (a, b, masters) = pair(None, 200).await;
+    let result = change(&masters);
+    b.next().await.answer(200);
+    soon(result).await.unwrap();
+    assert!(!a.has_request().await);
+}
+
+#[tokio::test]
+async fn repeated_change_has_the_same_key_and_its_first_attempt_can_still_win() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    let result = change(&masters);
+    let first = a.next().await;
+    a.readiness.send_replace(None);
+    let second = b.next().await;
+    let key = crate::http::IDEMPOTENCY_KEY;
+    assert_eq!(first.headers[&key], second.headers[&key]);
+    second.answer(503);
+    first.answer(200);
+    soon(result).await.unwrap();
+}
+
+fn emit(body: &UnboundedSender<Piece>, error: Option<&str>) {
+    let event = Event {
+        r#type: Some(event::Type::Subscribed.into()),
+        error: error.map(|it| event::Error { message: it.into() }),
+        ..Event::default()
+    };
+    let mut record = format!("{}\n", event.encoded_len()).into_bytes();
+    record.extend(event.encode_to_vec());
+    body.unbounded_send(Ok(Frame::data(record.into()))).unwrap();
+}
+
+fn subscribe(masters: Masters) -> tokio::task::JoinHandle<(Scheduler, EventStream<Event>)> {
+    tokio::spawn(async move {
+        let mut scheduler = Scheduler::new(masters, FrameworkInfo::default());
+        let stream = scheduler.subscribe().await.unwrap();
+        scheduler.set_framework_id("f".into());
+        (scheduler, stream)
+    })
+}
+
+#[tokio::test]
+async fn stream_moves_with_its_settings_and_calls_before_the_old_one_closes() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    let subscribed = subscribe(masters);
+    let old = a.next().await.answer(200);
+    let (scheduler, mut stream) = soon(subscribed).await.unwrap();
+    let calls = tokio::spawn(async move {
+        let r#type = Some(call::Type::Suppress.into());
+        scheduler
+            .call(Call {
+                r#type,
+                ..Call::default()
+            })
+            .await
+            .unwrap();
+        scheduler.kill("t", None).await.unwrap();
+    });
+    a.next().await.answer(202);
+    let kill = a.next().await;
+    a.readiness.send_replace(None);
+
+    let moving = b.next().await;
+    assert!(
+        moving.headers["caprock-attempt"]
+            .as_bytes()
+            .ends_with(b"~2~moves")
+    );
+    let call = Call::decode(moving.body.clone()).unwrap();
+    assert_eq!(call.framework_id, Some("f".into()));
+    assert_eq!(call.subscribe.unwrap().suppressed_roles, ["*"]);
+    assert!(!old.is_closed());
+    emit(&old, Some(MOVED));
+    let new = moving.answer(200);
+    emit(&new, None);
+    assert_eq!(soon(stream.next()).await.unwrap().unwrap().error, None);
+    assert_eq!(stream.address(), b.address);
+
+    let repeated = b.next().await;
+    assert_eq!(repeated.body, kill.body);
+    assert_ne!(
+        repeated.headers["mesos-stream-id"],
+        kill.headers["mesos-stream-id"]
+    );
+    repeated.answer(202);
+    soon(calls).await.unwrap();
+}
+
+#[tokio::test]
+async fn subscription_never_settles_for_an_attempt_that_a_later_one_replaces() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    let subscribed = subscribe(masters);
+    let first = a.next().await;
+    a.readiness.send_replace(None);
+    let (second, mut probes) = (b.next().await, b.probes.subscribe());
+    let old = first.answer(200);
+    // The client is still waiting for the second attempt if it probes that master again.
+    soon(probes.changed()).await.unwrap();
+    assert!(!old.is_closed());
+    let _new = second.answer(200);
+    assert_eq!(soon(subscribed).await.unwrap().1.address(), b.address);
+}
