@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use caprock_client::Scheduler;
 use caprock_client::scheduler::CallKey;
+use caprock_client::{ClientError, Scheduler};
 use caprock_model::scheduler_view;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, OfferId, TaskStatus};
@@ -91,7 +91,16 @@ async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
         let Some(scheduler) = &current.scheduler else {
             continue;
         };
-        let Err(error) = scheduler.call_once(call.clone(), &key).await else {
+        let result = tokio::select! {
+            biased;
+            result = scheduler.call_once(call.clone(), &key) => result,
+            // A silent master would hold up this call and all later ones.
+            Ok(_) = link.wait_for(|link| link.number > current.number) => Err(ClientError::Broken {
+                address: "the previous master".to_owned(),
+                reason: "the stream has moved to another master".to_owned(),
+            }),
+        };
+        let Err(error) = result else {
             // If the stream has closed, an update that rejects a task may have been lost with it.
             // Resend the ACCEPT, so that the leader repeats that update.
             let latest = link.borrow();

@@ -88,12 +88,21 @@ impl Subscription {
 
     /// Reads event streams, and opens a new one whenever the current one ends.
     async fn follow(&mut self) {
+        let Some(mut current) = self.connect().await else {
+            return;
+        };
         loop {
-            let Some(stream) = self.connect().await else {
-                return;
+            let (stream, is_tracked) = &mut current;
+            let (address, failover) = (
+                stream.address().to_owned(),
+                self.scheduler.failover().clone(),
+            );
+            let reason = tokio::select! {
+                reason = self.read(stream) => reason,
+                // A stream without a view moves by itself.
+                error = failover.lost(&address), if *is_tracked => Some(error.to_string()),
             };
-            let address = stream.address().to_owned();
-            let Some(reason) = self.read(stream).await else {
+            let Some(reason) = reason else {
                 return;
             };
             self.link.send_modify(|link| link.scheduler = None);
@@ -102,18 +111,28 @@ impl Subscription {
                 return;
             }
             tracing::warn!(%address, %reason, "lost the connection to the master");
-            // The offers are invalid, because their leader is gone or will rescind them itself.
-            for offer in std::mem::take(&mut self.shared.offers().open) {
-                self.shared
-                    .life
-                    .tell(Callback::OfferRescinded(offer.into()));
+            self.rescind_offers();
+            // The old stream stays open until then, or a slow master would report a departure.
+            match self.connect().await {
+                Some(successor) => current = successor,
+                None => return,
             }
         }
     }
 
-    /// Opens a stream, however long it takes. Returns `None` if the masters refuse the framework,
-    /// or if the driver is stopped for a failover.
-    async fn connect(&mut self) -> Option<EventStream<Event>> {
+    /// Rescinds the offers of a previous stream. Their leader is gone, or discards them itself.
+    fn rescind_offers(&self) {
+        for offer in std::mem::take(&mut self.shared.offers().open) {
+            self.shared
+                .life
+                .tell(Callback::OfferRescinded(offer.into()));
+        }
+    }
+
+    /// Opens a stream, however long it takes, and returns whether the leader has received the view.
+    /// Returns `None` if the masters refuse the framework, or if the driver is stopped for a
+    /// failover.
+    async fn connect(&mut self) -> Option<(EventStream<Event>, bool)> {
         let reported_at = Instant::now() + UNNOTICED;
         self.apply_settings();
         let shared = Arc::clone(&self.shared);
@@ -139,7 +158,7 @@ impl Subscription {
                 if resumes && !is_tracked {
                     self.state = State::Disconnected;
                 }
-                Some(stream)
+                Some((stream, is_tracked))
             }
             Err(error) => {
                 self.shared.fail(error.to_string());
@@ -163,7 +182,7 @@ impl Subscription {
 
     /// Forwards events until the stream closes, and returns the reason, or `None` after an ERROR
     /// event.
-    async fn read(&mut self, mut stream: EventStream<Event>) -> Option<String> {
+    async fn read(&mut self, stream: &mut EventStream<Event>) -> Option<String> {
         loop {
             match stream.next().await {
                 Ok(Some(event)) => {
@@ -221,6 +240,11 @@ impl Subscription {
     fn subscribed(&mut self, subscribed: event::Subscribed, address: &str) {
         let id = subscribed.framework_id;
         tracing::info!(framework = %id, %address, "subscribed");
+        // The stream has moved without a view, so the framework may have missed events.
+        if self.link.borrow().scheduler.is_some() {
+            self.rescind_offers();
+            self.state = State::Disconnected;
+        }
         self.scheduler.set_framework_id(id.clone());
         self.shared.offers().framework_id = Some(id.clone());
         let scheduler = self.scheduler.clone();
