@@ -145,11 +145,8 @@ fn replace(source: &Source, current: &mut Token) -> anyhow::Result<()> {
 
 /// Returns a client that tries each master once.
 fn masters() -> anyhow::Result<Operator> {
-    let addresses = match Connection::current().masters.as_slice() {
-        [] => "127.0.0.1:5050".to_owned(),
-        addresses => addresses.join(","),
-    };
-    Ok(Operator::new(addresses.parse()?, Duration::ZERO))
+    let masters = Connection::current().target()?;
+    Ok(Operator::new(masters, Duration::ZERO))
 }
 
 impl Source {

@@ -14,7 +14,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
 
-use crate::cli::Cli;
+use crate::cli::{Cli, values};
 use crate::config_file::Failure;
 use crate::contexts::{self, Context, Contexts, Login};
 
@@ -72,6 +72,14 @@ impl Connection {
     /// Makes these the settings of this process. Later calls have no effect.
     pub fn install(&self) {
         CURRENT.get_or_init(|| self.clone());
+    }
+
+    /// Returns the masters of this command, for code that does not have its flags.
+    pub fn target(&self) -> anyhow::Result<Masters> {
+        match self.masters.as_slice() {
+            [] => values::masters(values::LOCAL_MASTER),
+            addresses => values::masters(&addresses.join(",")),
+        }
     }
 
     /// Returns the principal and its password, if there is a principal.

@@ -16,12 +16,12 @@ mod cmd;
 mod config_file;
 mod connection;
 mod contexts;
-mod epochs;
 #[cfg(test)]
 mod flag_effects_test;
 mod hints;
 mod in_task;
 mod json_lines;
+mod learned;
 mod logging;
 mod memory;
 mod operator;
@@ -71,8 +71,11 @@ fn main() -> ExitCode {
         Err(config_file::Failure::File(error)) => return failure(&error),
     };
     cli.connection.install();
+    if cli.command.asks_a_cluster() || matches!(cli.command, Command::Login(_)) {
+        learned::keep_members();
+    }
     let prepared = match cli.command.asks_a_cluster() {
-        true => operator::share().inspect(|()| epochs::load()),
+        true => operator::share().and_then(|()| learned::load_epochs()),
         false => Ok(()),
     };
     if let Err(error) = prepared {
@@ -90,7 +93,7 @@ fn main() -> ExitCode {
         Command::Cluster(ClusterCommand::Status(_)) | Command::Quorum(_)
     );
     let result = run(cli);
-    epochs::store();
+    learned::store_epochs();
     match result {
         Ok(status) if is_report && status != ExitCode::SUCCESS => {
             if let Some(advice) = wrong_port::after_failure(None) {

@@ -208,17 +208,16 @@ where
         Some(own) => Some(own),
         None => of_master().context("cannot load your certificate")?,
     };
-    let masters = caprock_pki::Masters {
-        addresses: target.masters.addresses().to_vec(),
-        tls: tls(own.as_ref())?,
-    };
+    let tls = tls(own.as_ref())?;
     // Without a CA these calls accept any server, so a password would be sent to an unverified one.
-    let is_verified = !masters.tls.material().authorities.is_empty();
+    let is_verified = !tls.material().authorities.is_empty();
     let call = |client, request: Q| match is_verified {
         true => call(client, authenticated(Request::new(request))),
         false => call(client, Request::new(request)),
     };
-    let answer = until_answered(target, async || {
+    let answer = until_answered(target, async |addresses| {
+        let tls = tls.clone();
+        let masters = caprock_pki::Masters { addresses, tls };
         let answer = masters.ask_leader(request, &call).await;
         // A new cluster replaces its first CA within seconds, and with it the master's certificate.
         if answer.is_err()

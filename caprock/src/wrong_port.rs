@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use caprock_client::ClientError;
 use caprock_client::http::Http;
+use caprock_client::{ClientError, Failover};
 use caprock_pki::IdentityError;
 use http::StatusCode;
 use tokio::task::JoinSet;
@@ -31,14 +31,23 @@ pub fn before(command: &Command) -> Option<String> {
         Command::Offer(_) | Command::Volume(_) => true,
         _ => false,
     };
-    // The command asks the other addresses only if the first one fails.
-    let first = Connection::current().masters.get(..1);
-    advice(first.filter(|_| would_succeed)?)
+    if !would_succeed || Connection::current().masters.is_empty() {
+        return None;
+    }
+    // The command starts at the same address, and reports it if there is none.
+    let masters = Connection::current().target().ok()?;
+    let failover = Failover::new(masters.clone(), Http::default());
+    let found = crate::block_on(async { tokio::time::timeout(TIMEOUT, failover.find()).await });
+    let first = found.ok()?.ok()?.ok();
+    advice(&[first.filter(|_| !masters.has_reached_a_master())?])
 }
 
 /// Returns advice if one of the masters of a failed command is an agent, or if it got no answer
 /// from the default master. A command that reports the failure itself has no error.
 pub fn after_failure(error: Option<&anyhow::Error>) -> Option<String> {
+    if Connection::current().target().ok()?.has_reached_a_master() {
+        return None;
+    }
     let masters = &Connection::current().masters;
     if !masters.is_empty() {
         return advice(masters);

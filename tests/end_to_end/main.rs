@@ -89,6 +89,7 @@ mod retries;
 mod routing;
 mod secrets;
 mod secure_cluster;
+mod silent_masters;
 mod site;
 mod stacks;
 mod state_size;

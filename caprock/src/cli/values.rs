@@ -31,7 +31,8 @@ pub fn masters(text: &str) -> anyhow::Result<Masters> {
         return Ok(text.parse()?);
     }
     let addresses: Vec<String> = text.split(',').map(with_port).collect();
-    Ok(addresses.join(",").parse().or_else(|_| text.parse())?)
+    let masters = addresses.join(",").parse().or_else(|_| text.parse())?;
+    Ok(crate::learned::shared(masters))
 }
 
 fn with_port(address: &str) -> String {

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use caprock_client::{Admin, ClientError, Masters, Operator};
+use caprock_client::{ClientError, Masters, Operator};
 use caprock_master::peer_identity::Mismatch;
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use flate2::Compression;
@@ -19,6 +19,7 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::json;
 
+use super::quorum::survey::{self, Answer};
 use crate::block_on;
 use crate::cli::diagnose::DebugFlags;
 use crate::output::{self, Format, visible};
@@ -114,13 +115,12 @@ pub fn run(flags: &DebugFlags) -> anyhow::Result<ExitCode> {
 pub async fn members(
     masters: &Masters,
 ) -> Vec<(String, Result<QuorumStatusResponse, ClientError>)> {
-    let admin = Admin::new(masters.clone());
-    let mut addresses = masters.addresses().to_vec();
     let mut found: Vec<(String, Result<QuorumStatusResponse, _>)> = Vec::new();
-    let mut next = 0;
-    while let Some(address) = addresses.get(next).cloned() {
-        next += 1;
-        let status = admin.status(&address).await.and_then(|status| {
+    for Answer {
+        address, status, ..
+    } in survey::ask_all(masters).await
+    {
+        let status = status.and_then(|status| {
             let mut known = found.iter().filter_map(|(_, status)| status.as_ref().ok());
             let ours = known.find(|known| !known.cluster_id.is_empty());
             match ours.and_then(|ours| Mismatch::of_cluster(ours, &status)) {
@@ -136,11 +136,6 @@ pub async fn members(
             let mut known = found.iter().filter_map(|(_, status)| status.as_ref().ok());
             if known.any(|known| known.member == status.member) {
                 continue;
-            }
-            for member in &status.members {
-                if !addresses.contains(&member.address) {
-                    addresses.push(member.address.clone());
-                }
             }
         }
         found.push((address, status));
@@ -160,7 +155,7 @@ impl Bundle {
             self.manifest
                 .members
                 .insert(directory.clone(), address.clone());
-            let operator = Operator::new(address.parse()?, Duration::ZERO);
+            let operator = Operator::new(address.parse::<Masters>()?.pinned(), Duration::ZERO);
             let mut files = FILES.to_vec();
             let name = format!("{directory}/quorum.txt");
             match status {

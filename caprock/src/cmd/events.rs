@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use anyhow::Context;
-use caprock_client::ClientError;
+use caprock_client::failover::{Failures, Request, Retries};
 use caprock_client::http::{Http, body_of, expect_status};
 use caprock_client::lines::Lines;
 use caprock_client::retry_after::RetryAfter;
+use caprock_client::{ClientError, Failover};
 use caprock_master::events::{Event, Incomplete, Page};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -169,47 +171,59 @@ async fn history(flags: &EventsFlags) -> anyhow::Result<Page> {
 /// Reads a page from a master that has a leader. If none has one, returns the page with the highest
 /// log index.
 async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
-    let (started, http) = (Instant::now(), Http::default());
-    let (addresses, retry_after) = (target.masters.addresses(), RetryAfter::default());
-    loop {
-        let (mut best, mut failure): (Option<Page>, _) = (None, None);
-        for address in addresses {
-            if !retry_after.remaining(address).is_zero() {
-                continue;
-            }
-            match get(&http, address, path, &retry_after).await {
-                Ok(body) => {
-                    let page = parse(address, &body)?;
-                    if page.has_leader {
-                        return Ok(page);
-                    }
-                    best = best.into_iter().chain([page]).max_by_key(|it| it.index);
-                }
-                Err(error) if is_passing(&error) => failure = Some(error),
-                Err(error) => return Err(error.into()),
-            }
+    let failover = &Failover::new(target.masters.clone(), Http::default());
+    let retries = &Retries {
+        timeout: target.timeout,
+        ..Retries::default()
+    };
+    let page_of = |address: String| async move {
+        match get(failover, &address, path, &retries.retry_after).await {
+            Ok(body) => Ok(parse(&address, &body)),
+            Err(error) if is_passing(&error) => Err(error),
+            Err(error) => Ok(Err(error.into())),
         }
-        let wait = retry_after.earliest(addresses);
-        match (best, failure) {
-            (Some(page), _) => return Ok(page),
-            (None, Some(error @ ClientError::Status { status: 404, .. })) => {
-                return Err(error).context("events need masters and gateways of 0.3.0 or later");
+    };
+    let (outdated, pages) = mpsc::channel();
+    let outdated = &outdated;
+    let current_page_of = |address: String| async move {
+        match page_of(address.clone()).await? {
+            Ok(page) if !page.has_leader => {
+                outdated
+                    .send(page)
+                    .expect("the receiver outlives the attempts");
+                let reason = "it has no leader".to_owned();
+                Err(ClientError::BadAnswer { address, reason })
             }
-            (None, Some(error)) if started.elapsed() + wait >= target.timeout => {
-                return Err(error).context("cannot reach any master");
-            }
-            (None, _) => tokio::time::sleep(wait.max(PAUSE)).await,
+            result => Ok(result),
         }
+    };
+    let once = Retries {
+        timeout: Duration::ZERO,
+        ..retries.clone()
+    };
+    let failure = match failover.ask(&once, current_page_of).await {
+        Ok(result) => return result,
+        Err(failures) => failures.most_specific(),
+    };
+    if let Some(page) = pages.try_iter().max_by_key(|it| it.index) {
+        return Ok(page);
     }
+    if let ClientError::Status { status: 404, .. } = failure {
+        return Err(failure).context("events need masters and gateways of 0.3.0 or later");
+    }
+    let any = failover.ask(retries, page_of).await;
+    any.map_err(Failures::most_specific)
+        .context("cannot reach any master")?
 }
 
 async fn get(
-    http: &Http,
+    failover: &Failover,
     address: &str,
     path: &str,
     retry_after: &RetryAfter,
 ) -> Result<bytes::Bytes, ClientError> {
-    let response = tokio::time::timeout(SILENCE_MAX, http.get(address, path)).await;
+    let request = Request::get(path);
+    let response = tokio::time::timeout(SILENCE_MAX, failover.send(address, &request)).await;
     let (address, response) = response.map_err(|_| ClientError::Broken {
         address: address.to_owned(),
         reason: "the request timed out".to_owned(),
@@ -230,20 +244,33 @@ fn is_passing(error: &ClientError) -> bool {
     is_older || error.is_retryable() && error.access_problem().is_none()
 }
 
-/// Prints new events, and continues at the next master whenever a stream ends.
+/// Prints new events, and continues at another master whenever a stream ends or its master is lost.
 async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
     output::exit_when_closed();
     // An outage is reported once. A master that was down from the start is not reported.
     let (mut is_current, mut has_streamed) = (last.has_leader, false);
-    let retry_after = RetryAfter::default();
-    for address in flags.query.target.masters.addresses().iter().cycle() {
+    let failover = Failover::new(flags.query.target.masters.clone(), Http::default());
+    let retries = &Retries {
+        timeout: Duration::MAX,
+        ..Retries::default()
+    };
+    loop {
         let position = format!("follow&after={}&epoch={}", last.index, last.epoch);
-        let path = path(flags, vec![position]);
-        let mut lines = Lines::reopen(address, &path, SILENCE_MAX, &retry_after).await;
+        let path = &path(flags, vec![position]);
+        let open = |address: String| async move {
+            match Lines::reopen(&address, path, SILENCE_MAX, &retries.retry_after).await {
+                Err(error) if is_passing(&error) => Err(error),
+                lines => Ok((address, lines)),
+            }
+        };
+        let opened = failover.ask(retries, open).await;
+        let (address, lines) = opened.map_err(Failures::most_specific)?;
+        let (address, mut lines) = (&address, lines?);
+        let mut lost = Box::pin(failover.lost(address));
         let error = loop {
-            let line = match &mut lines {
-                Ok(lines) => lines.next().await,
-                Err(_) => break lines.err(),
+            let line = tokio::select! {
+                line = lines.next() => line,
+                error = &mut lost => Err(error),
             };
             match line {
                 Ok(Some(line)) => last = parse(address, &line)?,
@@ -268,7 +295,7 @@ async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
         if has_streamed && std::mem::take(&mut is_current) {
             eprintln!("reconnecting: {}", visible(&cause));
         }
+        failover.avoid(address);
         tokio::time::sleep(PAUSE).await;
     }
-    Ok(())
 }

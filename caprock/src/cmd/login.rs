@@ -161,7 +161,6 @@ fn remember_team(team: &str) -> anyhow::Result<()> {
 }
 
 async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
-    let addresses = flags.target.masters.addresses();
     let name = flags.name.clone().or_else(user);
     if let Some(principal) = &flags.principal {
         let file = flags
@@ -175,14 +174,14 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
             secret: secret.trim_end_matches(['\r', '\n']),
             authority: flags.authority.as_deref().unwrap_or_default(),
         };
-        return join(flags, addresses, None, proof).await;
+        return join(flags, None, proof).await;
     }
     match flags.join.token().context("the join token")? {
         Some(AnyToken::Join(token)) => {
             let proof = Proof::Token(&token);
             // If the token is bound to a name, that name is used. A rejected attempt does not use
             // up the token.
-            let joined = join(flags, addresses, flags.name.clone(), proof).await;
+            let joined = join(flags, flags.name.clone(), proof).await;
             let is_refused = matches!(
                 joined
                     .as_ref()
@@ -190,7 +189,7 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
                 Err(Some(IdentityError::Refused(_)))
             );
             match is_refused && name != flags.name {
-                true => join(flags, addresses, name, proof).await,
+                true => join(flags, name, proof).await,
                 false => joined,
             }
         }
@@ -205,7 +204,6 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
 
 async fn join(
     flags: &LoginFlags,
-    addresses: &[String],
     name: Option<String>,
     proof: Proof<'_>,
 ) -> anyhow::Result<LocalCertificate> {
@@ -215,8 +213,8 @@ async fn join(
         names: Vec::new(),
     };
     let request = Request::new()?;
-    let own = until_answered(&flags.target, async || {
-        Masters::join(addresses, &applicant, proof, &request).await
+    let own = until_answered(&flags.target, async |addresses| {
+        Masters::join(&addresses, &applicant, proof, &request).await
     });
     Ok(own.await?)
 }
@@ -237,15 +235,14 @@ async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<L
     })?;
     let tls = Tls::new(Mode::Require)?;
     tls.replace(own.material())?;
-    let masters = Masters {
-        addresses: flags.target.masters.addresses().to_vec(),
-        tls,
-    };
     let wanted = RenewRequest {
         operator: name.unwrap_or_else(|| "root".to_owned()),
         ..RenewRequest::default()
     };
-    let own = until_answered(&flags.target, async || masters.renew(&wanted).await);
+    let own = until_answered(&flags.target, async |addresses| {
+        let tls = tls.clone();
+        Masters { addresses, tls }.renew(&wanted).await
+    });
     Ok(own.await?)
 }
 

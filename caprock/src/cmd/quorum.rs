@@ -5,7 +5,7 @@ pub mod members;
 mod recover;
 mod replace;
 mod status;
-mod survey;
+pub mod survey;
 
 use std::process::ExitCode;
 
@@ -80,7 +80,7 @@ fn transfer_leader(query: &QueryFlags, to: Option<u64>) -> anyhow::Result<ExitCo
     let answer = with_retries(target, async || match admin.transfer_leader(to).await {
         // An earlier run or attempt may have succeeded.
         Err(error @ ClientError::Status { status: 400, .. }) => {
-            let status = admin.status(&admin.leader_address().await?).await?;
+            let (_, status) = admin.leader_status().await?;
             let leader = status.leader.filter(|it| Some(it.member_id) == to);
             let leader = leader.ok_or(error)?;
             eprintln!("member {} is already the leader", leader.member_id);

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use caprock_client::ClientError;
+use caprock_client::http::Http;
+use caprock_client::{ClientError, Failover};
 use caprock_pki::IdentityError;
+use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::Target;
 
@@ -26,14 +28,18 @@ pub async fn with_retries<T>(
     }
 }
 
-/// Retries a certificate request until a master responds.
+/// Retries a certificate request until a master responds. `call` receives the addresses to try.
 pub async fn until_answered<T>(
     target: &Target,
-    mut call: impl AsyncFnMut() -> Result<T, IdentityError>,
+    mut call: impl AsyncFnMut(Vec<String>) -> Result<T, IdentityError>,
 ) -> Result<T, IdentityError> {
+    // Before a login no CA is known. Probes carry no credentials, and `call` verifies its server.
+    let tls = Tls::new(Mode::Allow).map_err(|_| IdentityError::NoRandomness)?;
+    let http = Http::with_connector(tls.link(Role::Master));
+    let failover = Failover::new(target.masters.clone(), http);
     let started = Instant::now();
     loop {
-        match call().await {
+        match call(failover.responding_first().await).await {
             Err(IdentityError::Unreachable(_)) if started.elapsed() < target.timeout => {
                 tokio::time::sleep(PAUSE).await;
             }

@@ -45,7 +45,8 @@ async fn fetch(target: &Target) -> Result<Vec<u8>, ClientError> {
         Err(error) => return Err(error),
     };
     let once = Operator::new(target.masters.clone(), Duration::ZERO);
-    let answer = once.get_path("/status?local").await;
+    let answer = once.get_response("/status?local").await;
+    let answer = answer.map(http::Response::into_body);
     // A follower that still hears from an unreachable leader finds nothing wrong.
     let explains = |body: &[u8]| {
         serde_json::from_slice::<Verdict>(body).is_ok_and(|it| it.status == Health::Critical)

@@ -206,8 +206,7 @@ async fn authorities(
     directory: &CertificateDir,
 ) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     if let Some(fingerprint) = &flags.authority {
-        let addresses = flags.target.masters.addresses();
-        let fetch = async || caprock_pki::client::authority(addresses, fingerprint).await;
+        let fetch = async |at: Vec<String>| caprock_pki::client::authority(&at, fingerprint).await;
         return Ok(vec![until_answered(&flags.target, fetch).await?]);
     }
     match Stored::load(directory.path())?.filter(Stored::is_for_these_masters) {

@@ -42,10 +42,7 @@ pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
 /// Returns the leader's view of the quorum.
 pub async fn leader_status(target: &Target) -> Result<QuorumStatusResponse, ClientError> {
     let admin = Admin::new(target.masters.clone());
-    with_retries(target, async || {
-        admin.status(&admin.leader_address().await?).await
-    })
-    .await
+    with_retries(target, async || Ok(admin.leader_status().await?.1)).await
 }
 
 /// Returns the lowest ID above all that the cluster has used.
@@ -141,7 +138,7 @@ pub async fn remove(target: &Target, id: u64, force: bool) -> anyhow::Result<Vec
     // Each attempt starts from the current members, because the leader may have failed after it
     // had carried out the previous one.
     let removed = with_retries(target, async || {
-        let status = admin.status(&admin.leader_address().await?).await?;
+        let (_, status) = admin.leader_status().await?;
         let is_member = status.members.iter().any(|member| member.member_id == id);
         if was_member && !is_member && status.serving {
             return Ok(status.members);

@@ -1,15 +1,22 @@
 //! Finds out which cluster the addresses in `--masters` belong to, and who answers for its members.
 
 use std::cmp::Reverse;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use caprock_client::{Admin, ClientError, Masters};
-use caprock_proto::caprock::admin::QuorumStatusResponse;
-use tokio::task::JoinSet;
+use caprock_client::http::Http;
+use caprock_client::{Admin, ClientError, Failover, Masters};
+use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+use tokio::task::{JoinError, JoinSet};
 
 /// How long a membership change waits for a master in `--masters` to name its cluster.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a survey considers giving up on the addresses that have not answered.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the leader must have missed a member for a survey to stop waiting for it.
+const NO_CONTACT_MS: u64 = 400;
+/// How long a survey waits for further answers if there is no leader to ask.
+const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
 
 /// What one address answered.
 pub struct Answer {
@@ -22,22 +29,44 @@ pub struct Answer {
 /// Queries the given masters, and the other members that they report. The queries are concurrent,
 /// so that the answers describe the same moment even if a member does not respond.
 pub async fn ask_all(masters: &Masters) -> Vec<Answer> {
+    ask_within(masters, Duration::MAX).await
+}
+
+async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
     let admin = Admin::new(masters.clone());
     // Each address, with the cluster that lists it unless it was given.
     let given = masters.addresses().iter();
     let mut to_ask: Vec<(String, Option<String>)> = given.map(|it| (it.clone(), None)).collect();
     let (mut asking, mut asked, mut answers) = (JoinSet::new(), 0, Vec::new());
-    loop {
+    let failover = Failover::new(masters.clone(), Http::default());
+    let mut finding = JoinSet::new();
+    finding.spawn(async move { failover.find().await });
+    let (started, mut answered_at) = (Instant::now(), Instant::now());
+    while !(asking.is_empty() && finding.is_empty()) || asked < to_ask.len() {
         for (place, (address, _)) in to_ask.iter().enumerate().skip(asked) {
             let (admin, address) = (admin.clone(), address.clone());
             asking.spawn(async move { (place, admin.status(&address).await) });
         }
         asked = to_ask.len();
-        let (place, status) = match asking.join_next().await {
-            Some(Ok(answered)) => answered,
-            Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
-            None => break,
+        let (place, status) = tokio::select! {
+            biased;
+            Some(answered) = asking.join_next() => joined(answered),
+            // If the given masters are down, a member that an earlier command has learned answers.
+            Some(found) = finding.join_next() => {
+                let is_new = |it: &String| to_ask.iter().all(|(known, _)| known != it);
+                let found = joined(found).ok().filter(is_new);
+                to_ask.extend(found.map(|it| (it, Some(String::new()))));
+                continue;
+            }
+            () = tokio::time::sleep(CHECK_INTERVAL) => {
+                let answers: Vec<_> = answers.iter().map(|(_, answer)| answer).collect();
+                match started.elapsed() >= limit || is_complete(&admin, &answers, answered_at).await {
+                    true => break,
+                    false => continue,
+                }
+            }
         };
+        answered_at = Instant::now();
         let (address, listed_by) = to_ask[place].clone();
         // The members of another cluster are of no interest, even if one answers here.
         if let Ok(status) = &status
@@ -56,8 +85,54 @@ pub async fn ask_all(masters: &Masters) -> Vec<Answer> {
         };
         answers.push((place, answer));
     }
+    for (place, (address, listed_by)) in to_ask.into_iter().enumerate() {
+        if answers.iter().all(|(answered, _)| *answered != place) {
+            let status = Err(ClientError::Broken {
+                address: address.clone(),
+                reason: "the master does not respond".to_owned(),
+            });
+            let is_given = listed_by.is_none();
+            let answer = Answer {
+                address,
+                is_given,
+                status,
+            };
+            answers.push((place, answer));
+        }
+    }
     answers.sort_by_key(|(place, _)| *place);
     answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+fn joined<T>(result: Result<T, JoinError>) -> T {
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+/// Returns whether the missing answers are not worth waiting for. The leader knows which members
+/// are silent, so one that is merely far from this client is still awaited.
+async fn is_complete(admin: &Admin, answers: &[&Answer], answered_at: Instant) -> bool {
+    let statuses = answers
+        .iter()
+        .filter_map(|it| Some((&it.address, it.status.as_ref().ok()?)));
+    let Some((address, _)) = statuses.clone().find(|(_, status)| status.serving) else {
+        return statuses.count() > 0 && answered_at.elapsed() >= LEADERLESS_WAIT;
+    };
+    let current = tokio::time::timeout(IDENTIFY_TIMEOUT, admin.status(address)).await;
+    let Ok(Ok(leader)) = current else {
+        return false;
+    };
+    let mut missing = leader.members;
+    missing.retain(|member| answers.iter().all(|it| it.address != member.address));
+    let is_silent = |it: &Member| it.last_contact_ms.is_none_or(|ms| ms >= NO_CONTACT_MS);
+    let is_leader = |it: &Member| {
+        leader
+            .member
+            .as_ref()
+            .is_some_and(|own| own.member_id == it.member_id)
+    };
+    leader.serving
+        && !missing.is_empty()
+        && missing.iter().all(|it| is_silent(it) && !is_leader(it))
 }
 
 /// Returns the most authoritative answer of the cluster that most of the given masters belong to:
@@ -80,17 +155,11 @@ pub fn reference(answers: &[Answer]) -> Option<&QuorumStatusResponse> {
 /// Fails if the given masters belong to different clusters, because a change would then go to the
 /// cluster that happens to be listed first.
 pub async fn require_one_cluster(masters: &Masters) -> anyhow::Result<()> {
-    let mut asking = JoinSet::new();
-    for address in masters.addresses().iter().cloned() {
-        let admin = Admin::new(masters.clone());
-        asking.spawn(async move {
-            // The change itself reports the masters that it cannot reach.
-            let status = tokio::time::timeout(IDENTIFY_TIMEOUT, admin.status(&address)).await;
-            let cluster_id = status.ok()?.ok()?.cluster_id;
-            (!cluster_id.is_empty()).then_some((address, cluster_id))
-        });
-    }
-    let mut found: Vec<_> = asking.join_all().await.into_iter().flatten().collect();
+    // The change itself reports the masters that it cannot reach.
+    let answers = ask_within(masters, IDENTIFY_TIMEOUT).await.into_iter();
+    let given = answers.filter(|it| it.is_given);
+    let named = given.filter_map(|it| Some((it.address, it.status.ok()?.cluster_id)));
+    let mut found: Vec<_> = named.filter(|(_, id)| !id.is_empty()).collect();
     found.sort();
     if let Some((first, ours)) = found.first()
         && let Some((other, theirs)) = found.iter().find(|(_, id)| id != ours)

@@ -43,8 +43,7 @@ pub(super) fn verdict(target: &Target) -> anyhow::Result<Verdict> {
 async fn quorum(target: &Target) -> Result<Quorum, ClientError> {
     let admin = Admin::new(target.masters.clone());
     let of_leader = with_retries(target, async || {
-        let address = admin.leader_address().await?;
-        let status = admin.status(&address).await?;
+        let (address, status) = admin.leader_status().await?;
         let not_serving = ClientError::Unreachable {
             tried: address,
             last: "the leader has lost its quorum".to_owned(),

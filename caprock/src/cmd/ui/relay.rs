@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_auth::credentials;
+use caprock_client::failover;
 use caprock_console::REQUESTED_BY_CONSOLE;
 use caprock_http::limits::Limits;
 use caprock_http::server::{AnyBody, Service, any_body};
@@ -81,7 +82,14 @@ impl Relay {
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let sent = self.upstream.send(&parts.method, path, &headers, &body);
+        let method = parts.method.clone();
+        let request = failover::Request {
+            method,
+            path,
+            headers,
+            body,
+        };
+        let sent = self.upstream.send(&request);
         let mut response = sent.await.map_err(|error| {
             let text = format!("No master is reachable: {error}");
             reply::text(StatusCode::BAD_GATEWAY, text)
