@@ -13,9 +13,10 @@ command: |
   host=${CAPROCK_GANG_HOSTS%%,*} port=${CAPROCK_GANG_PORTS%%,*}
   if [ "$CAPROCK_JOB_INDEX" = 0 ]; then
     # mpiexec starts nothing itself. It prints one launch command for each rank, and waits.
+    # Each rank stays in its own sandbox: `-wdir .` would name that of task 0, which is on another machine.
     mkfifo lines && mkdir launch
-    mpiexec.hydra -launcher manual -localhost "$host" -disable-hostname-propagation -genvnone -wdir . \
-      -hosts "$(seq -s, -f 'rank%g' "$CAPROCK_JOB_COUNT")" -n "$CAPROCK_JOB_COUNT" ./pi > lines &
+    mpiexec.hydra -launcher manual -localhost "$host" -disable-hostname-propagation -genvnone \
+      -wdir /proc/self/cwd -hosts "$(seq -s, -f 'rank%g' "$CAPROCK_JOB_COUNT")" -n "$CAPROCK_JOB_COUNT" ./pi > lines &
     mpiexec=$!
     exec 3< lines
     for rank in $(seq 0 $((CAPROCK_JOB_COUNT - 1))); do

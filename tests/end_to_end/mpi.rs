@@ -30,6 +30,15 @@ fn mpi_program_runs_as_a_gang_on_three_agents() -> Result<()> {
             output.contains("pi is 3.14159265, computed by 3 ranks"),
             "{output}"
         );
+        // On separate machines, a rank could not enter the sandbox of task 0.
+        let program = r#"#!/bin/sh\n[ . -ef "$MESOS_SANDBOX" ] && echo own sandbox\n"#;
+        terminal
+            .run(&format!("printf '{program}' > $build/pi"))
+            .await?;
+        for command in commands.lines().filter(|it| it.starts_with("caprock")) {
+            output = terminal.run(command).await?;
+        }
+        ensure!(output.matches("own sandbox").count() == 3, "{output}");
         Ok(())
     })
 }
