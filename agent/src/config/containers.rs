@@ -84,7 +84,8 @@ pub struct Containers {
     #[arg(default_missing_value = "true")]
     #[arg(help_heading = "Containers")]
     pub allow_privileged: bool,
-    /// Host paths that containers may mount as volumes: any, none, or a list of directories
+    /// Host paths that containers may mount as volumes: any, none, or a list of directories. Teams
+    /// without the user root may mount only the listed ones
     #[arg(long, default_value = "any", value_name = "any|none|DIR,...")]
     #[arg(help_heading = "Containers")]
     pub host_path_volumes: HostPaths,

@@ -52,6 +52,7 @@ pub fn core(
     let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
     Ok(CoreConfig {
         ip: host.to_string(),
+        listed_host_paths: tools.allowed.host_paths.for_teams(&config.work_dir),
         executor_registration_timeout: config.executor_registration_timeout,
         executor_reregistration_timeout: config.executor_reregistration_timeout,
         executor_shutdown_grace_period: config.executor_shutdown_grace_period,

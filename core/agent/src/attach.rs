@@ -360,6 +360,9 @@ impl Agent {
     pub(crate) fn full_info(&self) -> AgentInfo {
         let mut info = self.config.info.clone();
         info.id = self.agent_id().map(|id| id.to_proto());
+        let listed = self.config.listed_host_paths.iter();
+        let listed = listed.filter_map(|path| caprock_model::attribute::of_host_path(path));
+        info.attributes.extend(listed);
         info
     }
 

@@ -10,6 +10,9 @@ use caprock_proto::mesos::v1::AgentInfo;
 pub struct Config {
     /// The agent's hostname, port, resources, attributes and domain. It has no ID.
     pub info: AgentInfo,
+    /// The directories that the members of teams may mount. They are reported as attributes, but
+    /// are no part of `info`, so that a change is not a reconfiguration.
+    pub listed_host_paths: Vec<String>,
     /// The version reported to the masters.
     pub version: String,
     /// The `host:port` address of the agent's HTTP endpoint.
@@ -91,6 +94,7 @@ impl Config {
     pub fn new(info: AgentInfo, address: impl Into<String>, version: impl Into<String>) -> Self {
         Self {
             info,
+            listed_host_paths: Vec::new(),
             version: version.into(),
             address: address.into(),
             ip: "127.0.0.1".to_string(),

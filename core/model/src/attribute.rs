@@ -40,6 +40,22 @@ pub fn first<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a Attribut
     attributes.iter().find(|attribute| attribute.name == name)
 }
 
+/// Returns the attribute of the agents that let the members of teams mount a host path. A path with
+/// characters that attributes or constraints reserve has none.
+pub fn of_host_path(path: &str) -> Option<Attribute> {
+    let parts: Vec<&str> = path.split('/').filter(|it| !it.is_empty()).collect();
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
+    let is_valid = path.starts_with('/') && path.chars().all(is_plain) && !parts.contains(&"..");
+    is_valid.then(|| Attribute {
+        name: format!("host_path/{}", parts.join("/")),
+        r#type: value::Type::Text.into(),
+        text: Some(value::Text {
+            value: "listed".to_owned(),
+        }),
+        ..Attribute::default()
+    })
+}
+
 /// Returns the text of an attribute of type TEXT.
 pub fn text_of(attribute: &Attribute) -> Option<&str> {
     if attribute.r#type != value::Type::Text as i32 {

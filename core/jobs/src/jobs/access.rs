@@ -13,6 +13,7 @@ mod drains;
 mod edits;
 mod forbidden;
 mod guarded;
+mod host_paths;
 mod judge;
 mod lookups;
 

@@ -60,9 +60,15 @@ pub enum Forbidden {
     ImageUser,
     #[error(
         "Not authorized to use 'host_path', because it could mount the files of other teams: \
-         remove it, or ask an administrator to submit the job"
+         remove it, or ask an administrator to submit the job or to list the directory in the \
+         agents' --host-path-volumes"
     )]
     HostPath,
+    #[error(
+        "Not authorized to use a 'host_path' below '{0}', because it could be a link to the files \
+         of other teams: mount '{0}' itself"
+    )]
+    BelowHostPath(String),
     #[error(
         "Not authorized to use 'identity.all_teams', which shows the services of all teams: remove \
          it, or ask an administrator to submit the job"

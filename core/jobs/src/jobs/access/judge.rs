@@ -136,8 +136,9 @@ impl Judge<'_> {
             name,
             image_user,
             priority,
-            volumes,
             identity,
+            // `check_host_paths` covers this field.
+            volumes: _,
             // `check_owner` covers these fields.
             user: _,
             team: _,
@@ -204,9 +205,7 @@ impl Judge<'_> {
         if *image_user && self.check_owner(Owner { team, user: "root" }).is_err() {
             return Err(Forbidden::ImageUser);
         }
-        if volumes.iter().any(|it| it.host_path.is_some()) && !rights.may_reach_host(spec.owner()) {
-            return Err(Forbidden::HostPath);
-        }
+        self.check_host_paths(jobs, spec)?;
         let is_administrator =
             || rights.allows(Action::ManageTeams, None) && rights.sees_everything();
         if identity.as_ref().is_some_and(|it| it.all_teams) && !is_administrator() {

@@ -303,3 +303,33 @@ fn reasons_name_a_role_only_for_readers_who_see_it() {
         }
     }
 }
+
+#[test]
+fn member_mounts_a_directory_only_on_the_agents_that_list_it() {
+    let mut world = World::new(&[8, 8, 8]);
+    let (listing, host) = world.agents.iter_mut().nth(1).unwrap();
+    let listing = listing.clone();
+    (host.attributes).insert("host_path/srv/data".to_owned(), "listed".to_owned());
+    world.run(1);
+    let mounting = |path: &str, constraint: &str| Spec {
+        volumes: vec![
+            serde_json::from_value(serde_json::json!({"path": "a", "host_path": path})).unwrap(),
+        ],
+        constraints: vec![constraint.to_owned()],
+        ..in_team("shop", web("ok 9000", 3))
+    };
+    let listed = "host_path/srv/data == listed";
+    for (path, constraint, advice) in [
+        ("/srv/data", "rack != a", "an administrator"),
+        ("/srv", "host_path/srv == listed", "an administrator"),
+        ("/srv/database", listed, "an administrator"),
+        ("/srv/data/link", listed, "mount '/srv/data' itself"),
+        ("/srv/data/..", listed, "mount '/srv/data' itself"),
+    ] {
+        let refusal = forbidden(submit(&mut world, "ann", mounting(path, constraint)));
+        assert!(refusal.to_string().contains(advice), "{path}: {refusal}");
+    }
+    submit(&mut world, "ann", mounting("/srv/data/", listed)).unwrap();
+    world.run(5);
+    assert_eq!(world.places("web"), [listing.as_str(); 3]);
+}

@@ -40,6 +40,7 @@ impl Request {
         };
         for spec in &mut specs {
             self.assign_team(spec)?;
+            judge.constrain_host_paths(spec);
             judge
                 .check_owner(spec.owner())
                 .map_err(|it| rejected(&it.into()))?;
