@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 from caprock import Operator
 
@@ -32,7 +33,11 @@ class Cluster:
 
     def leader_first(self) -> list[str]:
         """Lists the leader first, so that a client's stream comes from it and breaks with it."""
-        with Operator(self.masters) as operator:
+        # Otherwise later clients would start at the master that has answered this one.
+        with (
+            patch.dict(os.environ, XDG_CONFIG_HOME="", HOME=""),
+            Operator(self.masters) as operator,
+        ):
             info = operator.get("GET_MASTER")["get_master"]["master_info"]
         leader = f"{info['address']['ip']}:{info['address']['port']}"
         assert leader in self._pids, info
@@ -40,6 +45,15 @@ class Cluster:
 
     def kill(self, master: str) -> None:
         os.kill(self._pids[master], signal.SIGKILL)
+
+    @contextmanager
+    def frozen(self, master: str) -> Iterator[None]:
+        """Its connections stay open and silent, as when its machine loses power."""
+        os.kill(self._pids[master], signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(self._pids[master], signal.SIGCONT)
 
     @contextmanager
     def restarted_agent(self) -> Iterator[None]:

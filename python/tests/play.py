@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
-from caprock.steps import Emit, Message, Open, Pause, Read, Send, Step, Steps, Turn
+from caprock.steps import Answer, Emit, Message, Open, Pause, Pending, Read, Send, Step, Steps, Turn
 
 T = TypeVar("T")
 
@@ -17,7 +17,7 @@ class Over(Exception):
 
 class Play:
     def __init__(self, outcomes: Iterable[Any]) -> None:
-        """`outcomes` answer the steps Send, Open and Read, in this order."""
+        """`outcomes` answer the steps Send, Open and Read, in this order. Probes succeed."""
         self.outcomes = list(outcomes)
         self.now = 0.0
         self.asked: list[Step] = []
@@ -35,6 +35,9 @@ class Play:
             except StopIteration as end:
                 value: T = end.value
                 return value
+            if isinstance(step, Send) and step.request.is_probe:
+                result = _done(Answer(200))
+                continue
             self.asked.append(step)
             result = None
             if isinstance(step, Pause):
@@ -45,7 +48,7 @@ class Play:
             elif isinstance(step, (Send, Open, Read)):
                 if not self.outcomes:
                     raise Over(step)
-                result = self.outcomes.pop(0)
+                result = _done(self.outcomes.pop(0))
 
     def _end_turn(self) -> None:
         self.turns -= 1
@@ -69,6 +72,12 @@ class Play:
     @property
     def events(self) -> list[Message]:
         return [step.event for step in self.asked if isinstance(step, Emit)]
+
+
+def _done(outcome: object) -> Pending:
+    pending = Pending()
+    pending.finish(outcome)
+    return pending
 
 
 def record(event: Message) -> bytes:

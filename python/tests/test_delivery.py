@@ -6,8 +6,9 @@ import pytest
 from play import Play
 
 from caprock import Refused, Unreachable
-from caprock.delivery import AnyMaster, Call, deliver
+from caprock.delivery import Call, deliver
 from caprock.masters import Masters
+from caprock.routing import AnyMaster
 from caprock.steps import Answer, Lost
 
 DONE = Answer(202)
@@ -17,7 +18,7 @@ BROKEN = Lost("connection reset", sent=True)
 
 def send(play: Play, masters: str = "a:1,b:2", repeatable: bool = True) -> Answer:
     call = Call("/x", {"type": "REVIVE"}, headers={"key": "k"}, repeatable=repeatable)
-    return play.run(deliver(AnyMaster(Masters(masters)), call, play.clock, 10))
+    return play.run(deliver(AnyMaster(Masters(masters), play.clock), call, play.clock, 10))
 
 
 def test_a_redirect_leads_to_the_leader() -> None:
@@ -37,19 +38,19 @@ def test_masters_are_tried_in_turn_and_retried_after_a_pause() -> None:
     play = Play([REFUSED_CONNECTION, BROKEN, DONE])
     assert send(play) == DONE
     assert play.urls == ["http://a:1/x", "http://b:2/x", "http://a:1/x"]
-    assert play.pauses == [0, 0.1]
+    assert play.pauses == [0.1]
 
 
 def test_retry_after_is_honoured_once_all_masters_were_tried() -> None:
-    play = Play([Answer(503, {"retry-after": "3"}), Answer(503), DONE])
+    play = Play([Answer(503, {"retry-after": "3"}), Answer(503, {"retry-after": "4"}), DONE])
     assert send(play) == DONE
-    assert play.pauses == [0, 3]
+    assert play.now == 3
 
 
 def test_any_call_is_retried_after_429() -> None:
-    play = Play([Answer(429, {"retry-after": "2"}), Answer(429), DONE])
+    play = Play([Answer(429, {"retry-after": "2"}), Answer(429, {"retry-after": "2"}), DONE])
     assert send(play, repeatable=False) == DONE
-    assert play.pauses == [0, 2]
+    assert play.now == 2
 
 
 def test_every_attempt_carries_the_same_key() -> None:

@@ -1,11 +1,12 @@
-"""A scheduler continues when the leader of three masters, which holds its stream, is killed."""
+"""Clients continue when the leader of three masters, which they use, is killed or frozen."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
 
-from cluster import Cluster
+import pytest
+from cluster import Cluster, wait_until
 from frameworks import (
     FRAMEWORK,
     await_event,
@@ -16,7 +17,16 @@ from frameworks import (
     task,
 )
 
-from caprock import AsyncScheduler, Operator, Scheduler
+from caprock import (
+    AsyncJobs,
+    AsyncOperator,
+    AsyncScheduler,
+    Jobs,
+    Operator,
+    Scheduler,
+    Services,
+    transport,
+)
 
 
 def test_scheduler_survives_a_failover(quorum: Cluster, tmp_path: Path) -> None:
@@ -62,3 +72,67 @@ def test_async_scheduler_with_followers_that_redirect(redirecting_quorum: Cluste
             await scheduler.teardown()
 
     asyncio.run(scenario())
+
+
+@pytest.fixture
+def no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leaves only the probes to notice a silent master."""
+    monkeypatch.setattr(transport, "ANSWER_SECONDS", None)
+    monkeypatch.setattr(transport, "SILENCE_SECONDS", None)
+
+
+@pytest.mark.usefixtures("no_timeouts")
+def test_scheduler_without_failover_timeout_keeps_its_task_at_a_frozen_leader(
+    quorum: Cluster, tmp_path: Path
+) -> None:
+    gate = tmp_path / "gate"
+    masters = quorum.leader_first()
+    with Scheduler(masters, {**FRAMEWORK, "failover_timeout": 0}) as scheduler:
+        offers = await_event(scheduler, is_offer)["offers"]["offers"]
+        scheduler.launch(offers[0], [task("survivor", f"until [ -e {gate} ]; do sleep 0.1; done")])
+        await_event(scheduler, has_state("survivor", "TASK_RUNNING"))
+        with quorum.frozen(masters[0]):
+            scheduler.revive()
+        with Operator(masters[0]) as thawed:
+            assert len(thawed.get("GET_FRAMEWORKS")["get_frameworks"]["frameworks"]) == 1
+        gate.touch()
+        await_event(scheduler, has_state("survivor", "TASK_FINISHED"))
+        scheduler.teardown()
+
+
+@pytest.mark.usefixtures("no_timeouts")
+def test_async_clients_that_were_given_only_the_frozen_leader_continue(quorum: Cluster) -> None:
+    leader = quorum.leader_first()[0]
+
+    async def scenario() -> None:
+        async with (
+            AsyncJobs(leader) as jobs,
+            AsyncOperator(leader) as operator,
+            operator.subscribe() as events,
+        ):
+            assert is_subscribed(await events.__anext__())
+            assert await jobs.summaries() == []
+            with quorum.frozen(leader):
+                (job,) = await jobs.submit(
+                    {"name": "once", "command": "true", "user": str(FRAMEWORK["user"])}
+                )
+                async with AsyncJobs(leader) as later:
+                    await later.wait(job)
+                while not is_subscribed(await events.__anext__()):
+                    pass
+        async with AsyncJobs(leader) as thawed:
+            assert [it["id"] for it in await thawed.summaries(finished=True)] == [job]
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.usefixtures("no_timeouts")
+def test_logs_and_lookups_need_no_quorum(quorum: Cluster) -> None:
+    masters = quorum.leader_first()
+    with Jobs(masters) as jobs, Services(masters) as services, Services(masters[2]) as last:
+        jobs.deploy({"name": "web", "command": "echo hello; exec sleep 100", "service": True})
+        wait_until(lambda: "hello" in jobs.logs("web"), "the task has written its line")
+        wait_until(lambda: bool(last.instances("web")), "the last master knows the task")
+        with quorum.frozen(masters[0]), quorum.frozen(masters[1]):
+            assert "hello" in jobs.logs("web")
+            assert len(services.instances("web")) == 1

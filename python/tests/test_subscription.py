@@ -9,6 +9,7 @@ from play import Over, Play, record
 
 from caprock import NotAnExecutor, Refused, SubscriptionEnded, Unreachable
 from caprock.executor import ExecutorSession, seconds
+from caprock.masters import Masters
 from caprock.scheduler import SchedulerSession
 from caprock.steps import Answer, Lost, Message
 
@@ -28,7 +29,7 @@ ENVIRONMENT = {
 
 def scheduler(play: Play) -> SchedulerSession:
     return SchedulerSession(
-        "a:1,b:2", {"name": "n", "user": "u"}, ["r"], ("me", "x"), 10, play.clock
+        Masters("a:1,b:2"), {"name": "n", "user": "u"}, ["r"], ("me", "x"), 10, play.clock
     )
 
 
@@ -47,6 +48,14 @@ def test_a_scheduler_subscribes_again_as_the_same_framework() -> None:
     headers = [step.request.headers for step in play.requests]
     assert len({header["Caprock-Idempotency-Key"] for header in headers}) == 1
     assert headers[0]["Authorization"] == "Basic " + base64.b64encode(b"me:x").decode()
+
+
+def test_scheduler_whose_stream_was_replaced_by_its_own_attempt_subscribes_again() -> None:
+    moved = record({"type": "ERROR", "error": {"message": "Scheduler moved to another master"}})
+    play = Play([OPEN, SUBSCRIBED + moved, OPEN, SUBSCRIBED])
+    with pytest.raises(Over):
+        play.run(scheduler(play).subscription.run())
+    assert [event["type"] for event in play.events] == ["SUBSCRIBED"] * 2
 
 
 def test_heartbeats_are_not_passed_on() -> None:

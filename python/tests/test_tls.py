@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 from cluster import running_cluster, wait_until
+from frameworks import FRAMEWORK, is_subscribed
 
-from caprock import AsyncOperator, CaprockError, Operator, Refused, Unreachable
+from caprock import AsyncOperator, AsyncScheduler, CaprockError, Operator, Refused, Unreachable
 from mesos import MesosClient
 
 
@@ -55,6 +56,21 @@ def test_mesos_client_runs_a_task(secure: SecureCluster) -> None:
         wait_until(lambda: client.get_tasks()[0]["state"] == "TASK_FINISHED", "it has finished")
     finally:
         client.close()
+
+
+def test_schedulers_use_the_login_of_the_context(secure: SecureCluster, config: Path) -> None:
+    context = f'masters = ["{secure.master}"]\nidentity = "{secure.ca.parent}"'
+    (config / "contexts.toml").write_text(f'current = "lab"\n[contexts.lab]\n{context}')
+    client = MesosClient(secure.master)
+    assert client.register_framework("login", "1")
+    client.close()
+
+    async def subscribe() -> None:
+        async with AsyncScheduler(None, FRAMEWORK) as scheduler:
+            assert is_subscribed(await scheduler.events.__anext__())
+            await scheduler.teardown()
+
+    asyncio.run(subscribe())
 
 
 def test_ssl_cert_file_names_the_ca(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:

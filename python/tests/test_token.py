@@ -36,6 +36,9 @@ def test_current_token_goes_to_masters_unless_there_is_a_password(
     assert sent("/jobs") == "Bearer third"
     assert sent("/jobs", Authorization="Basic YTpi") == "Basic YTpi"
     assert sent("/api/v1/executor") is None
+    with httpx.Client() as client:
+        probe = Request("GET", "http://a:1/ready", {}, b"", is_probe=True)
+        assert "authorization" not in transport.request(client, probe).headers
 
 
 @pytest.mark.parametrize(("valid_for", "runs"), [(3600, 1), (-1, 2)])

@@ -12,6 +12,7 @@ from play import Over, Play
 
 from caprock import AsyncJobs, Job, JobFailed, Jobs, WaitTimeout
 from caprock.job_requests import JobRequests
+from caprock.masters import Masters
 from caprock.steps import HELD_MAX, Answer
 
 QUEUED = {"id": 7, "name": "step", "kind": "batch", "state": "queued"}
@@ -28,7 +29,7 @@ def parts_after(gate: int, count: int) -> list[Job]:
 
 def busy_client(play: Play) -> JobRequests:
     """Returns a client whose other waits hold as many reads as they may."""
-    requests = JobRequests("m:1", None, 30, play.clock)
+    requests = JobRequests(Masters("m:1"), None, 30, play.clock)
     for _ in range(HELD_MAX):
         requests._waits.held.acquire()
     return requests

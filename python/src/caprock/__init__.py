@@ -1,8 +1,9 @@
 """Clients of the Mesos v1 HTTP API that follow the leader of a Caprock cluster.
 
     core (no I/O)                                        shells
-    masters, recordio                                    blocking      threads
-    delivery      one call, until it is answered    ◄──  nonblocking   asyncio
+    masters       the given and the learned addresses    blocking, threaded_io
+    routing       which master to use, by probing   ◄──  nonblocking, async_io
+    delivery      one call, until it is answered         members_file
     subscription  one event stream, over failovers
     scheduler, executor, operator, job_requests: the contents of calls
     results       the result of a job or a deployment in its status

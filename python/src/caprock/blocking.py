@@ -5,21 +5,19 @@ from __future__ import annotations
 import contextlib
 import os
 import queue
-import socket
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Callable, TypeVar
-
-import httpx
 
 from . import settings, transport
 from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import LANES, Emit, Lost, Message, Open, Pause, Read, Send, Step, Steps, Turn
+from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn
 from .subscription import Subscription
+from .threaded_io import ThreadedIo
 from .transport import File, Tls
 
 T = TypeVar("T")
@@ -54,15 +52,14 @@ class _Closing:
 
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
-        self._tls = tls
-        self._client = httpx.Client(**transport.options(transport.ANSWER_SECONDS, tls))
+        self._io = ThreadedIo(transport.ANSWER_SECONDS, tls)
         self._lanes = {lane: threading.Semaphore(width) for lane, width in LANES.items()}
 
     def run(self, steps: Steps[T]) -> T:
         return _run(steps, self._carry_out)
 
     def close(self) -> None:
-        self._client.close()
+        self._io.close()
 
     def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
@@ -70,13 +67,7 @@ class _Caller(_Closing):
         if isinstance(step, Turn):
             self._lanes[step.lane].acquire()
             return self._lanes[step.lane].release
-        assert isinstance(step, Send), step
-        try:
-            request = transport.request(self._client, step.request, self._tls)
-            response = self._client.send(request)
-        except httpx.TransportError as error:
-            return transport.lost(error)
-        return transport.answer(response, response.content)
+        return self._io.carry_out(step)
 
 
 class EventStream(_Closing, Iterator[Message]):
@@ -86,15 +77,10 @@ class EventStream(_Closing, Iterator[Message]):
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
     ) -> None:
         self._subscription = subscription
-        self._tls = tls
-        self._client = httpx.Client(**transport.options(silence_seconds, tls))
+        self._io = ThreadedIo(silence_seconds, tls)
         self._events: queue.Queue[Message | None] = queue.Queue()
         self._error: Exception | None = None
         self._closed = threading.Event()
-        # Guards the response, so that closing the stream cannot miss a new one.
-        self._lock = threading.Lock()
-        self._response: httpx.Response | None = None
-        self._pieces: Iterator[bytes] = iter(())
         threading.Thread(target=self._follow, name="caprock-events", daemon=True).start()
 
     def __next__(self) -> Message:
@@ -107,9 +93,7 @@ class EventStream(_Closing, Iterator[Message]):
     def close(self) -> None:
         self._subscription.close()
         self._closed.set()
-        with self._lock:
-            if self._response is not None:
-                _hang_up(self._response)
+        self._io.hang_up()
 
     def _follow(self) -> None:
         try:
@@ -120,42 +104,14 @@ class EventStream(_Closing, Iterator[Message]):
             self._events.put(None)
             # An executor must stay connected to report the terminal states of its tasks.
             self._closed.wait()
-            self._client.close()
+            self._io.close()
 
     def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Emit):
             return self._events.put(step.event)
         if isinstance(step, Pause):
             return self._closed.wait(step.seconds)
-        try:
-            if isinstance(step, Read):
-                return next(self._pieces, b"")
-            assert isinstance(step, Open), step
-            return self._open(step)
-        except httpx.TransportError as error:
-            return transport.lost(error)
-
-    def _open(self, step: Open) -> Any:
-        request = transport.request(self._client, step.request, self._tls)
-        response = self._client.send(request, stream=True)
-        if response.status_code != 200:
-            return transport.answer(response, response.read())
-        with self._lock:
-            if self._closed.is_set():
-                response.close()
-                return Lost("closed by this client", sent=True)
-            if self._response is not None:
-                self._response.close()
-            self._response = response
-        self._pieces = response.iter_raw()
-        return transport.answer(response, b"")
-
-
-def _hang_up(response: httpx.Response) -> None:
-    """Closes the connection, even while another thread is reading from it."""
-    connection = response.extensions["network_stream"].get_extra_info("socket")
-    with contextlib.suppress(OSError):  # the connection is already closed
-        connection.shutdown(socket.SHUT_RDWR)
+        return self._io.carry_out(step)
 
 
 class Operator(_Closing):
@@ -174,7 +130,7 @@ class Operator(_Closing):
         found = settings.find(masters, credentials, ca_file, cert_file, key_file)
         self._tls = found.tls
         self._session = OperatorSession(
-            found.urls, found.credentials, patience_seconds, time.monotonic
+            found.masters(), found.credentials, patience_seconds, time.monotonic
         )
         self._caller = _Caller(self._tls)
 
@@ -199,12 +155,12 @@ class Scheduler(_Closing, SchedulerCalls[None]):
 
     Calls wait up to `patience_seconds` for a leader. After closing, the framework remains for its
     `failover_timeout`, and another scheduler can resume it by passing its id in `framework`.
-    `teardown` removes the framework.
+    `teardown` removes the framework. If `masters` is None, they are those of the CLI's context.
     """
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Addresses | None,
         framework: Message,
         *,
         suppressed_roles: Iterable[str] = (),
@@ -214,10 +170,15 @@ class Scheduler(_Closing, SchedulerCalls[None]):
         key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
-        self._tls = Tls(ca_file, cert_file, key_file)
-        masters = self._tls.urls(masters)
+        found = settings.find(masters, credentials, ca_file, cert_file, key_file)
+        self._tls = found.tls
         self._session = SchedulerSession(
-            masters, framework, suppressed_roles, credentials, patience_seconds, time.monotonic
+            found.masters(),
+            framework,
+            suppressed_roles,
+            found.credentials,
+            patience_seconds,
+            time.monotonic,
         )
         self._caller = _Caller(self._tls)
         self.events = EventStream(self._session.subscription, transport.SILENCE_SECONDS, self._tls)

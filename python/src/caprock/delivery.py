@@ -5,18 +5,21 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import math
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, Union
 
 from .errors import CaprockError, Refused, Unreachable
-from .masters import Masters, redirect_target
-from .steps import Answer, Lost, Message, Open, Pause, Request, Send, Steps
+from .masters import DISCOVER, redirect_target
+from .steps import Answer, Lost, Message, Open, Pause, Pending, Request, Send, Steps, Wait
 
 # A master redirects only to the leader, but the leader may change meanwhile.
 REDIRECTS_MAX = 5
 RETRY_SECONDS = 0.1
+# If the state behind an answer is older, its master may be cut off from the others.
+AGE_MS_MAX = 500
 PROBLEM = "application/problem+json"
 
 Clock = Callable[[], float]
@@ -47,84 +50,187 @@ class Call:
     method: str = "POST"
     # If set, these bytes are sent instead of the message.
     body: bytes | None = None
+    is_read: bool = False
+    # The master may hold the call until something changes, so a late answer is normal.
+    is_held: bool = False
+    # Returns the headers that differ between attempts.
+    attempt_headers: Callable[[], Mapping[str, str]] = dict
 
-    def request(self, url: str, headers: Mapping[str, str]) -> Request:
-        json_type = {"Content-Type": "application/json", "Accept": "application/json"}
+    def request(self, endpoint: Endpoint) -> Request:
+        headers = {"Content-Type": "application/json", "Accept": "application/json", **DISCOVER}
+        headers |= {**self.headers, **self.attempt_headers()}
+        if endpoint.stream_id:
+            headers["Mesos-Stream-Id"] = endpoint.stream_id
         body = json.dumps({**self.ids, **self.message}).encode() if self.body is None else self.body
-        return Request(self.method, url + self.path, {**json_type, **self.headers, **headers}, body)
+        return Request(self.method, endpoint.url + self.path, headers, body)
 
 
 @dataclass(frozen=True)
 class Endpoint:
     url: str
-    headers: Mapping[str, str] = field(default_factory=dict)
+    stream_id: str | None = None
 
 
 class Route(Protocol):
-    """Selects the endpoint for the next attempt of a call."""
+    """Selects the endpoints for the attempts of a call."""
 
-    def endpoint(self) -> Endpoint | None:
-        """Returns the endpoint, or None if there is none at the moment."""
+    def endpoints(self) -> list[Endpoint]:
+        """Returns the endpoints that exist at the moment, the best one first."""
 
-    def pause_after(self, outcome: Outcome) -> float:
-        """Records a failed attempt, and returns the seconds to wait before the next one."""
+    def choose(self, call: Call, candidates: Sequence[Endpoint]) -> Steps[Endpoint | None]:
+        """Returns the endpoint for an attempt, preferably the first candidate."""
+
+    def watch(
+        self, call: Call, slow: Endpoint, since: float, work: Sequence[Pending]
+    ) -> Steps[Endpoint | None]:
+        """Waits a while for some of `work`. Returns the best endpoint if it has found one."""
+
+    def leave_if_cut_off(self, url: str) -> Steps[bool]:
+        """Returns True if a master that has sent old data is not ready, and another one is."""
+
+    def note(self, url: str, outcome: Outcome) -> None:
+        """Records the outcome of an attempt."""
 
 
-class AnyMaster:
-    """A route to any responding master. It waits only after all masters have failed."""
+@dataclass(frozen=True)
+class Attempt:
+    call: Call
+    endpoint: Endpoint
+    pending: Pending
+    started_at: float
+    # The endpoints that have redirected to this one.
+    via: tuple[Endpoint, ...]
 
-    def __init__(self, masters: Masters) -> None:
-        self._masters = masters
-        self._failures = 0
-        self._pause = RETRY_SECONDS
-
-    def endpoint(self) -> Endpoint:
-        return Endpoint(self._masters.current)
-
-    def pause_after(self, outcome: Outcome) -> float:
-        self._masters.next()
-        self._failures += 1
-        self._pause = max(self._pause, retry_after(outcome))
-        if self._failures % len(self._masters.urls):
-            return 0
-        pause, self._pause = self._pause, RETRY_SECONDS
-        return pause
+    @property
+    def answer(self) -> Answer:
+        answer: Answer = self.pending.outcome
+        return answer
 
 
 def deliver(
     route: Route, call: Call, clock: Clock, patience_seconds: float, since: float | None = None
 ) -> Steps[Answer]:
     """Delivers a call, and returns the successful response. Retries count from `since` or now."""
-    deadline = (clock() if since is None else since) + patience_seconds
-    problem = "there is no connection to a master"
-    while True:
-        endpoint = route.endpoint()
-        pause = RETRY_SECONDS
-        if endpoint is not None:
-            url, outcome = yield from attempt(Send, endpoint, call)
-            if isinstance(outcome, Answer) and outcome.status in (200, 202, 304):
-                return outcome
-            error = failure(url, outcome)
-            if not may_repeat(call, outcome):
-                raise error
-            problem = str(error)
-            pause = route.pause_after(outcome)
-        if clock() + pause > deadline:
-            raise Unreachable(f"gave up after {patience_seconds:g} s: {problem}")
-        yield Pause(pause)
+    return (yield from Delivery(route, lambda: call, clock).run(patience_seconds, since)).answer
 
 
-def attempt(
-    kind: type[Send] | type[Open], endpoint: Endpoint, call: Call
-) -> Steps[tuple[str, Outcome]]:
-    """Makes one attempt, following redirects, and returns the final endpoint and its response."""
-    url = endpoint.url
-    for _ in range(REDIRECTS_MAX + 1):
-        outcome: Outcome = yield kind(call.request(url, endpoint.headers))
-        if isinstance(outcome, Lost) or outcome.status != 307:
-            return url, outcome
-        url = redirect_target(url, outcome.headers.get("location", ""))
-    return endpoint.url, Lost("too many redirects: the masters disagree on the leader", sent=False)
+class Delivery:
+    """The attempts of one call. A slow attempt continues beside the next, and either may win."""
+
+    def __init__(
+        self,
+        route: Route,
+        new_call: Callable[[], Call],
+        clock: Clock,
+        superseded: list[Pending] | None = None,
+    ) -> None:
+        """With `superseded`, the call opens a stream. Each attempt then replaces the earlier ones
+        at the leader, so only the latest can win, and the others are added to that list."""
+        self._route = route
+        self._new_call = new_call
+        self._clock = clock
+        self._superseded = superseded
+        self._in_flight: list[Attempt] = []
+        self._latest: Attempt | None = None
+        # When each endpoint that has failed may be tried again.
+        self._retry_at: dict[Endpoint, float] = {}
+        self._has_seen_old = False
+        self._problem = "there is no connection to a master"
+
+    def run(self, patience_seconds: float, since: float | None = None) -> Steps[Attempt]:
+        deadline = (self._clock() if since is None else since) + patience_seconds
+        try:
+            while True:
+                if done := next((it for it in self._in_flight if it.pending.is_done), None):
+                    self._in_flight.remove(done)
+                    if (yield from self._has_succeeded(done)):
+                        return done
+                # After the deadline, only an attempt at a master that seems alive may finish.
+                elif self._in_flight and (
+                    self._clock() <= deadline or self._latest in self._in_flight
+                ):
+                    yield from self._watch(deadline)
+                elif not (yield from self._try_next(deadline)):
+                    raise Unreachable(f"gave up after {patience_seconds:g} s: {self._problem}")
+        finally:
+            for attempt in self._in_flight:
+                attempt.pending.close()
+
+    def _try_next(self, deadline: float) -> Steps[bool]:
+        """Starts an attempt or pauses. Returns False if there is no time left."""
+        call, now = self._new_call(), self._clock()
+        endpoints = sorted(self._route.endpoints(), key=self._due_at)
+        due_at = self._due_at(endpoints[0]) if endpoints else now + RETRY_SECONDS
+        if max(due_at, now) > deadline and (self._retry_at or not endpoints):
+            return False
+        if due_at > now:
+            yield Pause(min(due_at - now, RETRY_SECONDS))
+            return True
+        candidates = [it for it in endpoints if self._due_at(it) <= now]
+        chosen = yield from self._route.choose(call, candidates)
+        if chosen is not None and self._due_at(chosen) <= self._clock():
+            yield from self._start(chosen)
+        else:
+            self._postpone(candidates[:1], RETRY_SECONDS)
+        return True
+
+    def _watch(self, deadline: float) -> Steps[None]:
+        latest, work = self._in_flight[-1], [it.pending for it in self._in_flight]
+        # Even a call without patience gets past a silent master.
+        if not latest.call.repeatable or self._clock() > deadline + 1:
+            yield Wait(work, 1)
+            return
+        better = yield from self._route.watch(latest.call, latest.endpoint, latest.started_at, work)
+        if better is not None and self._is_free(better) and not any(it.is_done for it in work):
+            yield from self._start(better)
+
+    def _start(self, endpoint: Endpoint, via: tuple[Endpoint, ...] = ()) -> Steps[None]:
+        call = self._new_call()
+        if self._superseded is None:
+            pending = yield Send(call.request(endpoint))
+        else:
+            self._superseded += [it.pending for it in self._in_flight]
+            self._in_flight.clear()
+            pending = yield Open(call.request(endpoint))
+        self._latest = Attempt(call, endpoint, pending, self._clock(), via)
+        self._in_flight.append(self._latest)
+
+    def _has_succeeded(self, attempt: Attempt) -> Steps[bool]:
+        url, path = attempt.endpoint.url, (*attempt.via, attempt.endpoint)
+        outcome: Outcome = attempt.pending.outcome
+        self._route.note(url, outcome)
+        # Only once, because an old answer is better than none.
+        if is_old(outcome) and not self._has_seen_old:
+            self._has_seen_old = True
+            if (yield from self._route.leave_if_cut_off(url)):
+                return False
+        successes = (200, 202, 304) if self._superseded is None else (200,)
+        if isinstance(outcome, Answer) and outcome.status in successes:
+            return True
+        if isinstance(outcome, Answer) and outcome.status == 307:
+            leader = redirect_target(url, outcome.headers.get("location", ""))
+            target = Endpoint(leader, attempt.endpoint.stream_id)
+            if len(path) > REDIRECTS_MAX:
+                self._problem = "too many redirects: the masters disagree on the leader"
+            elif self._is_free(target):
+                yield from self._start(target, path)
+                return False
+        elif may_repeat(attempt.call, outcome):
+            self._problem = str(failure(url, outcome))
+        else:
+            raise failure(url, outcome)
+        self._postpone(path, max(RETRY_SECONDS, retry_after(outcome)))
+        return False
+
+    def _postpone(self, endpoints: Sequence[Endpoint], seconds: float) -> None:
+        self._retry_at.update(dict.fromkeys(endpoints, self._clock() + seconds))
+
+    def _due_at(self, endpoint: Endpoint) -> float:
+        return self._retry_at.get(endpoint, -math.inf)
+
+    def _is_free(self, endpoint: Endpoint) -> bool:
+        is_busy = any(it.endpoint == endpoint for it in self._in_flight)
+        return not is_busy and self._due_at(endpoint) <= self._clock()
 
 
 def may_repeat(call: Call, outcome: Outcome) -> bool:
@@ -141,6 +247,12 @@ def is_stream_unknown(answer: Answer) -> bool:
     """Whether the call was ignored because the new leader does not know its stream."""
     lost = {403: b"not subscribed", 400: b"didn't match the stream ID"}
     return answer.status in lost and lost[answer.status] in answer.body
+
+
+def is_old(outcome: Outcome) -> bool:
+    """Whether a master has answered from its last known state."""
+    age = outcome.headers.get("caprock-age-ms", "") if isinstance(outcome, Answer) else ""
+    return age.isdecimal() and int(age) > AGE_MS_MAX
 
 
 def retry_after(outcome: Outcome) -> float:

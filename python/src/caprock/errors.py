@@ -66,8 +66,14 @@ class JobFailed(CaprockError):
 class WaitTimeout(CaprockError, TimeoutError):
     """A job has not finished or become ready in time. It keeps running."""
 
-    def __init__(self, status: JobStatus, seconds: float) -> None:
-        super().__init__(_describe(status, f"is still {status['state']} after {seconds:g} s"))
+    def __init__(self, status: JobStatus, seconds: float, is_current: bool = True) -> None:
+        """Unless `is_current`, no master has answered, and `status` is the last known one."""
+        if is_current:
+            super().__init__(_describe(status, f"is still {status['state']} after {seconds:g} s"))
+        else:
+            last = _describe(status, f"was last seen {status['state']}")
+            super().__init__(f"no result after {seconds:g} s, because no master answered; {last}")
+        self.is_current = is_current
         self.status = status
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import json
+import logging
 import math
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,18 +12,25 @@ from pathlib import Path
 from typing import Any, Literal, TypedDict, Union
 from urllib.parse import quote, urlencode
 
-from .delivery import PROBLEM, AnyMaster, Call, Clock, authorization, deliver, new_key
-from .errors import BadAnswer, CaprockError, JobFailed, Refused, WaitTimeout
+from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
+from .errors import BadAnswer, CaprockError, JobFailed, Refused, Unreachable, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
-from .masters import Addresses, Masters
+from .masters import Masters
 from .results import has_succeeded, open_deployment, standing
+from .routing import AnyMaster
 from .steps import Answer, Lane, Message, Pause, Steps, Turn
 from .waiting import Waits
+
+log = logging.getLogger("caprock")
 
 # The least time between two reads of a job.
 POLL_SECONDS = 0.25
 # How long the leader may hold a read. With an election it must fit into ANSWER_SECONDS.
 BLOCK_SECONDS = 9
+# How long a wait without a timeout continues while no master answers.
+OUTAGE_SECONDS = 600
+# How long a lookup searches for a master with a current answer.
+CURRENT_SECONDS = 1
 DEFAULT_TEAM = "default"
 KEY_HEADER = "Caprock-Idempotency-Key"
 
@@ -45,12 +53,14 @@ class _LogPiece(TypedDict):
 
 class LogPiece(_LogPiece, total=False):
     task: str
+    # Without a leader, the age of the state in which the task was looked up.
+    state_age_ms: int
 
 
 class JobRequests:
     def __init__(
         self,
-        masters: Addresses,
+        masters: Masters,
         credentials: tuple[str, str] | None,
         patience_seconds: float,
         clock: Clock,
@@ -58,7 +68,7 @@ class JobRequests:
         token_file: Path | None = None,
     ) -> None:
         self._token_file = token_file
-        self._masters = Masters(masters)
+        self._route = AnyMaster(masters, clock)
         self._authorization = authorization(credentials)
         self._patience_seconds = patience_seconds
         self._clock = clock
@@ -171,7 +181,13 @@ class JobRequests:
     ) -> Steps[JobStatus]:
         asked = self._clock()
         deadline = begun + (math.inf if timeout_seconds is None else timeout_seconds)
-        answer = yield from self._exchange("GET", _path("jobs", job), lane="wait")
+        # If no master has ever answered, the addresses may be wrong.
+        patience = self._patience_seconds
+        if self._answered_at > -math.inf:
+            patience = max(patience, self._wait_patience(deadline))
+        answer = yield from self._exchange(
+            "GET", _path("jobs", job), lane="wait", patience=patience
+        )
         status: JobStatus = _decode(answer)
         if deployment is None and status["kind"] == "service":
             deployment = self._deployments.get(status["id"], open_deployment(status))
@@ -195,15 +211,28 @@ class JobRequests:
             headers = {} if tag is None else {"If-None-Match": tag}
             is_held = yield from self._waits.until_due(status["id"], read_at, deadline)
             asked = self._clock()
-            if not is_held:
-                answer = yield from self._deliver("GET", path, b"", headers, lane="wait")
-                continue
+            if is_held:
+                path += f"?wait={max(0, int(min(BLOCK_SECONDS, deadline - asked)))}"
+            lane: Lane | None = None if is_held else "wait"
+            patience = self._wait_patience(deadline)
             try:
-                seconds = max(0, int(min(BLOCK_SECONDS, deadline - asked)))
-                path = f"{path}?wait={seconds}"
-                answer = yield from self._deliver("GET", path, b"", headers, seconds, lane=None)
+                answer = yield from self._deliver(
+                    "GET", path, b"", headers, lane, patience, is_held
+                )
+            except Unreachable as error:
+                if timeout_seconds is None:
+                    raise
+                raise WaitTimeout(status, timeout_seconds, is_current=False) from error
             finally:
-                self._waits.held.release()
+                if is_held:
+                    self._waits.held.release()
+
+    def _wait_patience(self, deadline: float) -> float:
+        """The job continues while the masters are away, so a wait does too."""
+        if deadline == math.inf:
+            return max(self._patience_seconds, OUTAGE_SECONDS)
+        # Even the last read has the time to find another master.
+        return max(0, deadline - self._clock()) + 2
 
     def _unfinished_batch_jobs(self) -> Steps[set[int]]:
         jobs: list[JobSummary] = _decode((yield from self._exchange("GET", "/jobs", lane=None)))
@@ -215,15 +244,21 @@ class JobRequests:
         return piece
 
     def logs(self, job: JobRef, **parameters: object) -> Steps[str]:
+        piece = yield from self.read_log(job, **parameters)
+        texts, age_ms = [piece["text"]], piece.get("state_age_ms")
+        if age_ms is not None:
+            log.warning(
+                "no leader is available; using the last known state, from %d s ago", age_ms // 1000
+            )
         # A newer job may take the name, and a newer attempt the index.
-        job = job if isinstance(job, int) else (yield from self.status(job))["id"]
-        texts = []
-        while True:
+        if piece["more"] and not isinstance(job, int):
+            path = _path("jobs", job) + ("" if age_ms is None else "?local")
+            job = (yield from self._send("GET", path))["id"]
+        while piece["more"]:
+            parameters.update(task=piece["task"], offset=piece["next_offset"])
             piece = yield from self.read_log(job, **parameters)
             texts.append(piece["text"])
-            if not piece["more"]:
-                return "".join(texts)
-            parameters.update(task=piece["task"], offset=piece["next_offset"])
+        return "".join(texts)
 
     def set_secret(self, name: str, value: str | bytes) -> Steps[None]:
         body = value.encode() if isinstance(value, str) else value
@@ -233,13 +268,13 @@ class JobRequests:
         yield from self._send("DELETE", _path("secrets", name))
 
     def services(self) -> Steps[list[ServiceSummary]]:
-        response = yield from self._send("GET", "/services")
+        response = yield from self._look_up("/services")
         return list(response["services"])
 
     def instances(self, name: str, unhealthy: bool) -> Steps[list[Instance]]:
         path = _path("services", name) + ("?all" if unhealthy else "")
         try:
-            response = yield from self._send("GET", path)
+            response = yield from self._look_up(path)
         except Refused as error:
             # A master of an older release responds with 404 too, but does not name the service.
             if error.status == 404 and name in error.text:
@@ -253,6 +288,14 @@ class JobRequests:
             numbers = [each["number"] for each in instance["ports"] if port in (None, each["name"])]
             found += [(instance["address"], number) for number in numbers[:1]]
         return found
+
+    def _look_up(self, path: str) -> Steps[Any]:
+        """Masters may refuse to answer from old state, but that is better than no answer."""
+        try:
+            patience = min(self._patience_seconds, CURRENT_SECONDS)
+            return _decode((yield from self._exchange("GET", path, patience=patience)))
+        except Unreachable:
+            return (yield from self._send("GET", path + ("&" if "?" in path else "?") + "local"))
 
     def _encode(self, jobs: list[Job]) -> Steps[bytes]:
         """As with `caprock job submit`, a job without a user runs as the local user, or in another
@@ -319,16 +362,17 @@ class JobRequests:
         body: bytes = b"",
         headers: Mapping[str, str] | None = None,
         lane: Lane | None = "call",
+        patience: float | None = None,
     ) -> Steps[Answer]:
         if self._team is None:
-            return (yield from self._deliver(method, path, body, headers, lane=lane))
+            return (yield from self._deliver(method, path, body, headers, lane, patience))
         selection = f"team={quote(self._team, safe='')}"
-        if not self._team_exists and not path.startswith("/services"):
+        if not self._team_exists and not _needs_no_leader(path):
             # An older master would ignore the selection, and change the default team's objects.
             yield from self._deliver("GET", f"/teams?{selection}", lane=lane)
             self._team_exists = True
         path += ("&" if "?" in path else "?") + selection
-        return (yield from self._deliver(method, path, body, headers, lane=lane))
+        return (yield from self._deliver(method, path, body, headers, lane, patience))
 
     def _deliver(
         self,
@@ -336,8 +380,9 @@ class JobRequests:
         path: str,
         body: bytes = b"",
         headers: Mapping[str, str] | None = None,
-        held_seconds: float = 0,
         lane: Lane | None = "call",
+        patience: float | None = None,
+        is_held: bool = False,
     ) -> Steps[Answer]:
         """Without a `lane`, the caller limits how many such requests are in flight."""
         headers = {
@@ -349,19 +394,27 @@ class JobRequests:
         if self._token_file is not None and path.startswith("/services"):
             # The agent replaces the token before it expires.
             headers = {**headers, "Authorization": f"Bearer {self._token_file.read_text()}"}
-        call = Call(path, {}, headers=headers, method=method, body=body)
-        route, patience_seconds = AnyMaster(self._masters), self._patience_seconds + held_seconds
+        is_read = method == "GET"
+        call = Call(
+            path, {}, headers=headers, method=method, body=body, is_read=is_read, is_held=is_held
+        )
+        patience = self._patience_seconds if patience is None else patience
         called_at = self._clock()
         end_turn = None if lane is None else (yield Turn(lane))
         try:
             # Time in the lane counts towards the timeout only while no master responds.
             since = max(called_at, self._answered_at)
-            answer = yield from deliver(route, call, self._clock, patience_seconds, since)
+            answer = yield from deliver(self._route, call, self._clock, patience, since)
         finally:
             if end_turn is not None:
                 end_turn()
         self._answered_at = self._clock()
         return answer
+
+
+def _needs_no_leader(path: str) -> bool:
+    parts = path.partition("?")[0].split("/")
+    return parts[1] == "services" or parts[3:] == ["logs"]
 
 
 def _decode(answer: Answer) -> Any:

@@ -31,7 +31,7 @@ class _Client:
         """
         found = settings.find(masters, credentials, ca_file, cert_file, key_file)
         self._requests = JobRequests(
-            found.urls,
+            found.masters(),
             found.credentials,
             patience_seconds,
             time.monotonic,

@@ -9,14 +9,13 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping
 from typing import Any, Callable, TypeVar
 
-import httpx
-
 from . import settings, transport
+from .async_io import AsyncIo
 from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import LANES, Emit, Lane, Message, Open, Pause, Read, Send, Step, Steps, Turn
+from .steps import LANES, Emit, Lane, Message, Pause, Step, Steps, Turn
 from .subscription import Subscription
 from .transport import File, Tls
 
@@ -52,8 +51,7 @@ class _Closing:
 
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
-        self._tls = tls
-        self._client = httpx.AsyncClient(**transport.options(transport.ANSWER_SECONDS, tls))
+        self._io = AsyncIo(transport.ANSWER_SECONDS, tls)
         # Python 3.9 binds a semaphore to the loop in which it is created, so they are created late.
         self._lanes: dict[Lane, asyncio.Semaphore] = {}
 
@@ -61,7 +59,7 @@ class _Caller(_Closing):
         return await _run(steps, self._carry_out)
 
     async def close(self) -> None:
-        await self._client.aclose()
+        await self._io.close()
 
     async def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
@@ -70,13 +68,7 @@ class _Caller(_Closing):
             lane = self._lanes.setdefault(step.lane, asyncio.Semaphore(LANES[step.lane]))
             await lane.acquire()
             return lane.release
-        assert isinstance(step, Send), step
-        try:
-            request = transport.request(self._client, step.request, self._tls)
-            response = await self._client.send(request)
-        except httpx.TransportError as error:
-            return transport.lost(error)
-        return transport.answer(response, response.content)
+        return await self._io.carry_out(step)
 
 
 class AsyncEventStream(_Closing, AsyncIterator[Message]):
@@ -86,12 +78,9 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
     ) -> None:
         self._subscription = subscription
-        self._tls = tls
-        self._client = httpx.AsyncClient(**transport.options(silence_seconds, tls))
+        self._io = AsyncIo(silence_seconds, tls)
         self._events: asyncio.Queue[Message | None] = asyncio.Queue()
         self._error: Exception | None = None
-        self._response: httpx.Response | None = None
-        self._pieces: AsyncIterator[bytes] | None = None
         self._task = asyncio.get_running_loop().create_task(self._follow())
 
     async def __anext__(self) -> Message:
@@ -105,9 +94,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
         self._subscription.close()
         self._task.cancel()
         await asyncio.wait([self._task])
-        if self._response is not None:
-            await self._response.aclose()
-        await self._client.aclose()
+        await self._io.close()
 
     async def _follow(self) -> None:
         try:
@@ -122,32 +109,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
             return self._events.put_nowait(step.event)
         if isinstance(step, Pause):
             return await asyncio.sleep(step.seconds)
-        try:
-            if isinstance(step, Read):
-                assert self._pieces is not None, "nothing is read before a stream is open"
-                return await self._next_piece(self._pieces)
-            assert isinstance(step, Open), step
-            return await self._open(step)
-        except httpx.TransportError as error:
-            return transport.lost(error)
-
-    async def _open(self, step: Open) -> Any:
-        request = transport.request(self._client, step.request, self._tls)
-        response = await self._client.send(request, stream=True)
-        if response.status_code != 200:
-            return transport.answer(response, await response.aread())
-        if self._response is not None:
-            await self._response.aclose()
-        self._response = response
-        self._pieces = response.aiter_raw()
-        return transport.answer(response, b"")
-
-    @staticmethod
-    async def _next_piece(pieces: AsyncIterator[bytes]) -> bytes:
-        try:
-            return await pieces.__anext__()
-        except StopAsyncIteration:
-            return b""
+        return await self._io.carry_out(step)
 
 
 class AsyncOperator(_Closing):
@@ -166,7 +128,7 @@ class AsyncOperator(_Closing):
         found = settings.find(masters, credentials, ca_file, cert_file, key_file)
         self._tls = found.tls
         self._session = OperatorSession(
-            found.urls, found.credentials, patience_seconds, time.monotonic
+            found.masters(), found.credentials, patience_seconds, time.monotonic
         )
         self._caller = _Caller(self._tls)
 
@@ -191,7 +153,7 @@ class AsyncScheduler(_Closing, SchedulerCalls[Awaitable[None]]):
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Addresses | None,
         framework: Message,
         *,
         suppressed_roles: Iterable[str] = (),
@@ -201,10 +163,15 @@ class AsyncScheduler(_Closing, SchedulerCalls[Awaitable[None]]):
         key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
-        self._tls = Tls(ca_file, cert_file, key_file)
-        masters = self._tls.urls(masters)
+        found = settings.find(masters, credentials, ca_file, cert_file, key_file)
+        self._tls = found.tls
         self._session = SchedulerSession(
-            masters, framework, suppressed_roles, credentials, patience_seconds, time.monotonic
+            found.masters(),
+            framework,
+            suppressed_roles,
+            found.credentials,
+            patience_seconds,
+            time.monotonic,
         )
         self._caller = _Caller(self._tls)
         self.events = AsyncEventStream(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 
-from .delivery import AnyMaster, Call, Clock, authorization, deliver, new_key
+from .delivery import Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer
-from .masters import Addresses, Masters
+from .masters import Masters
+from .routing import AnyMaster
 from .steps import Message, Steps
 from .subscription import Subscription
 
@@ -16,20 +17,20 @@ PATH = "/api/v1"
 class OperatorSession:
     def __init__(
         self,
-        masters: Addresses,
+        masters: Masters,
         credentials: tuple[str, str] | None,
         patience_seconds: float,
         clock: Clock,
     ) -> None:
-        self._masters = Masters(masters)
+        self._masters = masters
+        self._route = AnyMaster(masters, clock)
         self._authorization = authorization(credentials)
         self._patience_seconds = patience_seconds
         self._clock = clock
 
     def send(self, message: Message) -> Steps[Message]:
         call = self._call(message)
-        route = AnyMaster(self._masters)
-        answer = yield from deliver(route, call, self._clock, self._patience_seconds)
+        answer = yield from deliver(self._route, call, self._clock, self._patience_seconds)
         if not answer.body:
             return {}
         try:
@@ -42,7 +43,7 @@ class OperatorSession:
 
     def subscription(self) -> Subscription:
         return Subscription(
-            Masters(self._masters.urls),
+            self._masters,
             lambda: self._call({"type": "SUBSCRIBE"}),
             lambda event: None,
             self._clock,
@@ -51,4 +52,5 @@ class OperatorSession:
 
     def _call(self, message: Message) -> Call:
         headers = {"Caprock-Idempotency-Key": new_key(), **self._authorization}
-        return Call(PATH, message, headers=headers)
+        is_read = str(message.get("type")).startswith(("GET_", "LIST_", "READ_", "SUBSCRIBE"))
+        return Call(PATH, message, headers=headers, is_read=is_read)

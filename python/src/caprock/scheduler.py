@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Generic, TypeVar
 
 from .delivery import Call, Clock, authorization, deliver, new_key
 from .errors import SubscriptionEnded
-from .masters import Addresses, Masters
+from .masters import Masters
 from .steps import Message, Steps
 from .subscription import Subscription
 
@@ -21,7 +23,7 @@ class SchedulerSession:
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Masters,
         framework: Message,
         suppressed_roles: Iterable[str],
         credentials: tuple[str, str] | None,
@@ -39,8 +41,10 @@ class SchedulerSession:
         # Every SUBSCRIBE uses this key, so a retry after a lost response does not create a second
         # framework.
         self._subscribe_key = new_key()
+        self._attempts = itertools.count(1)
+        self._was_subscribed = False
         self.subscription = Subscription(
-            Masters(masters), self._subscribe, self._note, clock, patience_seconds
+            masters, self._subscribe, self._note, clock, patience_seconds
         )
 
     @property
@@ -73,10 +77,18 @@ class SchedulerSession:
             "framework_info": self._framework,
             "suppressed_roles": self._suppressed_roles,
         }
-        return self._call({"type": "SUBSCRIBE", "subscribe": subscribe}, self._subscribe_key)
+        call = self._call({"type": "SUBSCRIBE", "subscribe": subscribe}, self._subscribe_key)
+        return replace(call, attempt_headers=self._number_attempt)
+
+    def _number_attempt(self) -> dict[str, str]:
+        """The leader ignores an attempt that a thawed master delivers after a later one."""
+        # A scheduler that only moves must not take the framework back from its successor.
+        moves = "~moves" if self._was_subscribed else ""
+        return {"Caprock-Attempt": f"{self._subscribe_key}~{next(self._attempts)}{moves}"}
 
     def _note(self, event: Message) -> None:
         if event.get("type") == "SUBSCRIBED":
+            self._was_subscribed = True
             self._ids["framework_id"] = event["subscribed"]["framework_id"]
             self._framework["id"] = self._ids["framework_id"]
 

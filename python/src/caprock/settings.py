@@ -6,18 +6,21 @@ The masters are those of the arguments, the environment, the task, or else the C
 from __future__ import annotations
 
 import os
+import queue
 import socket
 import ssl
 import sys
+import threading
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from . import bearer
 from .cli_login import CliLogin
 from .errors import BadAddress, CaprockError
 from .masters import Addresses, Masters
+from .members_file import MembersFile
 from .transport import CONNECT_SECONDS, File, Tls
 
 if sys.version_info >= (3, 11):
@@ -28,12 +31,21 @@ else:
 
 @dataclass
 class Settings:
+    addresses: list[str]
+    # The addresses with the scheme that the credentials imply.
     urls: list[str]
     tls: Tls
     credentials: tuple[str, str] | None
     team: str | None
     # The token with which a task discovers services.
     task_token: Path | None = None
+
+    def masters(self) -> Masters:
+        directory = _directory()
+        store = (
+            None if directory is None else MembersFile(directory / "members.json", self.addresses)
+        )
+        return Masters(self.urls, store=store)
 
 
 def find(
@@ -69,7 +81,9 @@ def find(
     task_token = Path(tokens, "token") if tokens and not (credentials or cert_file) else None
 
     def settings(tls: Tls, password: tuple[str, str] | None = credentials) -> Settings:
-        return Settings(tls.urls(addresses), tls, password, team, None if password else task_token)
+        return Settings(
+            addresses, tls.urls(addresses), tls, password, team, None if password else task_token
+        )
 
     if credentials or cert_file or key_file or bearer.is_given():
         return settings(Tls(ca_file, cert_file, key_file))
@@ -160,19 +174,31 @@ def _reader(path: Path) -> Callable[[], str]:
 
 def _may_be_trusted(tls: Tls, addresses: list[str]) -> bool:
     """Returns False if the first master that answers has no certificate from the trusted CA."""
+    urls = [urlsplit(url) for url in Masters(addresses, "https").urls]
+    if urls[0].scheme != "https":
+        return False
+    verdicts: queue.Queue[bool | None] = queue.Queue()
+
+    def ask(url: SplitResult) -> None:
+        verdicts.put(_is_trusted(tls, url))
+
+    # All are asked concurrently, so that a silent master costs no time.
+    for url in urls:
+        threading.Thread(target=ask, args=(url,), name="caprock-trust", daemon=True).start()
+    return next((it for it in (verdicts.get() for _ in urls) if it is not None), True)
+
+
+def _is_trusted(tls: Tls, url: SplitResult) -> bool | None:
+    """Returns None if the master does not answer."""
     assert tls.context is not None
-    for url in map(urlsplit, Masters(addresses, "https").urls):
-        if url.scheme != "https":
-            return False
-        try:
-            connection = socket.create_connection((url.hostname, url.port or 0), CONNECT_SECONDS)
-        except OSError:
-            continue
-        try:
-            with connection, tls.context.wrap_socket(connection, server_hostname=url.hostname):
-                return True
-        except (ssl.SSLError, ConnectionError):
-            return False
-        except OSError:
-            continue
-    return True
+    try:
+        connection = socket.create_connection((url.hostname, url.port or 0), CONNECT_SECONDS)
+    except (OSError, ValueError):
+        return None
+    try:
+        with connection, tls.context.wrap_socket(connection, server_hostname=url.hostname):
+            return True
+    except (ssl.SSLError, ConnectionError, ValueError):
+        return False
+    except OSError:
+        return None

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+import contextlib
+import threading
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar, Union
 
@@ -23,11 +25,51 @@ class Request:
     url: str
     headers: Mapping[str, str]
     body: bytes
+    # A probe carries no token, and has a shorter timeout.
+    is_probe: bool = False
+
+
+class Pending:
+    """I/O that a shell performs in the background. Threads may use it concurrently."""
+
+    def __init__(self) -> None:
+        self.is_done = False
+        self._outcome: Any = None
+        self._lock = threading.Lock()
+        self._listeners: list[Callable[[], object]] = []
+        # The shell sets this function. It abandons the I/O, and closes a stream that it has opened.
+        self.close: Callable[[], object] = lambda: None
+
+    @property
+    def outcome(self) -> Any:
+        """The outcome, or None until there is one. Raises the error if the shell has failed."""
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+    def finish(self, outcome: object) -> None:
+        with self._lock:
+            self._outcome, self.is_done = outcome, True
+            listeners = list(self._listeners)
+        for listener in listeners:
+            listener()
+
+    def listen(self, listener: Callable[[], object]) -> None:
+        """Calls `listener` when there is an outcome, which may be now."""
+        with self._lock:
+            self._listeners.append(listener)
+            is_done = self.is_done
+        if is_done:
+            listener()
+
+    def unlisten(self, listener: Callable[[], object]) -> None:
+        with self._lock:
+            self._listeners.remove(listener)
 
 
 @dataclass(frozen=True)
 class Send:
-    """Sends a request and reads the whole response. The result is Answer or Lost."""
+    """Starts a request that reads the whole response. The result is a Pending Answer or Lost."""
 
     request: Request
 
@@ -41,7 +83,25 @@ class Open:
 
 @dataclass(frozen=True)
 class Read:
-    """Reads from the open stream. The result is bytes, which are empty at its end, or Lost."""
+    """Starts a read. The result is Pending bytes, which are empty at the end, or Lost."""
+
+    stream: Any
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Waits until one of `pending` is done, but at most for `seconds`."""
+
+    pending: Sequence[Pending]
+    seconds: float
+
+    @contextlib.contextmanager
+    def notifying(self, listener: Callable[[], object]) -> Iterator[None]:
+        with contextlib.ExitStack() as stack:
+            for pending in self.pending:
+                pending.listen(listener)
+                stack.callback(pending.unlisten, listener)
+            yield
 
 
 @dataclass(frozen=True)
@@ -68,6 +128,10 @@ class Answer:
     status: int
     headers: Mapping[str, str] = field(default_factory=dict)  # names in lower case
     body: bytes = b""
+    # The local and the remote end of the connection, each as IP:PORT.
+    ends: tuple[str, str] | None = None
+    # The body after Open, for Read.
+    stream: Any = None
 
 
 @dataclass(frozen=True)
@@ -78,6 +142,6 @@ class Lost:
     sent: bool  # False means that no server can have received the request
 
 
-Step = Union[Send, Open, Read, Emit, Pause, Turn]
+Step = Union[Send, Open, Read, Wait, Emit, Pause, Turn]
 T = TypeVar("T")
 Steps = Generator[Step, Any, T]

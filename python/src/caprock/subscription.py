@@ -1,30 +1,23 @@
-"""Keeps an event stream open, and reconnects to another master when it is lost."""
+"""Keeps an event stream open, and reconnects to another master when it is lost or silent."""
 
 from __future__ import annotations
 
 import json
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from .delivery import (
-    RETRY_SECONDS,
-    AnyMaster,
-    Call,
-    Clock,
-    Endpoint,
-    Outcome,
-    attempt,
-    failure,
-    may_repeat,
-    retry_after,
-)
+from .delivery import RETRY_SECONDS, Attempt, Call, Clock, Delivery, Endpoint, Outcome
 from .errors import BadAnswer, SubscriptionEnded, Unreachable
 from .masters import Masters
 from .recordio import Decoder
-from .steps import Answer, Emit, Lost, Message, Open, Pause, Read, Steps
+from .routing import AnyMaster
+from .steps import Emit, Lost, Message, Pause, Pending, Read, Steps, Wait
 
 log = logging.getLogger("caprock")
+
+# The ERROR on a stream that another SUBSCRIBE of the same scheduler has replaced.
+MOVED = "Scheduler moved to another master"
 
 
 class Subscription:
@@ -41,27 +34,48 @@ class Subscription:
     ) -> None:
         """`new_call` makes each SUBSCRIBE, `note` sees each event before the user does. The first
         connection may take `patience_seconds`, later ones `reconnect_seconds`."""
-        self._masters = masters
+        self._route = AnyMaster(masters, clock)
         self._new_call = new_call
         self._note = note
         self._clock = clock
         self._patience_seconds = patience_seconds
         self._reconnect_seconds = reconnect_seconds
         self._endpoint: Endpoint | None = None
+        # Closing a stream counts as the scheduler's departure, so earlier streams and attempts stay
+        # open until their successor is subscribed.
+        self._superseded: list[Pending] = []
         self._end: Exception | None = None
         # The framework is being torn down, so a rejection by the master is no longer an error.
         self.leaving = False
         # No more events are wanted, but calls may follow while the connection is open.
         self.final = False
 
-    def endpoint(self) -> Endpoint | None:
-        """Returns the endpoint for calls, or None while there is no stream."""
+    def endpoints(self) -> list[Endpoint]:
         if self._end is not None:
             raise SubscriptionEnded(f"the subscription has ended: {self._end}") from self._end
-        return self._endpoint
+        endpoint = self._endpoint
+        return [] if endpoint is None else [endpoint]
 
-    def pause_after(self, outcome: Outcome) -> float:
-        return max(RETRY_SECONDS, retry_after(outcome))
+    def choose(self, call: Call, candidates: Sequence[Endpoint]) -> Steps[Endpoint | None]:
+        yield from ()
+        return candidates[0]
+
+    def watch(
+        self, call: Call, slow: Endpoint, since: float, work: Sequence[Pending]
+    ) -> Steps[Endpoint | None]:
+        """The stream notices a silent master, and its calls follow it."""
+        yield Wait(work, RETRY_SECONDS)
+        endpoint = self._endpoint
+        if endpoint == slow or any(it.is_done for it in work):
+            return None
+        return next(iter(self.endpoints()), None)
+
+    def leave_if_cut_off(self, url: str) -> Steps[bool]:
+        yield from ()
+        return False
+
+    def note(self, url: str, outcome: Outcome) -> None:
+        """Only the stream decides which master is used."""
 
     def close(self) -> None:
         """Closes the subscription."""
@@ -71,61 +85,63 @@ class Subscription:
     def run(self) -> Steps[None]:
         """Emits events until no more are wanted, or the subscription fails permanently."""
         try:
-            endpoint = yield from self._open(self._patience_seconds)
+            stream = yield from self._open(self._patience_seconds)
             while True:
-                problem = yield from self._read(endpoint)
+                problem = yield from self._read(stream)
                 if self.final:
                     return
-                self._endpoint = None
+                was_subscribed, self._endpoint = self._endpoint is not None, None
+                self._route.note(stream.endpoint.url, Lost(problem, sent=True))
                 if not self.leaving:
                     log.warning("the event stream is lost (%s); subscribing again", problem)
-                endpoint = yield from self._open(self._reconnect_seconds)
+                if not was_subscribed:
+                    yield Pause(RETRY_SECONDS)
+                stream = yield from self._open(self._reconnect_seconds)
         except Exception as error:
             self._end = self._end or error
             expected = self.leaving or self.final
             if not (expected and isinstance(error, SubscriptionEnded)):
                 raise
 
-    def _open(self, limit_seconds: float) -> Steps[Endpoint]:
-        deadline = self._clock() + limit_seconds
-        route = AnyMaster(self._masters)
-        while True:
+    def _open(self, limit_seconds: float) -> Steps[Attempt]:
+        def new_call() -> Call:
             if self.final:
                 raise SubscriptionEnded("no more events are wanted")
-            call = self._new_call()
-            url, outcome = yield from attempt(Open, route.endpoint(), call)
-            if isinstance(outcome, Answer) and outcome.status == 200:
-                stream_id = outcome.headers.get("mesos-stream-id")
-                headers = {"Mesos-Stream-Id": stream_id} if stream_id else {}
-                return Endpoint(url, headers)
-            error = failure(url, outcome)
-            if not may_repeat(call, outcome):
-                raise error
-            pause = route.pause_after(outcome)
-            if self._clock() + pause > deadline:
-                raise Unreachable(f"cannot subscribe, gave up after {limit_seconds:g} s: {error}")
-            yield Pause(pause)
+            return self._new_call()
 
-    def _read(self, endpoint: Endpoint) -> Steps[str]:
+        delivery = Delivery(self._route, new_call, self._clock, self._superseded)
+        try:
+            return (yield from delivery.run(limit_seconds))
+        except Unreachable as error:
+            raise Unreachable(f"cannot subscribe, {error}") from None
+
+    def _read(self, stream: Attempt) -> Steps[str]:
         """Emits the events of one connection, and returns why it ended."""
         decoder = Decoder()
+        endpoint = Endpoint(stream.endpoint.url, stream.answer.headers.get("mesos-stream-id"))
         while True:
-            data = yield Read()
-            if isinstance(data, Lost):
-                return data.reason
-            if not data:
-                return "closed by the other side"
-            for record in decoder.feed(data):
-                event = _parse(record)
+            read = yield Read(stream.answer.stream)
+            if (yield from self._route.leave_if_silent(endpoint.url, read)):
+                self._superseded.append(stream.pending)
+                return f"{endpoint.url} is silent or not ready"
+            data = read.outcome
+            if isinstance(data, Lost) or not data:
+                stream.pending.close()
+                return data.reason if isinstance(data, Lost) else "closed by the other side"
+            for event in map(_parse, decoder.feed(data)):
                 if event.get("type") == "ERROR":
-                    raise SubscriptionEnded(
-                        event.get("error", {}).get("message", "no reason given")
-                    )
+                    message = event.get("error", {}).get("message", "no reason given")
+                    if message != MOVED:
+                        raise SubscriptionEnded(message)
+                    self._superseded.append(stream.pending)
+                    return MOVED
                 if event.get("type") != "HEARTBEAT":
                     self._note(event)
                     # Set the endpoint only after the first event, which has the ID that calls must
                     # carry.
                     self._endpoint = endpoint
+                    while self._superseded:
+                        self._superseded.pop().close()
                     yield Emit(event)
                     if self.final:
                         return "no more events are wanted"

@@ -11,13 +11,14 @@ import httpx
 from . import bearer
 from .errors import CaprockError
 from .masters import Addresses, Masters
+from .routing import RACE_SECONDS
 from .steps import HELD_MAX, LANES, Answer, Lost, Request
 
 CONNECT_SECONDS = 2
 # Masters hold a call for at most 5 seconds while there is no leader.
 ANSWER_SECONDS = 15
 # Masters send a heartbeat every 15 seconds. After three missed heartbeats the connection counts as
-# dead, because a machine that loses power closes no connections.
+# dead, even if probes have found no better master.
 SILENCE_SECONDS = 50
 NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
@@ -69,8 +70,9 @@ def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any
     """Returns options for a client that connects directly, ignoring proxy variables."""
     return {
         "timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS),
+        # Attempts that wait for a silent master must not keep others from getting a connection.
         "limits": httpx.Limits(
-            max_connections=100, max_keepalive_connections=sum(LANES.values()) + HELD_MAX
+            max_connections=256, max_keepalive_connections=sum(LANES.values()) + HELD_MAX
         ),
         "trust_env": False,
         "verify": (tls or Tls()).context or True,
@@ -82,6 +84,9 @@ def request(
 ) -> httpx.Request:
     # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
+    if wanted.is_probe:
+        timeout = httpx.Timeout(RACE_SECONDS, connect=CONNECT_SECONDS)
+        return client.build_request(wanted.method, wanted.url, headers=headers, timeout=timeout)
     # Only masters accept the token, so an executor does not send it to its agent.
     is_for_master = not wanted.url.endswith("/api/v1/executor")
     current_token = bearer.token if tls is None else tls.token
@@ -90,9 +95,21 @@ def request(
     return client.build_request(wanted.method, wanted.url, headers=headers, content=wanted.body)
 
 
-def answer(response: httpx.Response, body: bytes) -> Answer:
+def head(response: httpx.Response) -> Answer:
+    """Returns an answer without its body. Call it while the connection is still open."""
     headers = {name.lower(): value for name, value in response.headers.items()}
-    return Answer(response.status_code, headers, body)
+    return Answer(response.status_code, headers, ends=_ends(response))
+
+
+def _ends(response: httpx.Response) -> tuple[str, str] | None:
+    def end(name: str) -> str:
+        ip, port, *_ = response.extensions["network_stream"].get_extra_info(name)
+        return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
+
+    try:
+        return end("client_addr"), end("server_addr")
+    except (OSError, TypeError):  # the peer has already reset the connection
+        return None
 
 
 def lost(error: httpx.TransportError) -> Lost:

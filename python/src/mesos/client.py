@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from caprock import CaprockError, Scheduler
+from caprock import CaprockError, Scheduler, settings
 from caprock.masters import Addresses
 from caprock.steps import Message
-from caprock.transport import File, Tls
+from caprock.transport import File
 
 from .constants import TaskState
 
@@ -59,7 +59,7 @@ class MesosClient:
 
     def __init__(
         self,
-        masters: Addresses,
+        masters: Addresses | None = None,
         *,
         credentials: tuple[str, str] | None = None,
         ca_file: File | None = None,
@@ -68,7 +68,9 @@ class MesosClient:
         patience_seconds: float = 30,
     ) -> None:
         """Calls fail after `patience_seconds` without a leader."""
-        self._masters = Tls(ca_file, cert_file, key_file).urls(masters)
+        self._masters = masters if masters is None or isinstance(masters, str) else list(masters)
+        # Invalid arguments are reported here, and not only at the registration.
+        settings.find(self._masters, credentials, ca_file, cert_file, key_file)
         self._ca_file, self._cert_file, self._key_file = ca_file, cert_file, key_file
         self._credentials = credentials
         self._patience_seconds = patience_seconds
