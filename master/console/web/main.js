@@ -11,6 +11,7 @@ import { installShortcuts } from "./lib/keyboard.js";
 import { finishRendering, leavePage } from "./lib/live.js";
 import { onRedraw, redraw } from "./lib/redraw.js";
 import { currentRoute } from "./lib/router.js";
+import { watchServer } from "./lib/server.js";
 import { adoptLink, checkSession, resumeLogin, session } from "./lib/session.js";
 import { agentPage } from "./pages/agent.js";
 import { agentsPage } from "./pages/agents.js";
@@ -109,6 +110,7 @@ export async function start() {
   document.addEventListener("visibilitychange", redraw);
   setInterval(() => document.hidden || redraw(), TICK_MS);
   installShortcuts(SECTIONS, showShortcuts);
+  watchServer();
   await resumeLogin();
   if (!(await adoptLink())) await checkSession();
 }

@@ -319,6 +319,8 @@ interface Job extends Owned {
   submitted_at: number;
   ended_at?: number;
   tasks: Counts;
+  /** How many of the running tasks are on agents without contact. */
+  unreachable?: number;
   reason?: string;
   on_hold?: boolean;
   position?: number;

@@ -2,12 +2,13 @@
 
 import { getJson, now } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { timeOfDay } from "../lib/format.js";
-import { live, stalest } from "../lib/live.js";
+import { duration, timeOfDay } from "../lib/format.js";
+import { lastKnownAgeMs, live, stalest } from "../lib/live.js";
+import { server } from "../lib/server.js";
 import { continueOn, session } from "../lib/session.js";
 import { button, notice } from "./basics.js";
 
-const OPTIONS = { isGlobal: true, intervalMs: 2000 };
+const OPTIONS = { isGlobal: true, intervalMs: 1000 };
 /** This is longer than a gateway waits for a leader, so that the gateway's own error arrives. */
 const TIMEOUT_MS = 7000;
 
@@ -25,7 +26,7 @@ export function liveQuorum() {
 
 /** @param {LiveQuorum} quorum @returns {[string, string] | undefined} a title and an explanation */
 function problemOf({ data, error }) {
-  if (error?.status === 0) {
+  if (server.isSilent || error?.status === 0) {
     return session.info?.is_relayed
       ? ["The connection to caprock ui is lost.", "Run the command again if it has exited."]
       : [`${location.host} is not responding.`, "The console keeps trying."];
@@ -49,13 +50,26 @@ function problemOf({ data, error }) {
   ];
 }
 
+/** The members that have answered this page. @type {Set<number>} */
+const answerers = new Set();
+
+/**
+ * Whether the page's address is that of a member. The browser may be unable to reach the members
+ * that are behind a gateway, a load balancer or a tunnel.
+ * @param {Quorum} quorum
+ */
+function isDirect({ members, member }) {
+  if (session.info?.is_relayed || answerers.size > 1) return false;
+  const own = members.find(({ id }) => id === member);
+  // Host names are not compared, because a member may have several.
+  const port = location.port || (location.protocol === "https:" ? "443" : "80");
+  return Boolean(own?.address.endsWith(`:${port}`));
+}
+
 /** @param {LiveQuorum} quorum */
-function otherMembers({ data, error }) {
-  // `caprock ui` switches members by itself. If a gateway served the page, all members are listed.
-  if (!data || session.info?.is_relayed) return null;
-  const others = data.members.filter(({ id, address }) =>
-    error ? address !== location.host : id !== data.member,
-  );
+function otherMembers({ data }) {
+  if (!data || !isDirect(data)) return null;
+  const others = data.members.filter(({ id }) => id !== data.member);
   return (
     others.length > 0 &&
     h(
@@ -67,6 +81,15 @@ function otherMembers({ data, error }) {
   );
 }
 
+/** @param {number} [lastKnownMs] @param {number} [updatedAt] on the browser's clock */
+function describeAge(lastKnownMs, updatedAt) {
+  if (lastKnownMs !== undefined) {
+    return `This is the last known state, from ${duration(lastKnownMs)} ago.`;
+  }
+  if (!updatedAt) return "The data below may be out of date.";
+  return `The data below is from ${timeOfDay(updatedAt + now() - Date.now())}.`;
+}
+
 /**
  * Returns whether the page is live, and a banner if not. Call it after the page requests its data.
  * @param {LiveQuorum} quorum
@@ -74,14 +97,16 @@ function otherMembers({ data, error }) {
 export function connectionState(quorum) {
   const stale = stalest();
   const problem = problemOf(quorum);
-  if (!stale && !problem) return { isLive: true, banner: null };
-  const [title, text] = problem ?? ["Waiting for an update.", stale?.error?.message ?? ""];
-  const since = stale && timeOfDay(stale.updatedAt + now() - Date.now());
+  const ageMs = lastKnownAgeMs();
+  if (quorum.data) answerers.add(quorum.data.member);
+  if (!stale && !problem && ageMs === undefined) return { isLive: true, banner: null };
+  const cause = ageMs === undefined ? "Waiting for an update." : "No leader is available.";
+  const [title, text] = problem ?? [cause, stale?.error?.message ?? ""];
   const banner = notice(
     problem ? "error" : "warning",
     h("strong", null, title),
     ` ${text} `,
-    since ? `The data below is from ${since}.` : "The data below may be out of date.",
+    describeAge(ageMs, stale?.updatedAt),
     problem && otherMembers(quorum),
   );
   return { isLive: false, banner };

@@ -11,6 +11,10 @@ const BASE = new URL("../../", import.meta.url);
 const TIMEOUT_MS = 15_000;
 
 let clockOffsetMs = 0;
+let respondedAt = 0;
+
+/** When the latest response arrived, on the clock of `performance`. */
+export const lastResponseAt = () => respondedAt;
 
 /** The current time on the cluster's clock. */
 export const now = () => Date.now() + clockOffsetMs;
@@ -58,6 +62,7 @@ export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, 
     const cause = timeout.aborted ? `within ${timeoutMs / 1000} seconds` : `from ${BASE.host}`;
     throw new ApiError(0, `No response ${cause}`);
   });
+  respondedAt = performance.now();
   if (response.ok || response.status === tolerate) return response;
   if (response.status === 401) {
     dispatchEvent(new Event("unauthenticated"));

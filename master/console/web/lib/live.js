@@ -10,6 +10,8 @@ const INTERVAL_MS = 2000;
 /** A slow request is repeated less often, to leave the leader's CPU to its other work. */
 const PAUSE_PER_MS = 20;
 const INTERVAL_MAX_MS = 10_000;
+/** The pause after a request that failed because a master did. */
+const RETRY_MS = 500;
 /** Data is stale if its update is this late. */
 const LATENESS_MAX_MS = 4000;
 
@@ -86,14 +88,15 @@ async function update(slot, load) {
     const tookMs = Date.now() - startedAt;
     const costMs = Math.min(tookMs, slot.tookMs ?? 0);
     slot.tookMs = tookMs;
-    if (slot.intervalMs === undefined) {
+    // An answer from the last known state has waited for a leader, which costs no CPU.
+    if (slot.intervalMs === undefined && ageOf(slot) === undefined) {
       pauseMs = Math.min(Math.max(pauseMs, costMs * PAUSE_PER_MS), INTERVAL_MAX_MS);
     }
   } catch (error) {
     if (loading.signal.aborted) return;
     slot.error = error instanceof ApiError ? error : new ApiError(0, messageOf(error));
     if (!slot.error.isOutage || (slot.isOptional && !slot.isResumable)) slot.data = undefined;
-    pauseMs = INTERVAL_MS;
+    pauseMs = [0, 502, 503].includes(slot.error.status) ? RETRY_MS : INTERVAL_MS;
   }
   slot.loading = undefined;
   slot.dueAt = Date.now() + pauseMs;
@@ -105,6 +108,15 @@ async function update(slot, load) {
 export function refresh() {
   for (const slot of slots.values()) slot.dueAt = Math.min(slot.dueAt, Date.now());
   redraw();
+}
+
+/** Abandons the requests in flight, and reloads everything. */
+export function restart() {
+  for (const slot of slots.values()) {
+    slot.loading?.abort();
+    slot.loading = undefined;
+  }
+  refresh();
 }
 
 /** @param {(slot: Slot) => boolean} isDropped */
@@ -124,6 +136,21 @@ export function finishRendering() {
   drop((slot) => !slot.isUsed);
   for (const slot of slots.values()) slot.isUsed = false;
 }
+
+/** @param {Slot} slot @returns {number | undefined} */
+function ageOf({ data, updatedAt }) {
+  const ageMs = Object(data).state_age_ms;
+  return typeof ageMs === "number" ? ageMs + Date.now() - updatedAt : undefined;
+}
+
+/** The age of the page's data, if a master without a leader has sent its last known state. */
+export function lastKnownAgeMs() {
+  const ages = [...slots.values()].flatMap((slot) => ageOf(slot) ?? []);
+  return ages.length > 0 ? Math.max(...ages) : undefined;
+}
+
+/** Without a leader, nothing can be changed. */
+export const isReadOnly = () => lastKnownAgeMs() !== undefined;
 
 /** The oldest data on the page that could not be updated in time, if any. */
 export function stalest() {

@@ -24,14 +24,14 @@ import { list, listQuery, table } from "../components/table.js";
 import { teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount, bytes, dateTime, number, plural, relative, resources } from "../lib/format.js";
-import { liveJson } from "../lib/live.js";
+import { isReadOnly, liveJson } from "../lib/live.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
 import { actionsOf, rollBack } from "./job/actions.js";
 import { expectedStart, obstacleOf } from "./job/queue.js";
 import { definitionOf } from "./job/review.js";
 import { routesCard } from "./job/routes.js";
 import { recentStops, timelineTab } from "./job/timeline.js";
-import { runList } from "./jobs.js";
+import { runList, taskCounts } from "./jobs.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
 
@@ -112,7 +112,7 @@ function runColumns({ framework_id, kind }) {
 /** @param {JobDetail} job */
 function versions(job) {
   const canReturnTo = (/** @type {JobVersion} */ it) =>
-    job.may_change !== false && !job.ended_at && it.version !== job.version;
+    job.may_change !== false && !isReadOnly() && !job.ended_at && it.version !== job.version;
   return h(
     "section.card",
     { "aria-label": "versions" },
@@ -158,7 +158,9 @@ function volumes(job) {
 }
 
 /** @param {JobDetail} job */
-function progress({ kind, tasks, rollout, version, ended_at, schedule }) {
+function progress(job) {
+  const { kind, rollout, version, ended_at, schedule } = job;
+  const tasks = taskCounts(job);
   if (kind === "scheduled") {
     const starts = schedule?.paused ? [] : (schedule?.next_starts ?? []);
     const lines = starts.map((time) => h("li", null, clipped(dateTime(time)), muted(ago(time))));
@@ -204,7 +206,7 @@ function details(job, source) {
     pageHeader(job.name, {
       parent: link("Jobs", ["jobs"]),
       status: badge(job.schedule?.paused && job.state === "scheduled" ? "paused" : job.state),
-      actions: actionsOf(job),
+      actions: !isReadOnly() && actionsOf(job),
     }),
     job.reason && notice(job.state === "failed" ? "error" : "warning", job.reason),
     job.notes?.map((note) => notice("info", note)),

@@ -6,13 +6,18 @@ import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { number, plural, relative, sum } from "../lib/format.js";
-import { liveJson } from "../lib/live.js";
+import { isReadOnly, liveJson } from "../lib/live.js";
 import { href, hrefWith } from "../lib/router.js";
 import { maySubmit, selectedTeam } from "../lib/teams.js";
 import { placeOf } from "./job/queue.js";
 
+/** A task on an agent without contact may not be running. @param {Job} job @returns {Counts} */
+export const taskCounts = ({ tasks, unreachable }) =>
+  unreachable ? { ...tasks, running: tasks.running - unreachable, unreachable } : tasks;
+
 /** @param {Job} job */
-function progress({ id, kind, tasks, ended_at, run_states, last_run }) {
+function progress(job) {
+  const { id, kind, unreachable, ended_at, run_states, last_run } = job;
   if (kind === "scheduled") {
     if (!run_states) return muted("no runs");
     const runs = link(plural(sum(run_states), "run"), ["jobs", id]);
@@ -25,10 +30,12 @@ function progress({ id, kind, tasks, ended_at, run_states, last_run }) {
   }
   if (kind === "service" && ended_at) return muted("–");
   const state = kind === "service" ? "running" : "succeeded";
+  const tasks = taskCounts(job);
+  const rest = unreachable ? `, ${number(unreachable)} unreachable` : "";
   return h(
     "div.meter",
     null,
-    h("span", null, number(tasks[state]), muted(` / ${number(sum(tasks))} ${state}`)),
+    h("span", null, number(tasks[state]), muted(` / ${number(sum(tasks))} ${state}${rest}`)),
     stateBar(tasks),
   );
 }
@@ -72,7 +79,8 @@ export function jobsPage({ query: { runs } }) {
   const advice = maySubmit()
     ? [link("Submit one here", ["submit"]), ", or with ", code("caprock job submit FILE"), "."]
     : "Jobs that you may see appear here.";
-  const actions = maySubmit() && h("a.button.primary", { href: href(["submit"]) }, "Submit job");
+  const actions =
+    maySubmit() && !isReadOnly() && h("a.button.primary", { href: href(["submit"]) }, "Submit job");
   const filters =
     Boolean(runs || source.data?.states.scheduled) &&
     h(

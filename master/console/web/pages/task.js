@@ -25,7 +25,7 @@ import { teamFact } from "../components/teams.js";
 import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, duration, ranges, resources } from "../lib/format.js";
-import { liveJson } from "../lib/live.js";
+import { isReadOnly, liveJson } from "../lib/live.js";
 import { endingOf } from "./job/timeline.js";
 import { filesTab } from "./task/files.js";
 import { logsTab } from "./task/logs.js";
@@ -90,7 +90,9 @@ function details(task) {
   const cause = endingOf(task)?.message ?? reported.filter(Boolean).join(" ");
   const labels = task.labels.filter((label) => !label.startsWith("caprock_"));
   const canBeKilled =
-    task.may?.kill !== false && ["starting", "running", "killing"].includes(task.state);
+    task.may?.kill !== false &&
+    !isReadOnly() &&
+    ["starting", "running", "killing"].includes(task.state);
   return [
     pageHeader(task.id, {
       parent: link("Tasks", ["tasks"]),
