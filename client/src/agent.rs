@@ -113,7 +113,14 @@ impl Agent {
         terminal: Option<TtyInfo>,
     ) -> Result<Session, ClientError> {
         let route = self.through_any(Kind::Change, |route| async { Ok(route) });
-        Session::open(&route.await?, container, command, terminal).await
+        let route = route.await?;
+        let session = Session::open(&route, container, command, terminal).await?;
+        if let Some((master, _)) = route.split_once("/agents/") {
+            // A session cannot move, so its master gets much more time than that of a stream.
+            let (failover, master) = (self.failover.clone(), master.to_owned());
+            session.fail_on(async move { failover.silent_for(&master, TIMEOUT).await });
+        }
+        Ok(session)
     }
 
     async fn get(&mut self, path: &str) -> Result<(String, Response<Incoming>), ClientError> {

@@ -38,7 +38,7 @@ pub struct Session {
     agent: String,
     id: ContainerId,
     output: EventStream<ProcessIo>,
-    /// Receives the error if the input is rejected.
+    /// Receives the error if the input is rejected or the master is lost.
     rejections: (mpsc::Sender<ClientError>, mpsc::Receiver<ClientError>),
 }
 
@@ -87,6 +87,17 @@ impl Session {
             output,
             rejections: mpsc::channel(1),
         })
+    }
+
+    /// Makes [`Self::next`] fail with this error, if it occurs before the session is dropped.
+    pub(crate) fn fail_on(&self, error: impl Future<Output = ClientError> + Send + 'static) {
+        let rejections = self.rejections.0.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                error = error => rejections.send(error).await.ok(),
+                () = rejections.closed() => None,
+            }
+        });
     }
 
     /// Returns the command's next output, or `None` once it has exited.

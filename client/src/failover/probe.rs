@@ -147,7 +147,12 @@ impl Failover {
     /// Waits until the master of a stream is silent or cut off while another one is ready. Later
     /// requests start at that one.
     pub async fn lost(&self, address: &str) -> ClientError {
-        self.watch(address, Health::Ready).await
+        self.watch(address, Health::Ready, INTERVAL).await
+    }
+
+    /// Waits until a master has been silent for this long, and another one is ready.
+    pub(crate) async fn silent_for(&self, address: &str, limit: Duration) -> ClientError {
+        self.watch(address, Health::Alive, limit).await
     }
 
     /// Waits for a response that only this master can give, unless it falls silent while another
@@ -160,13 +165,13 @@ impl Failover {
         tokio::select! {
             biased;
             response = response => response,
-            error = self.watch(address, Health::Alive) => Err(error),
+            error = self.silent_for(address, INTERVAL) => Err(error),
         }
     }
 
-    async fn watch(&self, address: &str, keeps: Health) -> ClientError {
+    async fn watch(&self, address: &str, keeps: Health, head_start: Duration) -> ClientError {
         let rule = Rule {
-            head_start: INTERVAL,
+            head_start,
             keeps,
             attracts: Health::Ready,
         };
