@@ -30,6 +30,9 @@ use super::subscription::Subscription;
 use super::tracked::Subscribe;
 use super::{Gateway, event_stream, remove_internal_headers, unavailable};
 
+/// A longer grace does not keep a scheduler at an isolated master for longer, where it cannot work.
+const AWAITED_GRACE_MAX: Duration = Duration::from_secs(30);
+
 /// A stream that this master has opened as the leader.
 pub struct DirectStream {
     pub stream_id: String,
@@ -93,7 +96,7 @@ impl Direct {
         let subscribe = subscribe.subscribe.as_ref();
         let seconds = subscribe.map_or(0.0, |it| it.framework_info.failover_timeout());
         let timeout = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
-        timeout.max(self.reconnect_grace) / 3 * 2
+        timeout.max(self.reconnect_grace.min(AWAITED_GRACE_MAX)) / 3 * 2
     }
 
     /// Waits until no call before this position is undecided.
@@ -272,7 +275,7 @@ mod tests {
     fn direct() -> Direct {
         Direct {
             is_deposed: Arc::default(),
-            reconnect_grace: Duration::from_secs(30),
+            reconnect_grace: Duration::from_secs(600),
             undecided: watch::Sender::default(),
         }
     }

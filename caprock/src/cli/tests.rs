@@ -81,6 +81,10 @@ fn every_released_command_and_flag_is_still_accepted() {
             }
             // The default depends on the team now, and is the same without one.
             Some("--role=*" | "--role=jobs") => is_unchanged(command, "--role="),
+            // The released default was shorter than the timeouts of clients.
+            Some("--framework-reconnect-grace=30secs") => {
+                is_unchanged(command, "--framework-reconnect-grace=10mins")
+            }
             Some(flag) => is_unchanged(command, flag),
         };
         if !is_kept {

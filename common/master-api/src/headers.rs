@@ -35,6 +35,11 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempot
 const STANDARD_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks a SUBSCRIBE with which a gateway resumes a stream that it holds.
 pub const RESUMES: HeaderName = HeaderName::from_static("caprock-resumes");
+/// Numbers the SUBSCRIBE requests of one scheduler: `ID~N`, or `ID~N~moves` for a request that must
+/// not evict another scheduler.
+pub const ATTEMPT: HeaderName = HeaderName::from_static("caprock-attempt");
+/// The milliseconds for which a SUBSCRIBE may have waited at a gateway that was frozen.
+pub const DELAY_MS: HeaderName = HeaderName::from_static("caprock-delay-ms");
 /// Marks a request without a call, with which a gateway reports that the scheduler of the stream
 /// has disconnected.
 pub const SCHEDULER_LEFT: HeaderName = HeaderName::from_static("caprock-scheduler-left");

@@ -47,6 +47,7 @@ pub struct Config {
     /// `--framework-reconnect-grace`: the minimum time that a framework has to resubscribe after an
     /// election, or after the loss of the master or gateway that held its stream. It applies
     /// regardless of `failover_timeout`, because the failure was not the framework's.
+    /// The default far exceeds the five heartbeats after which clients notice a silent master.
     pub reconnect_grace: DurationMs,
     /// The delay before the leader retries one of its own proposals that failed.
     pub retry_delay: DurationMs,
@@ -119,7 +120,7 @@ impl Default for Config {
             agent_reregister_timeout: DurationMs(600_000),
             reattach_rate: 2_000,
             agent_disconnect_grace: DurationMs(500),
-            reconnect_grace: DurationMs(30_000),
+            reconnect_grace: DurationMs(600_000),
             retry_delay: DurationMs(50),
             relaunch_limit: DurationMs(600_000),
             orphan_grace: DurationMs(600_000),

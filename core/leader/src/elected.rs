@@ -4,7 +4,7 @@ use caprock_model::{DurationMs, FrameworkId};
 
 use crate::context::StepContext;
 use crate::faults::{self, Fault};
-use crate::frameworks::removal::failover_timeout;
+use crate::frameworks::grace::time_to_return;
 use crate::input::TimerKey;
 use crate::log_age::{Election, LogAge};
 use crate::log_line::LogLine;
@@ -34,6 +34,7 @@ impl LeaderState {
             self.drains.recover(cx.registry, cx.timestamp());
         }
         self.resume_maintenance(cx);
+        self.departures.note_step(cx);
         self.recover_frameworks(cx);
         // Every entry carries changed limits, but an idle cluster writes none.
         let history = cx.registry.history_limits();
@@ -54,17 +55,15 @@ impl LeaderState {
         );
     }
 
-    /// Treats every framework as disconnected, because the previous leader's streams are gone. Each
-    /// gets at least the grace period, even if its `failover_timeout` is zero, because the
-    /// failure was not the framework's.
+    /// Treats every framework as disconnected, because the previous leader's streams are gone.
+    /// Those that were connected get the reconnect grace, and the timeouts of the others restart.
     fn recover_frameworks(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
-        let grace = cx.config.reconnect_grace;
         for framework in registry.frameworks() {
             let id: &FrameworkId = &framework.id;
             self.recovered_frameworks.insert(id.clone());
             if framework.subscribed {
-                let timeout = failover_timeout(framework).max(grace);
+                let timeout = time_to_return(cx.config, framework, false);
                 self.propose_disconnect(cx, id, cx.now + timeout);
             } else if let Some(deadline) = framework.deadline {
                 let at = self.removal_due(cx, framework, deadline);

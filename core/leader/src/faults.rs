@@ -19,6 +19,10 @@ caprock_model::declare_faults! {
     RemoveAtOnce,
     /// A framework that never comes back is never removed.
     RemoveNever,
+    /// The reconnect grace is 30 seconds, which is less than clients need to notice a silence.
+    ShortenGrace,
+    /// The numbers of SUBSCRIBE attempts are ignored.
+    IgnoreAttempts,
     /// Offers are made beyond the limits of quotas.
     IgnoreQuota,
     /// Answers to pings are not counted.

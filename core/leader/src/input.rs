@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_model::{FrameworkId, Millis, TaskId};
+use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::call::OperatorChange;
 use caprock_proto::caprock::gateway::SchedulerView;
-use caprock_proto::caprock::registry::{Entry, Import, RequestKill};
+use caprock_proto::caprock::registry::{Entry, Import, RequestKill, SubscribeAttempt};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{MasterInfo, Offer, scheduler};
 use caprock_registry::{LogIndex, Outcome};
@@ -88,6 +88,10 @@ pub struct Caller {
     /// Whether this is a gateway's SUBSCRIBE that resumes a stream. It never displaces another
     /// stream.
     pub resumes: bool,
+    /// The number that the scheduler gave its SUBSCRIBE.
+    pub attempt: Option<Box<SubscribeAttempt>>,
+    /// How long a SUBSCRIBE may have waited at a master or gateway that was frozen.
+    pub delay: Option<DurationMs>,
     /// The scheduler's view of its tasks, for a SUBSCRIBE that asks for missed events.
     pub view: Option<Arc<SchedulerView>>,
     /// The offers from previous leaders that the call refers to, as recorded by a gateway.

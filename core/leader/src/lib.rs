@@ -241,6 +241,7 @@ fn abandon(state: &mut Option<Box<LeaderState>>, cx: &mut StepContext<'_>) {
 
 impl LeaderState {
     fn step(&mut self, cx: &mut StepContext<'_>, input: Input) {
+        self.departures.note_step(cx);
         // Inputs such as an executor's exit must not overtake earlier status updates.
         if !lets_updates_wait(&input) {
             self.task_handler().flush_updates(cx);
@@ -255,10 +256,13 @@ impl LeaderState {
                 framework_id,
                 subscribe,
             } => {
+                let attempt = caller.attempt.as_deref().cloned();
                 let stream = Session {
                     id: session,
                     stream_id,
                     key: caller.idempotency_key.clone(),
+                    attempt: attempt.filter(|_| !faults::is(faults::Fault::IgnoreAttempts)),
+                    received_at: cx.now,
                     through_gateway: caller.through_gateway,
                     resumes: caller.resumes,
                     knows_id: !caller.resumes && names_framework(&subscribe),

@@ -15,6 +15,7 @@ use crate::allocate::Allocation;
 use crate::config::Config;
 use crate::frameworks::catch_up::Unresolved;
 use crate::frameworks::event_streams::Sessions;
+use crate::frameworks::grace::Departures;
 use crate::ids::NewIds;
 use crate::input::{SessionId, Term};
 use crate::metrics::Counters;
@@ -57,6 +58,7 @@ pub(crate) struct LeaderState {
     pub launching: Launching,
     pub exits: Exits,
     pub pending_accepts: PendingAccepts,
+    pub departures: Departures,
     /// Frameworks from before the election that have not resubscribed yet.
     pub recovered_frameworks: BTreeSet<FrameworkId>,
     /// Frameworks known only from agent reports, with their deadlines to subscribe.
@@ -106,6 +108,7 @@ impl LeaderState {
             launching: Launching::default(),
             exits: Exits::default(),
             pending_accepts: PendingAccepts::default(),
+            departures: Departures::default(),
             recovered_frameworks: BTreeSet::new(),
             awaited: BTreeMap::new(),
             disconnecting: BTreeSet::new(),

@@ -52,7 +52,7 @@ impl LeaderState {
                 continue;
             }
             if framework.subscribed {
-                self.framework_disconnected(cx, id, cx.config.reconnect_grace);
+                self.framework_disconnected(cx, id);
             } else if framework.deadline.is_none() {
                 self.await_scheduler(cx, framework);
             }

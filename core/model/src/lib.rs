@@ -35,6 +35,7 @@ pub mod job_runner;
 pub mod lending;
 pub mod marks;
 pub mod operation;
+pub mod outage;
 pub mod owner;
 pub mod random;
 pub mod resources;

@@ -13,10 +13,10 @@ use caprock_proto::mesos::v1::scheduler::OfferConstraints;
 use prost::Message;
 
 use crate::outcome::Rejection;
-use crate::{History, Map, Set, Task, TaskSummary};
+use crate::{Attempts, History, Map, Set, Task, TaskSummary};
 
 /// Number of scheduler instances that are remembered for each framework.
-const SCHEDULERS_MAX: usize = 16;
+pub(crate) const SCHEDULERS_MAX: usize = 16;
 
 /// The label with the time at which a framework got its name. Only the leader sets it.
 pub const NAMED_AT_LABEL: &str = "caprock_named_at";
@@ -36,6 +36,7 @@ pub struct Framework {
     pub first_key: Arc<str>,
     /// The scheduler instances that subscribed most recently, the current one last.
     pub scheduler_ids: Arc<[String]>,
+    pub attempts: Attempts,
     /// The roles for which offers are suppressed.
     pub suppressed: BTreeSet<Role>,
     pub constraints: Option<Arc<OfferConstraints>>,
@@ -44,6 +45,8 @@ pub struct Framework {
     /// When the framework is removed unless it resubscribes. It is `None` while the framework is
     /// subscribed or known only from agent reports.
     pub deadline: Option<Millis>,
+    /// Whether its scheduler ended the last stream itself, and has not subscribed since.
+    pub has_left: bool,
     pub registered_at: Millis,
     pub reregistered_at: Option<Millis>,
     /// When it was removed.
@@ -111,10 +114,12 @@ impl Framework {
             info: Arc::new(info),
             first_key: Arc::from(""),
             scheduler_ids: Arc::default(),
+            attempts: Attempts::default(),
             suppressed: BTreeSet::new(),
             constraints: None,
             subscribed: false,
             deadline: None,
+            has_left: false,
             registered_at: now,
             reregistered_at: None,
             unregistered_at: None,
@@ -213,6 +218,8 @@ impl Framework {
             unregistered_ms: self.unregistered_at.map(|at| at.0),
             first_key: self.first_key.to_string(),
             scheduler_ids: self.scheduler_ids.to_vec(),
+            attempts: self.attempts.0.to_vec(),
+            has_left: self.has_left,
         }
     }
 
@@ -232,6 +239,8 @@ impl Framework {
         framework.unregistered_at = record.unregistered_ms.map(Millis);
         framework.first_key = Arc::from(record.first_key.as_str());
         framework.scheduler_ids = record.scheduler_ids.as_slice().into();
+        framework.attempts = Attempts(record.attempts.as_slice().into());
+        framework.has_left = record.has_left;
         Ok(framework)
     }
 }

@@ -30,6 +30,7 @@
 mod accounts;
 mod agent;
 mod apply;
+mod attempts;
 mod audit;
 mod diff;
 mod digest;
@@ -73,6 +74,7 @@ mod properties;
 mod testing;
 
 pub use agent::{Agent, Reachability};
+pub use attempts::{Attempts, Outdated};
 pub use audit::AUDIT_RECORDS_MAX;
 pub use digest::{Digest, Hasher};
 pub use drain::{Drain, DrainDeadline};
@@ -108,7 +110,10 @@ pub type LogIndex = u64;
 pub const FORMAT: u32 = 1;
 
 /// The revision of the entry format, which increases with each addition; see [`to_revision`].
-pub const REVISION: u32 = 8;
+pub const REVISION: u32 = 9;
+
+/// The first revision that records the SUBSCRIBE attempts and the departure of a scheduler.
+pub const ATTEMPTS_REVISION: u32 = 9;
 
 /// The first revision that supports the hold after a restore or a recovery.
 pub const HOLD_REVISION: u32 = 8;

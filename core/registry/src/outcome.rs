@@ -119,6 +119,8 @@ pub enum Rejection {
     FrameworkReturned(FrameworkId),
     #[error("Framework failed over")]
     FrameworkFailedOver(FrameworkId),
+    #[error("{}", .0.text())]
+    OutdatedSubscription(crate::Outdated),
     #[error("Framework {0} does not have the role '{1}'")]
     RoleNotHeld(FrameworkId, String),
 

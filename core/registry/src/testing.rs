@@ -248,6 +248,7 @@ pub(crate) fn disconnect(framework: &str, deadline_ms: i64) -> Command {
     Command::DisconnectFramework(DisconnectFramework {
         framework_id: framework.to_owned(),
         deadline_ms,
+        has_left: false,
     })
 }
 

@@ -55,10 +55,18 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 8 | `force_after_ms` and `cancels_drain`; not proposed before |
 /// | 8 | the team and the run in audit records; the policy of a team is not proposed before |
 /// | 8 | who has requested a kill |
+/// | 9 | `attempt` of a subscription, and `has_left` of a disconnection |
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
 pub fn to_revision(entry: &mut Entry, revision: u32) {
+    if revision < crate::ATTEMPTS_REVISION {
+        match &mut entry.command {
+            Some(Command::SubscribeFramework(subscribe)) => subscribe.attempt = None,
+            Some(Command::DisconnectFramework(disconnect)) => disconnect.has_left = false,
+            _ => {}
+        }
+    }
     if revision < crate::OWNERS_REVISION {
         for record in &mut entry.audit {
             record.team.clear();

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 
 use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{
-    CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
-    RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
+    ATTEMPTS_REVISION, DRAINS_REVISION, HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION,
+    needed_revision, to_revision,
 };
 use caprock_registry::{
-    DRAINS_REVISION, HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION, needed_revision, to_revision,
+    CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
+    RECEIPTS_REVISION, REVISION, TEAMS_REVISION,
 };
 use prost::{Message, encoding};
 
@@ -119,6 +120,13 @@ const ADDED: &[(u32, &str)] = &[
     (HOLD_REVISION, "HeldDestroy.volume = 2"),
     (HOLD_REVISION, "FoundVolume.agent_id = 1"),
     (HOLD_REVISION, "FoundVolume.id = 2"),
+    (ATTEMPTS_REVISION, "SubscribeFramework.attempt = 102"),
+    (ATTEMPTS_REVISION, "SubscribeAttempt.scheduler = 1"),
+    (ATTEMPTS_REVISION, "SubscribeAttempt.number = 2"),
+    (ATTEMPTS_REVISION, "SubscribeAttempt.moves = 3"),
+    (ATTEMPTS_REVISION, "DisconnectFramework.has_left = 3"),
+    (ATTEMPTS_REVISION, "FrameworkRecord.attempts = 101"),
+    (ATTEMPTS_REVISION, "FrameworkRecord.has_left = 102"),
 ];
 
 /// A field of a message, or a value of an enum.

@@ -1,6 +1,7 @@
 //! `POST /api/v1/scheduler`: decodes a call, notes which parts of it the ACLs deny, and passes it
 //! to the leader's state machine (Mesos: src/master/http.cpp `Master::Http::scheduler`).
 
+mod attempt;
 pub mod queue_notice;
 mod stream;
 
@@ -221,6 +222,8 @@ async fn pass_to_leader(
     api.framework_metrics.count_call(&call);
     authorize(api, &mut call, &mut caller)?;
     if kind == call::Type::Subscribe && call.subscribe.is_some() {
+        caller.attempt = attempt::number(&parts.headers)?;
+        caller.delay = attempt::delay(&parts.headers).filter(|_| caller.through_gateway);
         return Ok(subscribe(api, caller, parts, call, media, slot)
             .boxed()
             .await);

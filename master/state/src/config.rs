@@ -209,9 +209,9 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub job_runner: bool,
 
-    /// Minimum time that frameworks have to resubscribe after a leader change, or after the loss of
-    /// their master or gateway, regardless of their failover_timeout
-    #[arg(long = "framework-reconnect-grace", default_value = "30secs")]
+    /// Minimum time that frameworks have to resubscribe if they lose their stream to a leader change
+    /// or to the failure of their master or gateway, regardless of their failover_timeout
+    #[arg(long = "framework-reconnect-grace", default_value = "10mins")]
     #[arg(value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub framework_reconnect_grace_ms: u64,
@@ -269,7 +269,7 @@ pub struct MasterConfig {
     /// Maximum number of completed tasks to keep per framework
     #[arg(long, default_value_t = 1000, help_heading = "Tuning")]
     pub max_completed_tasks_per_framework: usize,
-    /// Maximum number of unreachable tasks to keep per framework
+    /// Maximum number of unreachable tasks to list per Mesos framework; all of them are kept
     #[arg(long, default_value_t = 1000, help_heading = "Tuning")]
     pub max_unreachable_tasks_per_framework: usize,
     /// Maximum number of concurrent operator event streams

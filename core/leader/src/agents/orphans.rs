@@ -11,7 +11,7 @@ use caprock_registry::{Framework, Registry};
 
 use crate::context::StepContext;
 use crate::event;
-use crate::frameworks::removal::failover_timeout;
+use crate::frameworks::grace::failover_timeout;
 use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;

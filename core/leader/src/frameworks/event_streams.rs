@@ -1,15 +1,16 @@
 //! Event streams of schedulers: which one is current for a framework, and heartbeats.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_model::{FrameworkId, Millis};
+use caprock_proto::caprock::registry::SubscribeAttempt;
 use caprock_proto::mesos::v1::scheduler::Event;
 use rpds::RedBlackTreeMapSync;
 
 use crate::context::StepContext;
 use crate::event;
-use crate::frameworks::removal::grace_of;
 use crate::input::{SessionId, TimerKey};
 use crate::log_line::LogLine;
 use crate::metrics;
@@ -23,6 +24,10 @@ pub(crate) struct Session {
     pub stream_id: String,
     /// The key of its SUBSCRIBE call.
     pub key: Option<String>,
+    /// The number that the scheduler gave its SUBSCRIBE call.
+    pub attempt: Option<SubscribeAttempt>,
+    /// When this leader received that call.
+    pub received_at: Millis,
     /// Whether the stream belongs to a gateway, so that it may end although the scheduler runs.
     pub through_gateway: bool,
     /// Whether a gateway is resuming the stream that an earlier SUBSCRIBE with this key opened.
@@ -44,6 +49,12 @@ pub fn driver_key(driver: &str, now: Millis) -> String {
 }
 
 impl Session {
+    /// Returns the order of two subscriptions, if the same scheduler has numbered both.
+    pub fn compare_attempts(&self, other: &Self) -> Option<Ordering> {
+        let (own, other) = (self.attempt.as_ref()?, other.attempt.as_ref()?);
+        (own.scheduler == other.scheduler).then(|| own.number.cmp(&other.number))
+    }
+
     /// Returns whether both subscriptions come from the same libmesos driver.
     pub fn has_driver_of(&self, other: &Self) -> bool {
         self.driver().is_some() && self.driver() == other.driver()
@@ -214,6 +225,7 @@ impl LeaderState {
         };
         cx.metrics.count(metrics::FRAMEWORKS_DISCONNECTED);
         cx.log(LogLine::info("framework disconnected").framework(&framework));
-        self.framework_disconnected(cx, &framework, grace_of(cx.config, &session));
+        self.departures.note_end(cx.now, &framework, &session);
+        self.framework_disconnected(cx, &framework);
     }
 }

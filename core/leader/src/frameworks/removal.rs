@@ -7,11 +7,10 @@ use caprock_model::{AgentId, DurationMs, FrameworkId, Millis};
 use caprock_proto::caprock::registry::{DisconnectFramework, RemoveFramework, entry::Command};
 use caprock_registry::{Framework, Outcome};
 
-use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::faults::{self, Fault};
-use crate::frameworks::event_streams::Session;
+use crate::frameworks::grace::time_to_return;
 use crate::input::{RequestId, TimerKey};
 use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;
@@ -27,28 +26,9 @@ pub(crate) struct PendingFrameworkRemoval {
     pub request: Option<RequestId>,
 }
 
-/// Returns how long a framework may stay disconnected.
-pub(crate) fn failover_timeout(framework: &Framework) -> DurationMs {
-    let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
-    timeout.unwrap_or_default().max(DurationMs::ZERO)
-}
-
-/// Returns the minimum time that a framework has to resubscribe after this stream has closed.
-pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
-    match session.through_gateway {
-        true => config.reconnect_grace,
-        false => DurationMs::ZERO,
-    }
-}
-
 impl LeaderState {
     /// Handles a closed stream: the framework's offers are freed, and its failover timeout starts.
-    pub(crate) fn framework_disconnected(
-        &mut self,
-        cx: &mut StepContext<'_>,
-        id: &FrameworkId,
-        grace: DurationMs,
-    ) {
+    pub(crate) fn framework_disconnected(&mut self, cx: &mut StepContext<'_>, id: &FrameworkId) {
         self.offer_handler().discard_of_framework_with_grace(cx, id);
         self.filters.forget_framework(id);
         // A subscription that is already in the log replaces the closed one.
@@ -58,9 +38,10 @@ impl LeaderState {
         let Some(framework) = cx.registry.framework(id) else {
             return;
         };
+        let has_left = self.departures.has_left(id);
         let timeout = match faults::is(Fault::RemoveAtOnce) {
             true => DurationMs::ZERO,
-            false => failover_timeout(framework).max(grace),
+            false => time_to_return(cx.config, framework, has_left),
         };
         let deadline = cx.now + timeout;
         self.propose_disconnect(cx, id, deadline);
@@ -78,6 +59,7 @@ impl LeaderState {
         let command = DisconnectFramework {
             framework_id: id.to_string(),
             deadline_ms: deadline.0,
+            has_left: self.departures.has_left(id),
         };
         self.disconnecting.insert(id.clone());
         let pending = Pending::Disconnect {
@@ -127,7 +109,7 @@ impl LeaderState {
             return;
         }
         if framework.subscribed {
-            return self.framework_disconnected(cx, id, cx.config.reconnect_grace);
+            return self.framework_disconnected(cx, id);
         }
         let Some(deadline) = framework.deadline else {
             return;
@@ -152,12 +134,14 @@ impl LeaderState {
         framework: &Framework,
         deadline: Millis,
     ) -> Millis {
-        let timeout = failover_timeout(framework).max(cx.config.reconnect_grace);
+        let timeout = |has_left| time_to_return(cx.config, framework, has_left);
         let due = match self.recovered_frameworks.contains(&framework.id) {
-            true => self.elected_at + timeout,
+            true => self.elected_at + timeout(framework.has_left),
             false => deadline,
         };
-        self.displaced_at.map_or(due, |at| due.max(at + timeout))
+        // A scheduler that follows ZooKeeper to a Mesos master only seems to have left.
+        self.displaced_at
+            .map_or(due, |at| due.max(at + timeout(false)))
     }
 
     pub(crate) fn propose_expiry(
@@ -261,6 +245,7 @@ impl LeaderState {
         cx.metrics.forget_framework(id);
         self.recovered_frameworks.remove(id);
         self.awaited.remove(id);
+        self.departures.forget(id);
         if let Some(session) = self.sessions.of(id).map(|session| session.id) {
             self.sessions.remove(session);
             cx.close(session);

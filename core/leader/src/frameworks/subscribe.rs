@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_model::job_runner::is_reserved_id;
-use caprock_model::scheduler_view::{MOVED, SUMMARY_DIFFERS};
+use caprock_model::scheduler_view::SUMMARY_DIFFERS;
 use caprock_model::{AgentId, FrameworkId, Invalid, Role, validate};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{SubscribeFramework, entry::Command};
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::{self, call::Subscribe};
-use caprock_registry::{Framework, KEY_REUSED, Registry, Rejection};
+use caprock_registry::{Framework, KEY_REUSED, Outdated, Registry, Rejection};
 
 use crate::call::principal_mismatch;
 use crate::config::Config;
@@ -20,7 +20,6 @@ use crate::event;
 use crate::frameworks::event_streams::Session;
 use crate::frameworks::first_subscribe::{FirstAttempt, names_framework};
 use crate::frameworks::name;
-use crate::frameworks::removal::grace_of;
 use crate::frameworks::summary;
 use crate::input::{Caller, ProposalId, RequestId, TimerKey};
 use crate::limits::NotAdmitted;
@@ -30,8 +29,8 @@ use crate::orders;
 use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
-/// Mesos' text for a scheduler whose framework has subscribed elsewhere.
-const FAILED_OVER: &str = "Framework failed over";
+const OVERTAKEN: &str = "The framework has subscribed elsewhere while this master was not running; \
+     repeat the call to replace that subscription";
 
 const RESERVED_ID: &str =
     "Framework IDs that start with 'caprock-jobs-' are reserved for the job runner";
@@ -46,8 +45,8 @@ const ID_IN_FLIGHT: &str =
 #[derive(Debug)]
 pub(crate) struct PendingSubscription {
     pub request: RequestId,
-    session: Session,
-    framework: FrameworkId,
+    pub session: Session,
+    pub framework: FrameworkId,
     /// The framework's previous state, used to find the roles and filters that are dropped.
     before: Option<Before>,
     view: Option<Arc<SchedulerView>>,
@@ -84,6 +83,12 @@ enum Denial {
     Reply(Reply),
     /// An ERROR event. It stops a scheduler, so it is sent only if a retry cannot succeed.
     Error(SubscribeError, String),
+}
+
+impl From<Outdated> for Denial {
+    fn from(reason: Outdated) -> Self {
+        Self::error(SubscribeError::FailedOver, reason.text())
+    }
 }
 
 impl Denial {
@@ -151,8 +156,16 @@ impl LeaderState {
             return Err(Denial::error(error, &text));
         }
         let (framework, claim) = self.assign_id(cx.registry, &mut subscribe.framework_info)?;
-        if let Some(text) = self.displacement(&framework, session) {
-            return Err(Denial::error(SubscribeError::FailedOver, text));
+        if let Some(reason) = self.displacement(&framework, session) {
+            return Err(reason.into());
+        }
+        if self.has_later_attempt(&framework, session) {
+            return Err(Outdated::Moved.into());
+        }
+        if let Some(delay) = caller.delay
+            && self.may_be_overtaken(&framework, session, cx.now - delay)
+        {
+            return Err(Denial::Reply(Reply::Unavailable(OVERTAKEN.to_owned())));
         }
         Ok(Checked {
             framework,
@@ -181,7 +194,7 @@ impl LeaderState {
                 Err(Denial::Reply(Reply::Unavailable(KEY_IN_FLIGHT.to_owned())))
             }
             FirstAttempt::Different => Err(Denial::Reply(Reply::Conflict(KEY_REUSED.to_owned()))),
-            FirstAttempt::Superseded => Err(Denial::error(SubscribeError::FailedOver, FAILED_OVER)),
+            FirstAttempt::Superseded => Err(Outdated::FailedOver.into()),
         }
     }
 
@@ -249,6 +262,7 @@ impl LeaderState {
             scheduler_id: session.scheduler_id().to_owned(),
             // The registry rejects a retry if another scheduler precedes it in the log.
             resumes: session.resumes || is_retry,
+            attempt: Some(session.attempt.clone().unwrap_or_default()),
         };
         let pending = PendingSubscription {
             request,
@@ -287,7 +301,8 @@ impl LeaderState {
         match verdict {
             Verdict::Applied(..) if !still_there => {
                 cx.unavailable(request);
-                self.abandoned(cx, &framework, &session);
+                self.departures.note_end(cx.now, &framework, &session);
+                self.abandoned(cx, &framework);
             }
             Verdict::Applied(..) => {
                 // A later entry, which is already applied, may have removed the framework again.
@@ -302,13 +317,14 @@ impl LeaderState {
                     );
                 };
                 let known = Arc::clone(known);
-                if let Some(text) = self.displacement(&framework, &session) {
+                if let Some(text) = self.displacement(&framework, &session).map(Outdated::text) {
                     return refuse(cx, request, &session, SubscribeError::FailedOver, text);
                 }
                 let view = view.as_ref().map(|view| summary::expand(&known, view));
                 if let Some(None) = view {
                     cx.reply(request, Reply::Conflict(SUMMARY_DIFFERS.to_owned()));
-                    return self.abandoned(cx, &framework, &session);
+                    self.departures.forget(&framework);
+                    return self.abandoned(cx, &framework);
                 }
                 let stream = session.id;
                 cx.reply(request, Reply::Stream(stream));
@@ -320,34 +336,27 @@ impl LeaderState {
             Verdict::Rejected(rejection) => {
                 let error = match rejection {
                     Rejection::FrameworkRemoved(_) => SubscribeError::FrameworkRemoved,
-                    Rejection::FrameworkFailedOver(_) => SubscribeError::FailedOver,
+                    Rejection::FrameworkFailedOver(_) | Rejection::OutdatedSubscription(_) => {
+                        SubscribeError::FailedOver
+                    }
                     _ => SubscribeError::Invalid,
                 };
                 refuse(cx, request, &session, error, &rejection.to_string());
             }
             Verdict::NotCommitted | Verdict::Unknown => {
                 cx.unavailable(request);
-                self.abandoned(cx, &framework, &session);
+                // The scheduler has tried to return, and the failure is the masters'.
+                self.departures.forget(&framework);
+                self.abandoned(cx, &framework);
             }
         }
     }
 
-    /// Returns the reason why this session cannot resume its stream because the framework has a
-    /// newer one. If the newer scheduler is not connected, the registry rejects the older scheduler
-    /// instead.
-    fn displacement(&self, framework: &FrameworkId, session: &Session) -> Option<&'static str> {
-        let current = self.sessions.of(framework).filter(|_| session.resumes)?;
-        match current.has_driver_of(session) {
-            true => (current.key > session.key).then_some(MOVED),
-            false => (current.key != session.key).then_some(FAILED_OVER),
-        }
-    }
-
     /// Handles a subscription that failed but may still have been committed.
-    fn abandoned(&mut self, cx: &mut StepContext<'_>, framework: &FrameworkId, session: &Session) {
+    fn abandoned(&mut self, cx: &mut StepContext<'_>, framework: &FrameworkId) {
         let known = cx.registry.framework(framework);
         if known.is_some_and(|known| known.subscribed) && !self.sessions.is_connected(framework) {
-            self.framework_disconnected(cx, framework, grace_of(cx.config, session));
+            self.framework_disconnected(cx, framework);
         }
     }
 
@@ -361,6 +370,7 @@ impl LeaderState {
         let id = &framework.id;
         self.recovered_frameworks.remove(id);
         self.awaited.remove(id);
+        self.departures.forget(id);
         self.close_previous_stream(cx, framework, &session);
         let suppressed = before.map(|before| before.suppressed).unwrap_or_default();
         for role in suppressed.difference(&framework.suppressed) {
@@ -397,13 +407,13 @@ impl LeaderState {
             self.offer_handler().discard_of_framework(cx, id);
         }
         if let Some(previous) = self.sessions.of(id) {
-            let text = if previous.has_driver_of(next) {
-                MOVED
-            } else {
-                FAILED_OVER
+            let is_same = previous.has_driver_of(next) || previous.compare_attempts(next).is_some();
+            let reason = match is_same {
+                true => Outdated::Moved,
+                false => Outdated::FailedOver,
             };
             let previous = previous.id;
-            cx.event(previous, event::error(text));
+            cx.event(previous, event::error(reason.text()));
             cx.close(previous);
             self.sessions.remove(previous);
         }

@@ -595,7 +595,7 @@ fn framework_has_the_reconnect_grace_after_losing_its_gateway() {
             harness.step(Input::SchedulerLeft(stream_id.unwrap()));
         }
         harness.step(Input::SessionClosed(scheduler.session));
-        harness.pass(29_000);
+        harness.pass(599_000);
         let is_there = harness.registry.framework(&id.into()).is_some();
         assert_eq!(is_there, through_gateway && !has_left);
         if comes_back {

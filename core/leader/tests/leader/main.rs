@@ -26,6 +26,7 @@ mod operations;
 mod orphans;
 mod quota;
 mod reconciliation;
+mod reconnects;
 mod service_drains;
 mod shared_volumes;
 mod sizes;

@@ -29,6 +29,11 @@ pub(super) fn subscribe(
         offer_constraints: &call.offer_constraints,
     };
     let id = subscription.id()?;
+    if let (Some(known), Some(attempt)) = (registry.framework(&id), &call.attempt)
+        && let Some(reason) = known.attempts.outdates(attempt)
+    {
+        return Err(Rejection::OutdatedSubscription(reason));
+    }
     match registry.live_framework(&id) {
         Err(Rejection::UnknownFramework(_)) => {
             let info = call.info.clone().unwrap_or_default();
@@ -37,6 +42,7 @@ pub(super) fn subscribe(
             framework.subscribed = true;
             framework.first_key = Arc::from(call.first_key.as_str());
             framework.set_scheduler(&call.scheduler_id);
+            framework.attempts.record(call.attempt.as_ref());
             registry.put_framework(framework);
         }
         Err(other) => return Err(other),
@@ -48,7 +54,9 @@ pub(super) fn subscribe(
                 framework.update(&subscription);
                 framework.subscribed = true;
                 framework.deadline = None;
+                framework.has_left = false;
                 framework.reregistered_at = Some(now);
+                framework.attempts.record(call.attempt.as_ref());
                 framework.set_scheduler(&call.scheduler_id);
             }
         }
@@ -82,6 +90,7 @@ pub(super) fn disconnect(
     change(registry, &id, |framework| {
         framework.subscribed = false;
         framework.deadline = Some(Millis(call.deadline_ms));
+        framework.has_left = call.has_left;
         Ok(())
     })
 }
