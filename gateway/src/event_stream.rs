@@ -14,6 +14,7 @@ use caprock_http::{Reply, backlog};
 use caprock_master_api::headers::{
     self, DRIVER_PROOF, FRAMEWORK_REMOVED, SCHEDULER_LEFT, STREAM_ID, SUBSCRIBE_ERROR, TERM,
 };
+use caprock_process::clock;
 use caprock_process::pauses::Stopwatch;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
@@ -28,6 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::Gateway;
 use super::direct::{Direct, DirectStream};
 use super::forward::{Attempt, RETRY, Responded};
+use super::outage::Silence;
 use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::session_table::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
@@ -55,6 +57,7 @@ struct Session {
     shared: Arc<SharedSession>,
     /// When the scheduler was sent the last HEARTBEAT.
     heartbeat_at: Instant,
+    silence: Silence,
 }
 
 /// How the connection to one leader ended.
@@ -152,6 +155,7 @@ impl Session {
             stream_id,
             shared,
             heartbeat_at: Instant::now(),
+            silence: Silence::new(clock::now()),
         };
         (session, reply)
     }
@@ -174,7 +178,9 @@ impl Session {
         if self.parts.headers.contains_key(DRIVER_PROOF) {
             return self.shared.has_driver_exited();
         }
-        self.shared.scheduler_left().now_or_never().is_some() && !self.gateway.is_stopping()
+        self.shared.scheduler_left().now_or_never().is_some()
+            && !self.gateway.is_stopping()
+            && !self.silence.explains_disconnect(clock::now())
     }
 
     /// Reports to the leader that the scheduler has left. Without the report, the leader assumes
@@ -330,7 +336,10 @@ impl Session {
         match kind {
             EventKind::Resumed => return true,
             EventKind::Baseline if !self.passes_baselines => return true,
-            EventKind::Heartbeat => self.heartbeat_at = Instant::now(),
+            EventKind::Heartbeat => {
+                self.heartbeat_at = Instant::now();
+                self.silence.note_heartbeat(clock::now());
+            }
             _ => {}
         }
         self.send(record) && !matches!(kind, EventKind::Error | EventKind::Removed)

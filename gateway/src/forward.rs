@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_http::cors::ReadOnlyOrigin;
 use caprock_master_api::batch::{self, CALL_BYTES_MAX};
-use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
+use caprock_master_api::headers::{self, CLIENT, DELAY_MS, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::gateway::{CallResponse, ForwardedCall};
 use caprock_tls::{Connector, Peer};
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::batch::{Batchable, Batcher, Failure};
 use super::leader::LeaderAddress;
+use super::outage::Delayed;
 
 /// A member on the same network accepts a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -162,6 +163,8 @@ impl Forwarder {
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::CONTENT_ENCODING);
         headers.insert(FORWARDED_BY, self.name.clone());
+        let delayed = parts.extensions.get::<Delayed>();
+        headers.extend(delayed.map(|it| (DELAY_MS, it.header())));
         headers.remove(CLIENT);
         if let Some(peer) = parts.extensions.get::<Peer>() {
             headers.extend(

@@ -25,6 +25,7 @@ mod hold;
 mod in_flight;
 mod leader;
 pub mod libmesos;
+mod outage;
 pub mod relay;
 mod response;
 mod session_table;
@@ -44,7 +45,7 @@ use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
 use caprock_master_api::NO_LEADER;
 use caprock_master_api::headers::{
-    self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
+    self, DELAY_MS, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
 };
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
@@ -63,6 +64,7 @@ pub use standalone::{GatewayConfig, run};
 use batch::Batchable;
 use forward::{ForwardError, Forwarder, RetryPolicy};
 use in_flight::InFlight;
+use outage::Delayed;
 use response::pass_on;
 use session_table::GatewaySessions;
 use tracked::Subscribe;
@@ -227,7 +229,11 @@ impl Gateway {
     async fn subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
         subscribe.set_key(&mut parts.headers);
         let deadline = Instant::now() + self.settings.hold;
-        match tracked::open(self, parts.clone(), &subscribe, deadline).await {
+        let mut request = parts.clone();
+        if let Some(delayed) = Delayed::now() {
+            request.extensions.insert(delayed);
+        }
+        match tracked::open(self, request, &subscribe, deadline).await {
             Ok(opened) => event_stream::begin(self, parts, subscribe, opened),
             Err(error) => unavailable(&error),
         }
@@ -248,7 +254,7 @@ fn ensure_key(headers: &mut HeaderMap) {
 }
 
 fn remove_internal_headers(headers: &mut HeaderMap) {
-    for name in [TERM, RESUMES, DRIVER_PROOF] {
+    for name in [TERM, RESUMES, DELAY_MS, DRIVER_PROOF] {
         headers.remove(name);
     }
 }

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
+use caprock_model::outage::LONG_PAUSE;
 use caprock_model::{DurationMs, Millis};
 use tokio::time::Instant;
 
@@ -29,12 +30,15 @@ struct Pauses {
     ticked_at: Option<Millis>,
     /// The sum of the pauses before that tick.
     earlier: DurationMs,
+    /// The start and the end of the last long pause before that tick.
+    long: Option<(Millis, Millis)>,
 }
 
 impl Pauses {
     const NONE: Self = Self {
         ticked_at: None,
         earlier: DurationMs::ZERO,
+        long: None,
     };
 
     /// Returns the pause since the last tick. After a pause, timers may run before the next tick.
@@ -47,9 +51,15 @@ impl Pauses {
         self.earlier + self.current(now)
     }
 
+    fn last_long(&self, now: Millis) -> Option<(Millis, Millis)> {
+        let current = self.ticked_at.filter(|_| self.current(now) >= LONG_PAUSE);
+        current.map(|start| (start, now)).or(self.long)
+    }
+
     /// Records a tick, and returns the pause before it.
     fn tick(&mut self, now: Millis) -> DurationMs {
         let pause = self.current(now);
+        self.long = self.last_long(now);
         (self.ticked_at, self.earlier) = (Some(now), self.earlier + pause);
         pause
     }
@@ -109,6 +119,15 @@ pub fn read() -> Reading {
 /// Returns the current [running time](Reading::running).
 pub fn running() -> Millis {
     read().running()
+}
+
+/// Returns the steady time at which a long pause began, if it ended at most `within` ago. Whatever
+/// this process reads from its sockets now may have been sent at any time since then.
+pub fn recent_long_pause(within: DurationMs) -> Option<Millis> {
+    let pauses = lock();
+    let now = clock::now();
+    let (start, end) = pauses.last_long(now)?;
+    (now.since(end) <= within).then_some(start)
 }
 
 fn total() -> Duration {
@@ -225,6 +244,19 @@ mod tests {
         assert_eq!(pauses.tick(Millis(20_750)).0, 9_500);
         assert_eq!(pauses.total(Millis(21_000)).0, 9_500);
         assert_eq!(pauses.total(Millis(22_250)).0, 10_500);
+    }
+
+    #[test]
+    fn long_pause_is_known_before_and_after_the_next_tick() {
+        let mut pauses = Pauses::NONE;
+        pauses.tick(Millis(1_000));
+        pauses.tick(Millis(4_000));
+        assert_eq!(pauses.last_long(Millis(4_100)), None);
+        let long = Some((Millis(4_000), Millis(9_000)));
+        assert_eq!(pauses.last_long(Millis(9_000)), long);
+        pauses.tick(Millis(9_000));
+        pauses.tick(Millis(11_000));
+        assert_eq!(pauses.last_long(Millis(11_100)), long);
     }
 
     #[tokio::test]

@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Gateway;
+use super::outage::Delayed;
 
 /// The number of messages queued for one driver. Further messages wait in its connection.
 const QUEUE: usize = 64;
@@ -122,6 +123,11 @@ impl Drivers {
         };
         let sender = (letter.from.clone(), peer.address.ip());
         let inbox = match message {
+            // The driver may have moved on, and would ignore this process. Otherwise it retries.
+            FromScheduler::Subscribe { .. } if Delayed::now().is_some() => {
+                tracing::info!(from = %peer.address, "ignoring a subscription from before a pause");
+                return Ok(());
+            }
             FromScheduler::Subscribe { .. } => {
                 Some(self.open(sender, record(), driver_session::run)?)
             }
