@@ -4,6 +4,7 @@
 pub mod account;
 pub mod command_tree;
 pub mod engine;
+pub mod members;
 pub mod order;
 pub mod removal;
 pub mod rlimit;
@@ -11,6 +12,7 @@ pub mod run_dir;
 pub mod sandbox;
 pub mod signal;
 pub mod stored_owner;
+pub mod team_file;
 #[cfg(test)]
 pub mod test_support;
 pub mod view;

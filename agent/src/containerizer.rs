@@ -8,10 +8,11 @@
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
 //!                 disk_report
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
-//!                 prepare ─► engine ─► container_config
+//!                 prepare ─► engine ─► description ─► home ─► container_config
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
+//!                 outside_writes
 //!  pure rules     environment, limits, subject, supported, error
 //! ```
 //!
@@ -25,6 +26,7 @@ mod confinement;
 mod container_config;
 mod counts;
 mod deletions;
+mod description;
 mod disk;
 mod disk_report;
 mod disk_survey;
@@ -50,6 +52,7 @@ mod limits;
 mod namespaces;
 pub mod nested;
 mod oci_bundle;
+mod outside_writes;
 mod pod;
 mod prepare;
 pub mod protections;

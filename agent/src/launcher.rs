@@ -2,8 +2,9 @@
 //! agent, so the exit status is always recorded. It also adopts the command's orphans, and kills
 //! them when the command exits, unless the agent has started a grace period.
 //!
-//! A launcher is synchronous. It starts no lasting thread until the command runs, because it may
-//! have to fork. Later threads copy output, watch for OOM kills and sample memory.
+//! A launcher is synchronous. It may have to fork, so until the command runs, its only other thread
+//! is an idle one that holds namespaces. Later threads copy output, watch for OOM kills and sample
+//! memory.
 //!
 //! Reading order: `fork_server` creates the launchers, and `supervision` is what each one does. The
 //! other modes of `caprock launch` are the agent's helper processes.
@@ -24,6 +25,7 @@ mod pod_init;
 mod shutdown;
 mod signals;
 mod supervision;
+mod team_init;
 mod terminal;
 
 use std::ffi::OsString;
@@ -34,6 +36,7 @@ use caprock_process::open_files;
 
 use error::Error;
 use pod_init::POD_INIT;
+use team_init::TEAM_INIT;
 
 pub use crate::container::order::Order;
 
@@ -101,6 +104,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             caprock_networks::namespace::make(Path::new(file)).map_err(Error::from)
         }
         [word, spec] if word == POD_NAMESPACES => pod_init::start(Path::new(spec)),
+        [word, file] if word == TEAM_INIT => team_init::run(Path::new(file)),
         [word, _] if word == POD_INIT => pod_init::run(),
         [word, spec] if word == SESSION => {
             return command::begin_session(Path::new(spec)).report_to_session();

@@ -4,6 +4,8 @@
 //! `.stdout.index` maps each file's inode to the offset of its first byte in the whole stream, so
 //! that a reader can keep one offset while files are renamed.
 
+pub mod kept;
+
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

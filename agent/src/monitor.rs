@@ -4,6 +4,7 @@
 mod gauges;
 mod probe;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::Stdio;
@@ -251,6 +252,7 @@ impl Monitor {
             free,
             lack,
             used,
+            lasting: BTreeMap::new(),
             largest_ended: 0,
         })
     }

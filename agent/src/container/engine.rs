@@ -9,9 +9,12 @@ use std::time::Duration;
 use caprock_proto::mesos::v1::NetworkInfo;
 use caprock_proto::mesos::v1::network_info::IpAddress;
 use caprock_runtime::Runtime;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
+use super::run_dir::Processes;
+use super::signal;
 use crate::processes::{self, Identity};
 
 /// Timeout for a request, because an engine can hang.
@@ -45,6 +48,9 @@ pub struct EngineContainer {
     pub name: String,
     /// The engine's state of the container, once it has started.
     pub seen: Option<EngineState>,
+    /// Whether the option `--gpus` was added for it, which some engines ignore.
+    #[serde(default)]
+    pub awaits_gpus: bool,
 }
 
 /// The result of `docker inspect`.
@@ -56,6 +62,15 @@ pub struct EngineState {
     addresses: BTreeMap<String, String>,
     /// Whether the container was OOM-killed.
     pub out_of_memory: bool,
+    /// The main process, if the agent can see it. It does not depend on the engine's daemon.
+    #[serde(default)]
+    pub main: Option<Identity>,
+    /// The stop signal of the task or of its image.
+    #[serde(default)]
+    stop_signal: Option<i32>,
+    /// Whether the engine reports neither devices nor requests for them.
+    #[serde(default)]
+    pub lacks_devices: bool,
 }
 
 impl Engine {
@@ -77,10 +92,14 @@ impl Engine {
         &self.client
     }
 
+    /// Returns whether the client is podman's.
+    pub fn is_podman(&self) -> bool {
+        self.client.ends_with("podman")
+    }
+
     /// Returns the arguments that precede every command.
     pub fn global_arguments(&self) -> Vec<String> {
-        let is_podman = self.client.ends_with("podman");
-        let flag = if is_podman { "--url" } else { "--host" };
+        let flag = if self.is_podman() { "--url" } else { "--host" };
         vec![format!("{flag}=unix://{}", self.socket.display())]
     }
 
@@ -133,14 +152,51 @@ impl EngineContainer {
                     .filter(|address| !address.is_empty())?;
                 Some((name.clone(), address.to_owned()))
             });
+        let pid = state["Pid"]
+            .as_u64()
+            .and_then(|pid| u32::try_from(pid).ok());
+        let pid = pid.unwrap_or_default();
+        // Docker reports a name, and podman a number.
+        let stop_signal = found["Config"]["StopSignal"].to_string();
+        let lists = ["Devices", "DeviceRequests"];
         Some(EngineState {
-            pid: state["Pid"]
-                .as_u64()
-                .and_then(|pid| u32::try_from(pid).ok())
-                .unwrap_or_default(),
+            pid,
+            main: found["Id"].as_str().and_then(|id| process_in(id, pid)),
+            stop_signal: caprock_runtime::docker::signal(stop_signal.trim_matches('"')).ok(),
+            lacks_devices: (found.get("HostConfig"))
+                .is_some_and(|it| lists.iter().all(|list| it[list][0].is_null())),
             addresses: addresses.collect(),
             out_of_memory: state["OOMKilled"].as_bool().unwrap_or_default(),
         })
+    }
+
+    /// Returns the main process while it runs, with its parent in the place of a launcher.
+    pub fn processes(&self) -> Option<Processes> {
+        let main = self.seen.as_ref()?.main.as_ref()?;
+        let found = processes::find(main.pid).filter(|it| main.is(it) && !it.has_exited())?;
+        Some(Processes {
+            launcher: found.parent,
+            command: found.pid,
+        })
+    }
+
+    /// Sends the stop signal without the engine's help. Returns false if that is not possible.
+    pub fn ask_to_stop(&self) -> bool {
+        let chosen = self.seen.as_ref().and_then(|seen| seen.stop_signal);
+        let chosen = chosen.map_or(Some(Signal::TERM), Signal::from_named_raw);
+        let Some((processes, chosen)) = self.processes().zip(chosen) else {
+            return false;
+        };
+        signal::send_to_programs(processes, chosen);
+        true
+    }
+
+    /// Kills the main process without the engine's help, which ends the container.
+    pub fn kill(&self) -> io::Result<()> {
+        let pid = self
+            .processes()
+            .and_then(|it| Pid::from_raw(it.command.try_into().ok()?));
+        Ok(pid.map_or(Ok(()), |pid| kill_process(pid, Signal::KILL))?)
     }
 
     /// Returns the networks and addresses for status updates.
@@ -210,4 +266,12 @@ impl EngineContainer {
             other => other.map(drop),
         }
     }
+}
+
+/// Identifies a process if its cgroup is that of the container with this ID. An engine in another
+/// PID namespace reports numbers that belong to unrelated processes here.
+fn process_in(id: &str, pid: u32) -> Option<Identity> {
+    let identity = Identity::of(pid).ok()?;
+    let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    (!id.is_empty() && cgroups.contains(id)).then_some(identity)
 }

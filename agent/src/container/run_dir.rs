@@ -67,7 +67,7 @@ const AGE: &str = "age";
 pub const GPUS: &str = "gpus.json";
 /// The PID and IPC namespaces of a pod.
 pub const NAMESPACES: &str = "namespaces.json";
-/// The process that holds the namespaces of a confined plain container.
+/// The thread that holds the namespaces of a confined plain container.
 pub const HOLDER: &str = "holder.json";
 
 /// The command that the launcher runs, and its context.
@@ -91,7 +91,7 @@ pub struct LaunchInfo {
     pub group: Option<GroupPaths>,
     #[serde(default)]
     pub confinement: Confinement,
-    /// The namespaces of a confined plain container.
+    /// The namespaces of a confined container without an image.
     #[serde(default)]
     pub view: Option<View>,
     /// Set if the command runs inside another container.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
+use super::members;
 use super::run_dir::{Processes, RunDir};
 use crate::processes::{self, Process};
 
@@ -19,20 +20,26 @@ const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
 const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
 /// A task's variable that names another one, which marks the processes that get that signal.
 const WARN_MARK: &str = "CAPROCK_WARN_MARK";
+/// The variables that this module reads from the launch information of a container.
+pub const VARIABLES: [&str; 3] = [STOP_SIGNAL, WARN_SIGNAL, WARN_MARK];
 
 /// Returns the signal that a container's environment chooses for a graceful stop, if any.
 pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
-    chosen(run, STOP_SIGNAL)
+    stop_signal_in(&run.read_spec().ok()?.environment)
 }
 
-fn variable(run: &RunDir, wanted: &str) -> Option<String> {
-    let environment = run.read_spec().ok()?.environment;
+/// Returns the same for a container that has not started.
+pub fn stop_signal_in(environment: &[(String, String)]) -> Option<Signal> {
+    chosen(environment, STOP_SIGNAL)
+}
+
+fn variable(environment: &[(String, String)], wanted: &str) -> Option<String> {
     let (_, value) = environment.iter().rfind(|(name, _)| name == wanted)?;
     Some(value.clone())
 }
 
-fn chosen(run: &RunDir, wanted: &str) -> Option<Signal> {
-    let name = variable(run, wanted)?;
+fn chosen(environment: &[(String, String)], wanted: &str) -> Option<Signal> {
+    let name = variable(environment, wanted)?;
     match name.strip_prefix("SIG").unwrap_or(&name) {
         "HUP" => Some(Signal::HUP),
         "INT" => Some(Signal::INT),
@@ -56,9 +63,8 @@ fn chosen(run: &RunDir, wanted: &str) -> Option<Signal> {
 
 /// Signals all processes of a container except its launcher. Returns false if one could not be
 /// signalled.
-pub fn send(container: Processes, signal: Signal) -> bool {
-    let all = processes::all();
-    let below = processes::descendants(&all, container.launcher);
+pub fn send(run: &RunDir, container: Processes, signal: Signal) -> bool {
+    let below = members::of(run, container.launcher);
     // A PID 1 without a handler would discard the signal. If no other process runs, it has nothing
     // to clean up, so it is killed.
     let running = below.iter().filter(|process| !process.has_exited());
@@ -100,6 +106,12 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
         }
         return;
     };
+    send_to_programs(container, signal);
+}
+
+/// Signals the main process of a container, and the programs behind it if it is a shell.
+pub fn send_to_programs(container: Processes, signal: Signal) {
+    let number = signal.as_raw();
     let below = processes::descendants(&processes::all(), container.launcher);
     // The PID may have been reused if the process is no longer below the launcher.
     if !below.iter().any(|process| process.pid == container.command) {
@@ -115,16 +127,17 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
 /// ones. They are meant to keep running. A shell without a trap would exit, so the programs that it
 /// has started get the signal instead.
 pub fn send_warning(run: &RunDir, container: Processes) {
-    let Some(signal) = chosen(run, WARN_SIGNAL) else {
+    let environment = run.read_spec().map(|it| it.environment).unwrap_or_default();
+    let Some(signal) = chosen(&environment, WARN_SIGNAL) else {
         return;
     };
-    let below = processes::descendants(&processes::all(), container.launcher);
+    let below = members::of(run, container.launcher);
     // The PID may have been reused if the process is no longer below the launcher.
     if !below.iter().any(|process| process.pid == container.command) {
         return;
     }
     let is_wrapper = |pid| processes::is_shell_without_trap(pid, signal.as_raw());
-    let mains = match variable(run, WARN_MARK) {
+    let mains = match variable(&environment, WARN_MARK) {
         Some(mark) => topmost(&below, |pid| processes::has_variable(pid, &mark)),
         None => vec![container.command],
     };

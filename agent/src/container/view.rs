@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, fstat};
 use rustix::mount::{
-    MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, move_mount, open_tree, unmount,
+    MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, mount_bind, mount_remount,
+    move_mount, open_tree, unmount,
 };
-use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
+use rustix::thread::{UnshareFlags, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 
 use crate::processes::Identity;
@@ -21,9 +22,16 @@ use crate::processes::Identity;
 pub struct View {
     /// The mounts, each after those of its parent directories.
     pub layers: Vec<Layer>,
+    /// The device nodes that cannot be opened.
+    #[serde(default)]
+    pub blocked: Vec<PathBuf>,
+    /// Whether the machine's processes are out of sight.
     pub has_own_processes: bool,
+    /// The [file](super::team_file) of the PID namespace that it shares with its team.
+    #[serde(default)]
+    pub team_file: Option<PathBuf>,
     pub has_own_ipc: bool,
-    /// For a check or a session, the process that holds the namespaces of its container.
+    /// For a check or a session, the thread that holds the namespaces of its container.
     pub holder: Option<Identity>,
 }
 
@@ -60,6 +68,14 @@ impl View {
         }
     }
 
+    /// Drops the layers that have nothing to show, once the volumes and secrets are created.
+    #[must_use]
+    pub fn without_missing(mut self) -> Self {
+        let is_needed = |layer: &Layer| layer.kind != Kind::Shown || layer.path.exists();
+        self.layers.retain(is_needed);
+        self
+    }
+
     /// Returns whether the host's file at this path is out of sight.
     pub fn covers(&self, path: &Path) -> bool {
         let innermost = self.layers.iter().rfind(|it| path.starts_with(&it.path));
@@ -92,6 +108,10 @@ impl View {
                 (None, _) => cover(&layer.path, "mode=755".into()),
             };
             mounted.map_err(layer.failed())?;
+        }
+        for node in &self.blocked {
+            mount_bind(node, node)?;
+            mount_remount(node, MountFlags::BIND | MountFlags::NODEV, "")?;
         }
         Ok(())
     }
@@ -158,25 +178,31 @@ pub fn unshare(flags: UnshareFlags) -> io::Result<()> {
     Ok(unshared?)
 }
 
-/// Opens one namespace of a process, such as `mnt`.
-pub fn namespace_of(process: &Identity, kind: &str) -> io::Result<File> {
-    let file = File::open(format!("/proc/{}/ns/{kind}", process.pid));
-    // The check follows the call, so that the file is not that of a successor with the same PID.
-    match process.is_running() {
-        true => file,
-        false => Err(io::Error::other("the container has exited")),
+/// Moves this thread, or for a PID namespace its future children, into a namespace.
+pub fn join(namespace: &File) -> io::Result<()> {
+    Ok(move_into_link_name_space(namespace.as_fd(), None)?)
+}
+
+/// Opens namespaces of a process or a thread, such as `mnt`.
+pub fn namespaces_of<const N: usize>(holder: &Identity, kinds: [&str; N]) -> io::Result<[File; N]> {
+    let files = kinds.map(|kind| File::open(format!("/proc/{}/ns/{kind}", holder.pid)));
+    // The check follows the calls, so that no file is that of a successor with the same PID.
+    if !holder.is_running() {
+        return Err(io::Error::other("the container has exited"));
     }
+    let files: Vec<File> = files.into_iter().collect::<Result<_, _>>()?;
+    Ok(files.try_into().expect("there is one file of each kind"))
 }
 
 /// Shows a directory to a container that is running already.
 pub fn show_to(holder: &Identity, dir: &Path) -> io::Result<()> {
-    let (namespace, source) = (namespace_of(holder, "mnt")?, detached(dir)?);
+    let ([namespace], source) = (namespaces_of(holder, ["mnt"])?, detached(dir)?);
     let wanted = fs::metadata(dir)?;
     // A mount namespace belongs to a thread, so a short-lived one can enter it.
     let show = || {
         unshare(UnshareFlags::FS)?;
         rustix::process::umask(Mode::from_raw_mode(0o022));
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
+        join(&namespace)?;
         match fs::metadata(dir) {
             Ok(seen) if (seen.dev(), seen.ino()) == (wanted.dev(), wanted.ino()) => return Ok(()),
             // It is a deleted directory that had the same name.

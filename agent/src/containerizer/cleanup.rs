@@ -22,7 +22,7 @@ impl Containerizer {
 
     /// Cleans up a container. Its ports and other resources are free when this returns.
     pub(super) async fn clean_up(&self, run: &RunDir) {
-        self.remove_from_engine(run).await;
+        Box::pin(super::engine::removal::remove(run)).await;
         let cleared = run.clone();
         let work = move || clear_files(&cleared);
         // Awaiting the task fails only during shutdown.

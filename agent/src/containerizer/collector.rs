@@ -2,8 +2,8 @@
 //!
 //! A sandbox is deleted when `--gc-delay` has passed. Below `--gc-disk-headroom`, sandboxes that
 //! are no longer young go earlier. Once the disk is too full to start tasks, the fetcher cache and
-//! unused images follow, which can be downloaded again, and young sandboxes go last. The state
-//! machine may stop a task that exceeds its share before that.
+//! unused images follow, which can be downloaded again, and young sandboxes go last. Before that,
+//! `disk_survey` deletes rotated logs, and the state machine may stop the task that fills the disk.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

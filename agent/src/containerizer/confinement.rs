@@ -12,6 +12,7 @@ use caprock_runtime::container::{Namespace, User};
 use caprock_runtime::{Container, Mount};
 
 use super::error::Error;
+use super::gpus::Grant;
 use super::limits;
 use super::settings::Settings;
 use crate::container::account::Account;
@@ -23,6 +24,8 @@ use crate::volumes;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Own<'a> {
     pub id: &'a str,
+    /// `None` is the default team.
+    pub team: Option<&'a str>,
     pub sandbox: &'a Path,
     pub info: &'a ContainerInfo,
     pub volumes: &'a [VolumeMount],
@@ -30,9 +33,10 @@ pub(super) struct Own<'a> {
     pub inherited: &'a [PathBuf],
     /// Its memory limit in megabytes, unless that can change while it runs.
     pub memory: Option<f64>,
+    pub gpus: &'a Grant,
 }
 
-/// Returns the view of a container without an image. Its volumes and secrets must exist.
+/// Returns the view of a container without an image.
 pub(super) fn view_of(settings: &Settings, wanted: Confinement, own: Own<'_>) -> Option<View> {
     if wanted.is_none() {
         return None;
@@ -46,7 +50,12 @@ pub(super) fn view_of(settings: &Settings, wanted: Confinement, own: Own<'_>) ->
     let shown = shown.chain(own.inherited.iter().cloned());
     let shown = shown.chain(persistent).chain(of_host);
     let protections = &settings.tools.protections;
-    protections.view(wanted, shm_bytes(settings, own.memory), shown)
+    let view = protections.view(wanted, shm_bytes(settings, own.memory), shown)?;
+    Some(View {
+        team_file: view.has_own_processes.then(|| settings.team_file(own.team)),
+        blocked: own.gpus.blocked.clone(),
+        ..view
+    })
 }
 
 fn host_path(volume: &Volume) -> Option<PathBuf> {
@@ -130,6 +139,13 @@ pub(super) fn add_mounts(view: &View, scratch: &Path, mounts: &mut Vec<Mount>) -
         added.push(mount);
     }
     mounts.splice(..0, added);
+    mounts.retain(|mount| !view.blocked.contains(&mount.target));
+    mounts.extend(view.blocked.iter().map(|node| Mount {
+        source: node.clone(),
+        target: node.clone(),
+        options: vec!["nodev".into()],
+        ..Mount::default()
+    }));
     Ok(())
 }
 

@@ -77,7 +77,7 @@ impl Containerizer {
     }
 
     fn measure_sandboxes(&self, view: &AgentView, disk: &StatVfs) -> io::Result<Vec<Entry>> {
-        let running = self.used_by_executors(disk, |_| Vec::new());
+        let running = self.used_by_executors(disk);
         let owners = view.runs().map(|run| (&run.container, run.owner.as_ref()));
         let owners: BTreeMap<_, _> = owners.collect();
         let mut entries = Vec::new();

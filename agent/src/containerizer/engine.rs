@@ -3,6 +3,9 @@
 //! (src/docker/executor.cpp).
 
 pub(super) mod arguments;
+mod options;
+pub(super) mod removal;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -16,23 +19,26 @@ use caprock_process::source;
 use caprock_proto::mesos::v1::container_info::{DockerInfo, docker_info};
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, Type as SourceType};
-use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Parameter, Volume};
+use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Volume};
 use caprock_runtime::docker;
 
-use super::confinement;
 use super::container_config::ContainerConfig;
+use super::description::Description;
 use super::error::Error;
 use super::launchers::Launcher;
 use super::state::Containerizer;
 use super::supported::plain;
 use super::templates::{Location, Templates};
 use crate::container::engine::{Engine, EngineContainer};
-use crate::container::run_dir::{LimitExceeded, RunDir};
+use crate::container::run_dir::RunDir;
 use crate::volumes::mounted::{self, Place};
 use arguments::Described;
+use variables::Variables;
 
 /// The interval at which the engine is asked whether a container has started.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The file to which the client writes the ID of the container that it has created.
+const ID_FILE: &str = "engine-id";
 
 impl Containerizer {
     /// Rewrites a `DOCKER` container as a plain command that runs it in the engine.
@@ -40,9 +46,10 @@ impl Containerizer {
         &self,
         engine: &Engine,
         config: ContainerConfig,
+        description: &Description,
     ) -> Result<ContainerConfig, Error> {
         let run = config.run.clone();
-        let delegated = self.describe_to(engine, config);
+        let delegated = self.describe_to(engine, config, description);
         if delegated.is_err()
             && let Err(error) = run.forget_engine()
         {
@@ -55,9 +62,10 @@ impl Containerizer {
         &self,
         engine: &Engine,
         mut config: ContainerConfig,
+        description: &Description,
     ) -> Result<ContainerConfig, Error> {
         self.fill_engine_templates(&mut config)?;
-        self.add_engine_defaults(&mut config)?;
+        let awaits_gpus = self.add_engine_options(engine, &mut config, description)?;
         let docker = config.info.docker.as_ref();
         let docker = docker.ok_or(caprock_runtime::DescribeError::MissingDockerInfo)?;
         if config.pod.is_some() || config.parent_sandbox.is_some() {
@@ -76,14 +84,16 @@ impl Containerizer {
             engine: engine.clone(),
             name: format!("caprock-{}", config.id),
             seen: None,
+            awaits_gpus,
         };
         config.run.record_engine(&delegated).map_err(failed)?;
 
         let (volumes, files) = volumes(&config, docker)?;
-        let mounts = self.engine_mounts(&config, &files, &private)?;
+        let mounts = self.engine_mounts(&config, description, &files, &private)?;
         let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;
         let environment = private.join("environment");
-        let long = write_environment(&environment, &config, sandbox).map_err(failed)?;
+        let variables = variables_of(&config, sandbox)?;
+        write(&environment, &variables.file).map_err(failed)?;
         let own = self.client_environment(&private).map_err(failed)?;
         let run = arguments::run(&Described {
             name: &delegated.name,
@@ -94,7 +104,7 @@ impl Containerizer {
             mounts: &mounts,
             volumes: &volumes,
             environment: &environment,
-            long_variables: &long,
+            inherited: &variables.inherited,
             sandbox,
         })?;
         let client = engine.client().to_string_lossy().into_owned();
@@ -110,7 +120,7 @@ impl Containerizer {
                 uris: config.command.uris,
                 ..CommandInfo::default()
             },
-            environment: own,
+            environment: [variables.inherited, own].concat(),
             templates: Templates::default(),
             account: None,
             persistent_volumes: Vec::new(),
@@ -119,34 +129,36 @@ impl Containerizer {
         })
     }
 
-    /// Adds the options that the agent's own runtime would apply. Those of the task follow them.
-    fn add_engine_defaults(&self, config: &mut ContainerConfig) -> Result<(), Error> {
-        let shm = confinement::shm_bytes(self.settings(), config.fixed_memory());
-        let shm = config
-            .has_job_defaults()
-            .then(|| ("shm-size", shm.to_string()));
-        let is_restricted = config.confinement.has(Protection::Privileges);
-        let restriction = is_restricted.then(|| ("security-opt", "no-new-privileges".to_owned()));
-        let groups = self.settings().tools.groups.as_ref().ok();
-        let is_limited = config.confinement.has(Protection::Limits);
-        let processes = groups
-            .filter(|_| is_limited)
-            .and_then(|it| it.process_limit(&config.resources));
-        let processes = processes.map(|limit| ("pids-limit", limit.to_string()));
+    /// Puts the options for the description before those of the task. Returns whether one of them
+    /// is `--gpus`.
+    fn add_engine_options(
+        &self,
+        engine: &Engine,
+        config: &mut ContainerConfig,
+        description: &Description,
+    ) -> Result<bool, Error> {
         let Some(docker) = &mut config.info.docker else {
-            return Ok(());
+            return Ok(false);
         };
-        if is_restricted && docker.privileged() {
+        if description.no_new_privileges && docker.privileged() {
             let protection = Protection::Privileges.name();
             return Err(Error::Confined("privileged containers", protection));
         }
-        let options = shm.into_iter().chain(restriction).chain(processes);
-        let options = options.map(|(key, value)| Parameter {
-            key: key.into(),
-            value,
-        });
-        docker.parameters.splice(..0, options);
-        Ok(())
+        let mut added = options::of(description);
+        let id_file = config.run.bundle_dir().join(ID_FILE);
+        added.push(options::option("cidfile", id_file.display().to_string()));
+        if !options::selects_gpus(&docker.parameters) {
+            let (devices, gpus) = (&description.gpus.devices, &self.settings().tools.gpus);
+            added.extend(options::gpus(devices, gpus.cdi_kind(), engine.is_podman()));
+            // CUDA images ask for all GPUs, and get them if NVIDIA's runtime is the default one.
+            if devices.is_empty() && gpus.are_offered() && config.confinement.has(Protection::Files)
+            {
+                added.push(options::option("env", "NVIDIA_VISIBLE_DEVICES=void".into()));
+            }
+        }
+        let has_gpus = added.iter().any(|it| it.key == "gpus");
+        docker.parameters.splice(..0, added);
+        Ok(has_gpus)
     }
 
     fn fill_engine_templates(&self, config: &mut ContainerConfig) -> Result<(), Error> {
@@ -166,6 +178,7 @@ impl Containerizer {
     fn engine_mounts(
         &self,
         config: &ContainerConfig,
+        description: &Description,
         files: &[Volume],
         private: &Path,
     ) -> Result<Vec<caprock_runtime::Mount>, Error> {
@@ -182,6 +195,13 @@ impl Containerizer {
         };
         let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;
         let mut mounts = place.mounts(files, &config.persistent_volumes)?;
+        for mount in mounts.iter_mut().filter(|_| description.follows_mounts) {
+            // A mount that arrives later would be writable.
+            let may_follow = !mount.read_only && !mount.source.starts_with(place.work_dir);
+            if may_follow && options::propagates(&mount.source) {
+                mount.options.push("rslave".to_owned());
+            }
+        }
         mounts.push(caprock_runtime::Mount {
             source: config.sandbox.path.clone(),
             target: sandbox.clone(),
@@ -220,45 +240,18 @@ impl Containerizer {
             let failed = |error| Error::io("wait for the Docker engine", error);
             let has_ended = client.has_exited().map_err(failed)?;
             if let Some(seen) = delegated.inspect().await {
+                let lacks_gpus = delegated.awaits_gpus && seen.lacks_devices;
                 delegated.seen = Some(seen);
                 run.record_engine(&delegated).map_err(failed)?;
+                if lacks_gpus {
+                    return Err(Error::EngineWithoutGpus);
+                }
                 return Ok(delegated.networks());
             }
             if has_ended {
                 return Err(Error::EngineDidNotStart);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Removes a terminated container from the engine, and records whether it was OOM-killed.
-    pub(super) async fn remove_from_engine(&self, run: &RunDir) {
-        let Some(delegated) = run.engine() else {
-            return;
-        };
-        let failed = |error: &dyn std::fmt::Display| {
-            tracing::warn!(name = %delegated.name, %error, "cannot remove a Docker container");
-        };
-        if delegated
-            .inspect()
-            .await
-            .is_some_and(|seen| seen.out_of_memory)
-        {
-            let exceeded = LimitExceeded {
-                message: "Memory limit exceeded: the Docker engine killed the container".into(),
-                used_bytes: 0,
-                is_disk: false,
-                is_processes: false,
-            };
-            if let Err(error) = run.record_limitation(&exceeded) {
-                failed(&error);
-            }
-        }
-        if let Err(error) = delegated.remove().await {
-            return failed(&error);
-        }
-        if let Err(error) = run.forget_engine() {
-            failed(&error);
         }
     }
 }
@@ -299,28 +292,15 @@ fn volumes(
     Ok((kept, files))
 }
 
-/// Writes the container's environment file. Returns the multi-line variables, which the file cannot
-/// hold.
-fn write_environment(
-    path: &Path,
-    config: &ContainerConfig,
-    sandbox: &Path,
-) -> io::Result<Vec<(String, String)>> {
-    let mut variables = config.environment.clone();
-    variables.insert(0, super::environment::container_name(&config.id));
-    variables.retain(|(name, _)| name != "MESOS_SANDBOX");
-    variables.push((
-        "MESOS_SANDBOX".into(),
-        sandbox.to_string_lossy().into_owned(),
-    ));
-    let (long, short): (Vec<_>, Vec<_>) = variables
-        .into_iter()
-        .partition(|(_, value)| value.contains('\n'));
-    let lines = short
-        .iter()
-        .map(|(name, value)| format!("{name}={value}\n"));
-    write(path, &lines.collect::<String>())?;
-    Ok(long)
+fn variables_of(config: &ContainerConfig, sandbox: &Path) -> Result<Variables, Error> {
+    let name = super::environment::container_name(&config.id);
+    let sandbox = ("MESOS_SANDBOX".into(), sandbox.display().to_string());
+    Variables::of(
+        [name]
+            .into_iter()
+            .chain(config.environment.clone())
+            .chain([sandbox]),
+    )
 }
 
 /// Writes a file that only its owner can read.

@@ -123,6 +123,13 @@ pub enum Error {
     EngineImageVolume(PathBuf),
     #[error("the Docker engine did not start the container: see its 'stderr'")]
     EngineDidNotStart,
+    #[error("the Docker engine ignored the request for GPUs: set up its GPU support")]
+    EngineWithoutGpus,
+    #[error(
+        "the variable '{0}' has a line break or is very long, and would affect the Docker client: \
+         rename it, or pass the value as a file"
+    )]
+    EngineVariable(String),
     #[error("the Docker engine runs this container: use 'docker exec {0}'")]
     EngineExec(String),
 

@@ -104,6 +104,10 @@ pub(super) fn beside(
     info.inside = ExecSpec::of(container, &info, command)?.map(Box::new);
     if let Some(view) = &mut info.view {
         view.holder = container.read_record(HOLDER);
+        // A pod that 0.6.0 has started does not name the PID namespace of its team.
+        if view.has_own_processes && view.team_file.is_none() {
+            view.team_file = Some(container.path().join("sessions.json"));
+        }
     }
     (info.program, info.arguments) = supported::program_of(command)?;
     info.environment.extend(environment::values_of(command));

@@ -1,21 +1,24 @@
 //! Assigns GPUs exclusively to the containers that have a `gpus` resource. Assignments are stored
 //! in the run directories, so that they survive a restart of the agent.
 
+mod grant;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use caprock_agent_core::ContainerResources;
-use caprock_model::ContainerId;
+use caprock_model::{Confinement, ContainerId, Protection};
 use caprock_runtime::cdi::{Spec, SpecError};
 use caprock_runtime::{Container, Runtime};
 use serde::{Deserialize, Serialize};
 
 use crate::container::run_dir::{GPUS, RunDir};
+pub use grant::Grant;
+use grant::{VISIBLE_DEVICES, can_be_blocked, nvidia_nodes};
 
 const NVIDIA_HOOK: &str = "nvidia-container-runtime-hook";
-const VISIBLE_DEVICES: &str = "NVIDIA_VISIBLE_DEVICES";
 
 /// The GPUs of this agent.
 #[derive(Debug)]
@@ -23,8 +26,10 @@ pub struct Gpus {
     spec_dirs: Vec<PathBuf>,
     /// CDI names, or indexes if there is no CDI spec.
     devices: Vec<String>,
-    /// Whether the devices were found in a CDI spec.
-    has_spec: bool,
+    /// Whether the agent offers the devices. If not, no task is kept from them.
+    are_offered: bool,
+    /// The CDI spec in which the devices were found.
+    spec: Option<Spec>,
     containers_dir: PathBuf,
     assigned: Mutex<BTreeMap<ContainerId, Assignment>>,
 }
@@ -49,6 +54,11 @@ pub enum GpuError {
     Removed(String),
     #[error("the CDI spec for GPUs is missing or invalid; see the agent's log, and regenerate it")]
     SpecGone,
+    #[error(
+        "this agent has no CDI spec for its GPUs; create one with `nvidia-ctk cdi generate \
+         --output=/etc/cdi/nvidia.yaml`"
+    )]
+    NoSpec,
     #[error("cannot store the GPU assignment: {0}")]
     Store(#[from] io::Error),
     #[error(transparent)]
@@ -64,23 +74,26 @@ fn count_of(resources: &ContainerResources) -> usize {
 
 impl Gpus {
     /// Discovers the devices and loads the assignments. Without a CDI spec or NVIDIA device nodes,
-    /// the `configured` number of GPUs is assigned by index.
+    /// the `configured` number of GPUs is assigned by index. `offers_all` applies if that is 0.
     pub fn open(
         spec_dirs: Vec<PathBuf>,
         configured: usize,
+        offers_all: bool,
         containers_dir: PathBuf,
     ) -> Result<Self, GpuError> {
         let spec = Spec::find_gpus(&spec_dirs)?;
-        let devices = match &spec {
+        let mut devices = match &spec {
             Some(spec) => spec.names(),
             None => {
-                let count = nvidia_nodes().max(configured);
+                let count = nvidia_nodes(Path::new("/")).len().max(configured);
                 (0..count).map(|index| index.to_string()).collect()
             }
         };
         if devices.len() < configured {
             let found = devices.len();
             tracing::warn!(configured, found, "the agent offers more GPUs than it has");
+        } else if configured > 0 {
+            devices.truncate(configured);
         }
         let containers = match RunDir::list(&containers_dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -94,9 +107,15 @@ impl Gpus {
             assigned: Mutex::new(assigned.collect()),
             spec_dirs,
             devices,
-            has_spec: spec.is_some(),
+            are_offered: offers_all || configured > 0,
+            spec,
             containers_dir,
         })
+    }
+
+    /// Returns whether the agent offers any device.
+    pub fn are_offered(&self) -> bool {
+        self.are_offered && !self.devices.is_empty()
     }
 
     /// Returns the number of devices.
@@ -139,6 +158,35 @@ impl Gpus {
         self.run_dir(container).write_record(GPUS, &assignment)?;
         assigned.insert(container.clone(), assignment);
         Ok(devices)
+    }
+
+    /// Returns the devices of a running container.
+    pub fn assigned_to(&self, container: &ContainerId) -> Vec<String> {
+        let devices = self.assigned().get(container).map(|it| it.devices.clone());
+        devices.unwrap_or_default()
+    }
+
+    /// Returns the kind of the CDI spec, such as `nvidia.com/gpu`, if there is one.
+    pub fn cdi_kind(&self) -> Option<&str> {
+        self.spec.as_ref()?.kind()
+    }
+
+    /// Gives devices to a container that has the machine's `/dev`. A confined one cannot open the
+    /// other GPUs that the agent offers.
+    pub fn on_machine(&self, devices: Vec<String>, provided: Confinement) -> Grant {
+        if !self.are_offered || !provided.has(Protection::Files) {
+            return Grant::among(devices, &[]);
+        }
+        let mut by_index = nvidia_nodes(Path::new("/")).into_iter();
+        let guarded = self.devices.iter().map(|name| {
+            let mut nodes = match &self.spec {
+                Some(spec) => spec.nodes_of(name),
+                None => Vec::from_iter(by_index.next()),
+            };
+            nodes.retain(|node| can_be_blocked(node));
+            (name.clone(), nodes)
+        });
+        Grant::among(devices, &Vec::from_iter(guarded))
     }
 
     /// Adjusts the reservation when an executor's tasks change. A running container cannot get
@@ -193,12 +241,12 @@ impl Gpus {
             }
             container.gpus = false;
             spec.inject(devices, has_image, container);
-        } else if self.has_spec {
+        } else if self.spec.is_some() {
             return Err(GpuError::SpecGone);
         } else if has_image && Runtime::find(Some(Path::new(NVIDIA_HOOK)), PathBuf::new()).is_ok() {
             container.gpus = true;
         } else {
-            tracing::warn!("no CDI spec for GPUs; the container gets no GPU device nodes");
+            return Err(GpuError::NoSpec);
         }
         Ok(())
     }
@@ -212,22 +260,25 @@ impl Gpus {
     }
 }
 
-/// Returns the variables that select devices for a plain command, which can see all of them.
-pub(super) fn environment(devices: &[String]) -> impl Iterator<Item = (String, String)> {
-    let variables = [
-        (VISIBLE_DEVICES, devices.join(",")),
-        ("CUDA_VISIBLE_DEVICES", devices.join(",")),
-        // By default CUDA numbers the fastest GPU first, unlike the driver and CDI specs.
-        ("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_string()),
-    ];
-    let variables = variables.into_iter().filter(move |_| !devices.is_empty());
-    variables.map(|(name, value)| (name.to_string(), value))
-}
+#[cfg(test)]
+mod tests {
+    use caprock_proto::MesosMessage;
+    use caprock_proto::mesos::v1::CommandInfo;
+    use caprock_runtime::{Defaults, Request, Resolved, describe};
 
-/// Returns the number of `/dev/nvidiaN` nodes.
-fn nvidia_nodes() -> usize {
-    let entries = std::fs::read_dir("/dev").into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let minors = names.filter_map(|name| name.strip_prefix("nvidia")?.parse::<u32>().ok());
-    minors.count()
+    use super::*;
+
+    #[test]
+    fn container_that_would_get_no_device_is_refused() {
+        let gpus = Gpus::open(Vec::new(), 1, false, "/no/such/directory".into()).unwrap();
+        let request = Request {
+            info: &crate::containerizer::supported::plain(),
+            command: &CommandInfo::from_json(br#"{"value":"ls"}"#).unwrap(),
+            image: None,
+        };
+        let mut container = describe(request, Resolved::default(), &Defaults::default()).unwrap();
+        gpus.inject(&[], false, &mut container).unwrap();
+        let refused = gpus.inject(&["0".into()], false, &mut container);
+        assert!(matches!(refused, Err(GpuError::NoSpec)), "{refused:?}");
+    }
 }

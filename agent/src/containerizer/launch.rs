@@ -150,8 +150,8 @@ impl Containerizer {
         match begun {
             Ok(networks) => launched.networks = networks,
             Err(error) => {
-                let processes = launched.processes;
-                let killed = move || signal::send(processes, Signal::KILL);
+                let (run, processes) = (run.clone(), launched.processes);
+                let killed = move || signal::send(&run, processes, Signal::KILL);
                 // Awaiting the task fails only during shutdown.
                 let _ = tokio::task::spawn_blocking(killed).await;
                 launched.launcher.exited().await;

@@ -48,6 +48,7 @@ impl Containerizer {
                 joining_pod: tokio::sync::Mutex::default(),
                 disk_usage: Mutex::default(),
                 disk_report: Arc::default(),
+                outside_writes: Mutex::default(),
                 exits: Exits::default(),
                 collector,
                 fork_server: ForkServer::default(),
@@ -142,7 +143,7 @@ impl Containerizer {
             groups.forget(container);
         }
         let (this, container) = (self.clone(), container.clone());
-        if !this.has_nested(&container) && run.group().is_none() {
+        if !this.has_nested(&container) && run.group().is_none() && run.engine().is_none() {
             return this.shared.collector.collect(container, run, ended);
         }
         let announced = self.shared.collector.announce();

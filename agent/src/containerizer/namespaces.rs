@@ -62,10 +62,10 @@ impl Sharing {
         self.pid || self.ipc
     }
 
-    /// Joins the namespaces of a process.
+    /// Joins the namespaces of a process, or of a thread that holds them from outside.
     pub fn join(self, pid: u32, resolved: &mut Resolved) {
         let file = |kind: &str| PathBuf::from(format!("/proc/{pid}/ns/{kind}"));
-        resolved.pid_namespace = self.pid.then(|| file("pid"));
+        resolved.pid_namespace = self.pid.then(|| file("pid_for_children"));
         resolved.ipc_namespace = self.ipc.then(|| file("ipc"));
     }
 }

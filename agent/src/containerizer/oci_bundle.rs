@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 
 use caprock_networks::Attached;
 use caprock_proto::mesos::v1::container_info::Type;
-use caprock_runtime::{Bundle, Login, Mount, Request, Resolved, Root, Runtime};
+use caprock_runtime::container::Namespace;
+use caprock_runtime::{Bundle, Container, Mount, Request, Resolved, Root, Runtime};
 
+use super::description::Scope;
 use super::error::Error;
 use super::namespaces::Sharing;
 use super::pod::split_volumes;
@@ -15,7 +17,6 @@ use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
 use super::templates::Location;
 use super::{confinement, limits};
-use crate::container::account;
 use crate::container::run_dir::{BundleRecord, RunDir};
 use crate::volumes::mounted::Place;
 
@@ -31,12 +32,16 @@ impl Containerizer {
         run: &RunDir,
     ) -> Result<Bundle, Error> {
         self.fill_templates(&mut root, provided)?;
+        let description = &root.description;
+        root.environment
+            .extend(description.gpus.environment.clone());
+        description.home.add_to(&mut root.environment);
         let tools = &self.settings().tools;
         let failed = |error| Error::io("write the bundle", error);
         let path = run.make_bundle_dir().map_err(failed)?;
         let mut mounts = self.bundle_mounts(&root, provided, &path, run)?;
-        if let Some(view) = &root.view {
-            confinement::add_mounts(view, &path, &mut mounts).map_err(failed)?;
+        if let Some(view) = description.view.clone() {
+            confinement::add_mounts(&view.without_missing(), &path, &mut mounts).map_err(failed)?;
         }
         let group = root.group.as_ref().map(|group| Path::new("/").join(group));
         let resolved = self.resolve_on_host(&root, provided, mounts, group.as_deref())?;
@@ -48,16 +53,9 @@ impl Containerizer {
             image: image.map(|image| &image.config),
         };
         let mut defaults = tools.allowed.defaults.clone();
-        if root.has_job_defaults {
-            defaults.shm_size_bytes = confinement::shm_bytes(self.settings(), root.fixed_memory);
-        }
+        defaults.shm_size_bytes = description.shm_bytes.unwrap_or(defaults.shm_size_bytes);
         let mut container = caprock_runtime::describe(request, resolved, &defaults)?;
-        confinement::restrict(&mut container, root.confinement)?;
-        container.login = image.and_then(|_| login_of(&root, &defaults.sandbox_directory));
-        let injected = tools
-            .gpus
-            .inject(&root.gpus, image.is_some(), &mut container);
-        injected.map_err(Error::InjectGpus)?;
+        self.apply_description(&root, image.is_some(), &mut container)?;
         let has_more_limits = container.has_more_limits();
         container.show_memory_limit(memory_bytes.map(caprock_cgroups::shown_memory));
         let mut runtime = tools.runtime.clone()?;
@@ -92,6 +90,39 @@ impl Containerizer {
         };
         run.record_bundle(&record).map_err(failed)?;
         Ok(bundle)
+    }
+
+    /// Replaces the defaults of Mesos and Docker with what the description says.
+    fn apply_description(
+        &self,
+        root: &OciContainer,
+        has_image: bool,
+        container: &mut Container,
+    ) -> Result<(), Error> {
+        let description = &root.description;
+        let namespaces = &mut container.namespaces;
+        if description.pids == Scope::Machine && namespaces.pid == Namespace::Private {
+            namespaces.pid = Namespace::Host;
+        }
+        if description.ipc == Scope::Machine && namespaces.ipc == Namespace::Private {
+            namespaces.ipc = Namespace::Host;
+            container.shm = Some("/dev/shm".into());
+        }
+        if description.is_ordinary {
+            container.make_ordinary();
+        } else {
+            let gpus = &self.settings().tools.gpus;
+            let injected = gpus.inject(&description.gpus.devices, has_image, container);
+            injected.map_err(Error::InjectGpus)?;
+        }
+        if description.follows_mounts {
+            container.follow_mounts();
+        }
+        container.login = description.home.login(&root.environment);
+        if let Some(signal) = description.stop_signal {
+            container.stop_signal = Some(signal.as_raw());
+        }
+        confinement::restrict(container, root.confinement)
     }
 
     fn fill_templates(&self, root: &mut OciContainer, provided: &Provided) -> Result<(), Error> {
@@ -191,20 +222,6 @@ impl Containerizer {
         }
         Ok(resolved)
     }
-}
-
-/// Returns how the user of a container with an image is completed. Only a framework's `DOCKER`
-/// container stays as Docker would start it.
-fn login_of(root: &OciContainer, sandbox: &Path) -> Option<Login> {
-    let is_docker = root.info.r#type() == Type::Docker;
-    let of_host = root.account.as_ref().filter(|_| !is_docker);
-    (root.has_job_defaults || !is_docker).then(|| Login {
-        name: of_host
-            .and_then(|it| account::entry_of(it.uid))
-            .map(|it| it.name),
-        spare_home: sandbox.into(),
-        keeps_home: is_docker || root.environment.iter().any(|(name, _)| name == "HOME"),
-    })
 }
 
 fn first_address(network: &Attached) -> Option<&str> {

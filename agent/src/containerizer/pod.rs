@@ -21,6 +21,7 @@ use super::{cgroups, environment, supported};
 use crate::container::account::Account;
 use crate::container::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
 use crate::container::sandbox::Sandbox;
+use crate::container::view::View;
 use crate::volumes;
 use crate::volumes::described::SecretFiles;
 
@@ -145,7 +146,11 @@ impl Containerizer {
         let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();
         self.record_disk_limit(&run, &spec.pod_resources, &mounts)?;
         let group = self.make_group_of_pod(pod, spec, &run)?;
+        let tools = &self.settings().tools;
+        let provided = tools.protections.of(spec.confinement);
         let own = Own {
+            team: spec.owner.as_ref().and_then(|it| it.team.as_deref()),
+            gpus: &tools.gpus.on_machine(Vec::new(), provided),
             id: pod.as_str(),
             sandbox: &sandbox.path,
             info: &info,
@@ -163,7 +168,8 @@ impl Containerizer {
             rlimits: Vec::new(),
             group,
             confinement: spec.confinement,
-            view: confinement::view_of(self.settings(), spec.confinement, own),
+            view: confinement::view_of(self.settings(), spec.confinement, own)
+                .map(View::without_missing),
             inside: None,
             log_rotation: None,
             is_measured: false,

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use caprock_model::Protection;
 use caprock_proto::mesos::v1::container_info::Type;
+use caprock_runtime::container::Namespace;
 
-use super::confinement::{self, Own};
 use super::container_config::ContainerConfig;
+use super::description::{Description, Scope};
 use super::error::Error;
 use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
@@ -43,17 +44,12 @@ impl Containerizer {
     pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, Error> {
         supported::command(&config.command)?;
         let tools = &self.settings().tools;
-        let mut gpus = Vec::new();
+        let description = Description::of(self.settings(), &config)?;
         if let Some(engine) = &tools.engine
             && config.info.r#type() == Type::Docker
             && tools.allowed.docker
         {
-            config = self.delegate_to_engine(engine, config)?;
-        } else {
-            let assigned = tools
-                .gpus
-                .assign(&config.id.as_str().into(), &config.resources);
-            gpus = assigned.map_err(Error::AssignGpus)?;
+            config = self.delegate_to_engine(engine, config, &description)?;
         }
         if let Some(field) = config.needs_root {
             self.check_root(field, config.info.r#type())?;
@@ -78,7 +74,7 @@ impl Containerizer {
         };
         self.close_volumes(&config).map_err(Error::Volumes)?;
         let own_files = match config.needs_root {
-            None => self.prepare_plain(&mut config, &gpus, &mut launch_info)?,
+            None => self.prepare_plain(&mut config, &description, &mut launch_info)?,
             Some(_) => BTreeSet::new(),
         };
         let outputs = config.sandbox.open_outputs(config.account.as_ref());
@@ -89,11 +85,9 @@ impl Containerizer {
             group: config.group.clone(),
             items: config.command.uris.iter().map(Item::from).collect(),
             own_files,
-            root: config.needs_root.map(|_| OciContainer {
-                gpus,
-                view: self.view_of(&config),
-                ..OciContainer::from(config)
-            }),
+            root: config
+                .needs_root
+                .map(|_| OciContainer::new(config, description)),
             stdout,
             stderr,
         })
@@ -104,7 +98,7 @@ impl Containerizer {
     fn prepare_plain(
         &self,
         config: &mut ContainerConfig,
-        gpus: &[String],
+        description: &Description,
         launch_info: &mut LaunchInfo,
     ) -> Result<BTreeSet<PathBuf>, Error> {
         let (account, sandbox) = (config.account.as_ref(), &config.sandbox);
@@ -136,31 +130,11 @@ impl Containerizer {
         let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
         launch_info.read_only = read_only.map_err(Error::Volumes)?;
         launch_info.environment = environment::complete(config.environment.clone());
-        launch_info
-            .environment
-            .extend(super::gpus::environment(gpus));
-        launch_info.view = self.view_of(config);
-        let view = launch_info.view.as_ref();
-        super::home::add(&mut launch_info.environment, account, &sandbox.path, view);
+        let variables = &mut launch_info.environment;
+        variables.extend(description.gpus.environment.clone());
+        description.home.add_to(variables);
+        launch_info.view = description.view.clone().map(View::without_missing);
         Ok(own_files)
-    }
-
-    /// Returns the view of a confined container. One with an image sees nothing of the host, and
-    /// the client of a Docker engine runs nothing of the task.
-    fn view_of(&self, config: &ContainerConfig) -> Option<View> {
-        let has_view = !config.confinement.is_none()
-            && !supported::has_image(&config.info)
-            && config.inside.is_none()
-            && config.run.engine().is_none();
-        let own = Own {
-            id: &config.id,
-            sandbox: &config.sandbox.path,
-            info: &config.info,
-            volumes: &config.persistent_volumes,
-            inherited: &config.inherited,
-            memory: config.fixed_memory(),
-        };
-        has_view.then(|| confinement::view_of(self.settings(), config.confinement, own))?
     }
 
     fn close_volumes(&self, config: &ContainerConfig) -> std::io::Result<()> {
@@ -206,7 +180,11 @@ impl Containerizer {
             });
         }
         if let Some((root, provided)) = root {
+            let (view, pids) = (root.description.view.clone(), root.description.pids);
             let bundle = self.make_bundle(root, provided, run)?;
+            // The launcher joins the team's namespace, unless the container has its parent's.
+            let is_apart = bundle.container.namespaces.pid == Namespace::Private;
+            launch_info.view = view.filter(|_| pids == Scope::Team && is_apart);
             // Checks and sessions inherit this environment.
             launch_info.environment = bundle.container.environment;
         }

@@ -106,7 +106,6 @@ impl Protections {
             return None;
         }
         let kind = Kind::Shown;
-        let shown = shown.filter(|path| path.exists());
         layers.extend(shown.map(|path| Layer { path, kind }));
         view.set_layers(layers);
         Some(view)
@@ -214,7 +213,8 @@ mod tests {
         };
         let view = |protections: &Protections, wanted| {
             let own = [sandbox.clone(), work.path().join("no-secrets")];
-            protections.view(wanted, 1, own.into_iter())
+            let view = protections.view(wanted, 1, own.into_iter());
+            view.map(View::without_missing)
         };
         assert_eq!(view(&protections, Confinement::NONE), None);
         let full = view(&protections, Confinement::FULL).unwrap();

@@ -16,9 +16,10 @@ use super::state::Live;
 use crate::container::run_dir::{Found, RunDir};
 use crate::container::watch::Watch;
 
-/// The containers that are still running. They are watched once the state machine knows them.
+/// The containers that are still running. They are watched once the state machine knows them. One
+/// without a launcher may still run in a Docker engine that does not respond.
 #[derive(Debug, Default)]
-pub struct Survivors(Vec<(ContainerId, Watch)>);
+pub struct Survivors(Vec<(ContainerId, Option<Watch>)>);
 
 impl Containerizer {
     /// Determines the state of each checkpointed container, and kills orphaned containers.
@@ -43,7 +44,11 @@ impl Containerizer {
                     let attached = known.parent.as_ref().unwrap_or(&container);
                     self.reopen_network(attached.as_str(), watch.processes.command);
                     probes.push(probe(true, Some(watch.processes.command), None));
-                    survivors.0.push((container.clone(), watch));
+                    survivors.0.push((container.clone(), Some(watch)));
+                }
+                Err(_) if !super::engine::removal::try_remove(&run).await => {
+                    probes.push(probe(true, None, None));
+                    survivors.0.push((container.clone(), None));
                 }
                 Err(found) => {
                     self.clean_up(&run).await;
@@ -112,6 +117,9 @@ impl Containerizer {
         let this = self.clone();
         let disks = move || this.clone().watch_disks();
         tokio::spawn(supervise::restarting("disk usage", disks));
+        let this = self.clone();
+        let growth = move || this.clone().watch_growth();
+        tokio::spawn(supervise::restarting("disk growth", growth));
         if let Ok(networks) = &self.settings().tools.networks {
             let networks = networks.clone();
             let firewall = move || networks.clone().maintain_firewall();
@@ -119,7 +127,7 @@ impl Containerizer {
         }
         for (container, watch) in survivors.0 {
             let live = Live {
-                processes: Some(watch.processes),
+                processes: watch.as_ref().map(|it| it.processes),
                 pending: channel::Sender::new(None),
                 exit: channel::Sender::new(None),
             };
@@ -127,7 +135,9 @@ impl Containerizer {
             self.resume_identity(&container);
             let this = self.clone();
             tokio::spawn(async move {
-                if let Err(error) = watch.ended().await {
+                if let Some(watch) = watch
+                    && let Err(error) = watch.ended().await
+                {
                     tracing::error!(%container, %error, "cannot watch the launcher");
                 }
                 this.ended(&container).await;
@@ -184,7 +194,7 @@ impl Containerizer {
                 .await;
             if let Ok(watch) = Watch::open(&run).await {
                 tracing::warn!(%container, "killing an orphaned container");
-                if !crate::container::signal::send(watch.processes, Signal::KILL) {
+                if !crate::container::signal::send(&run, watch.processes, Signal::KILL) {
                     self.shared.counts.destroy_errors.add_one();
                 }
                 if let Err(error) = watch.ended().await {

@@ -18,13 +18,13 @@ use caprock_runtime::docker;
 use tokio::sync::watch;
 
 use super::container_config::ContainerConfig;
+use super::description::Description;
 use super::error::Error;
 use super::pod::Pod;
 use super::registry_login;
 use super::state::Containerizer;
 use super::templates::Templates;
 use crate::container::account::Account;
-use crate::container::view::View;
 use crate::volumes::mounted;
 
 const NO_NAME_SERVER: &str = "the container has no name server, because the host has none that is \
@@ -38,12 +38,7 @@ pub(super) struct OciContainer {
     /// `None` is the default team.
     pub team: Option<String>,
     pub confinement: Confinement,
-    /// The view of a confined container that has the host's root.
-    pub view: Option<View>,
-    /// Whether it has the defaults of jobs and teams, instead of those of Mesos and Docker.
-    pub has_job_defaults: bool,
-    /// The memory limit in megabytes, unless it can change.
-    pub fixed_memory: Option<f64>,
+    pub description: Description,
     pub info: ContainerInfo,
     pub command: CommandInfo,
     pub environment: Vec<(String, String)>,
@@ -64,8 +59,6 @@ pub(super) struct OciContainer {
     pub group: Option<PathBuf>,
     /// The main process of the parent, for a nested container whose parent has a root filesystem.
     pub parent_pid: Option<u32>,
-    /// The GPU devices that are assigned to the container.
-    pub gpus: Vec<String>,
 }
 
 /// A container's pulled images and attached networks.
@@ -86,13 +79,11 @@ impl Provided {
     }
 }
 
-impl From<ContainerConfig> for OciContainer {
-    fn from(config: ContainerConfig) -> Self {
+impl OciContainer {
+    pub fn new(config: ContainerConfig, description: Description) -> Self {
         Self {
             confinement: config.confinement,
-            view: None,
-            has_job_defaults: config.has_job_defaults(),
-            fixed_memory: config.fixed_memory(),
+            description,
             id: config.id,
             team: config.team,
             info: config.info,
@@ -109,12 +100,9 @@ impl From<ContainerConfig> for OciContainer {
             resources: config.resources,
             group: config.group.map(|group| group.record.path),
             parent_pid: config.parent_pid,
-            gpus: Vec::new(),
         }
     }
-}
 
-impl OciContainer {
     fn image(&self) -> Result<Option<ImageRequest>, Error> {
         let of_mesos = self
             .info
@@ -316,9 +304,7 @@ mod tests {
         let root = OciContainer {
             id: "c1".into(),
             confinement: Confinement::NONE,
-            view: None,
-            has_job_defaults: false,
-            fixed_memory: None,
+            description: Description::default(),
             team: None,
             info: info.clone(),
             command: CommandInfo::default(),
@@ -339,7 +325,6 @@ mod tests {
             resources: ContainerResources::default(),
             group: None,
             parent_pid: None,
-            gpus: Vec::new(),
         };
         let (others, mounts) = split_volumes(root.pod.as_ref(), root.volumes().unwrap());
         let expected = VolumeMount {

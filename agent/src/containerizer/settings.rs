@@ -46,6 +46,13 @@ impl Settings {
     pub fn secrets_dir(&self, container: &str) -> PathBuf {
         self.work_dir.join("secrets").join(container)
     }
+
+    /// Returns the file of a team's PID namespace. `None` is the default team.
+    pub fn team_file(&self, team: Option<&str>) -> PathBuf {
+        let name = team.unwrap_or(caprock_model::team::DEFAULT);
+        let name = name.replace('%', "%25").replace('/', "%2F");
+        self.work_dir.join("teams").join(name + ".json")
+    }
 }
 
 /// When sandboxes are garbage-collected.
@@ -66,6 +73,13 @@ impl CollectionPolicy {
     /// Returns what the disk of a directory lacks for its conditions to clear.
     pub fn lack_of_minimum(&self, dir: &Path) -> Space {
         lack(dir, |total| self.minimum(total))
+    }
+
+    /// Returns what can be written to the disk of a directory before it lacks anything.
+    pub fn room(&self, dir: &Path) -> Space {
+        total_and_free(dir).map_or_else(Space::default, |(total, free)| {
+            free.minus(self.minimum(total))
+        })
     }
 
     /// Returns what the disk of a directory lacks to have its headroom as well.
@@ -104,14 +118,19 @@ impl CollectionPolicy {
 /// Returns what a disk lacks, given what should be free of its total. Nothing is deleted for a disk
 /// that cannot be measured.
 fn lack(dir: &Path, wanted: impl FnOnce(Space) -> Space) -> Space {
-    let Ok(disk) = rustix::fs::statvfs(dir) else {
-        return Space::default();
-    };
+    total_and_free(dir).map_or_else(Space::default, |(total, free)| wanted(total).minus(free))
+}
+
+fn total_and_free(dir: &Path) -> Option<(Space, Space)> {
+    let disk = rustix::fs::statvfs(dir).ok()?;
     let space = |blocks: u64, inodes| Space {
         bytes: blocks.saturating_mul(disk.f_frsize),
         inodes,
     };
-    wanted(space(disk.f_blocks, disk.f_files)).minus(space(disk.f_bavail, disk.f_favail))
+    Some((
+        space(disk.f_blocks, disk.f_files),
+        space(disk.f_bavail, disk.f_favail),
+    ))
 }
 
 /// Returns the used fraction of the blocks or of the inodes of a file system, whichever is higher.

@@ -51,6 +51,7 @@ pub(super) struct Shared {
     pub joining_pod: tokio::sync::Mutex<()>,
     pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
     pub disk_report: Arc<tokio::sync::Mutex<Option<DiskReport>>>,
+    pub outside_writes: Mutex<super::outside_writes::OutsideWrites>,
     pub exits: Exits,
     pub collector: Collector,
     pub fork_server: ForkServer,
@@ -145,7 +146,8 @@ impl Containerizer {
         // This scans /proc, which blocks.
         tokio::task::spawn_blocking(move || {
             if launcher.exists() {
-                signal::send_warning(&run, processes);
+                let in_engine = run.engine().and_then(|it| it.processes());
+                signal::send_warning(&run, in_engine.unwrap_or(processes));
             }
         });
     }
@@ -173,6 +175,7 @@ impl Containerizer {
             let chosen = chosen.flatten();
             match bundle.filter(|bundle| bundle.root != Root::Host) {
                 _ if !launcher.exists() => {}
+                _ if signal == Signal::TERM && run.engine().is_some_and(|it| it.ask_to_stop()) => {}
                 Some(mut bundle) if signal != Signal::KILL => {
                     if let Some(chosen) = chosen {
                         bundle.container.stop_signal = Some(chosen.as_raw());
@@ -181,7 +184,7 @@ impl Containerizer {
                 }
                 _ => {
                     let signal = chosen.unwrap_or(signal);
-                    if !signal::send(processes, signal) && signal == Signal::KILL {
+                    if !signal::send(&run, processes, signal) && signal == Signal::KILL {
                         counts.destroy_errors.add_one();
                     }
                 }

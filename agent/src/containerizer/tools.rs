@@ -189,7 +189,11 @@ fn gpus(config: &AgentConfig) -> Result<Gpus, SetupError> {
         .sum();
     let spec_dirs = config.containers.cdi_spec_dirs.clone();
     let containers_dir = config.work_dir.join("containers");
-    Gpus::open(spec_dirs, (count as usize).min(GPUS_MAX), containers_dir).map_err(SetupError::Gpus)
+    let (count, offers_all) = (
+        (count as usize).min(GPUS_MAX),
+        config.containers.isolation.gpu,
+    );
+    Gpus::open(spec_dirs, count, offers_all, containers_dir).map_err(SetupError::Gpus)
 }
 
 fn disk_policy(settings: &Containers) -> Result<DiskPolicy, SetupError> {

@@ -6,8 +6,12 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open};
 
-use crate::container::run_dir::{Grace, RunDir};
-use crate::processes;
+use crate::container::members;
+use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
+use crate::processes::{self, Process};
+
+/// How soon the launcher notices the end of a grace period while it waits for an orphan.
+const ORPHAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits for the command, and reaps orphans in the meantime.
 pub(super) fn wait_for(child: u32) -> io::Result<i32> {
@@ -24,7 +28,7 @@ pub(super) fn wait_for(child: u32) -> io::Result<i32> {
     }
 }
 
-/// Waits for the command without reaping it. Returns false on a timeout, and on any error.
+/// Waits for a process without reaping it. Returns false on a timeout, and on any error.
 pub(super) fn exits_within(child: u32, timeout: Duration) -> bool {
     let wait = || {
         let pid = Pid::from_raw(child.try_into().ok()?)?;
@@ -56,6 +60,27 @@ pub(super) fn end_leftovers(run: &RunDir) {
     }
 }
 
+/// Does the same for the processes that the init process of the container's team has adopted.
+pub(super) fn end_orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<()> {
+    // One search can miss a process whose parent exits at that moment.
+    let search = || match members::orphans(run, info)? {
+        found if found.is_empty() => members::orphans(run, info),
+        found => Ok(found),
+    };
+    let mut left = search()?;
+    if !left.is_empty() && run.grace() == Some(Grace::WhenCommandEnds) {
+        signal_each(&left, Signal::TERM);
+    }
+    while let Some(first) = left.first() {
+        if run.grace().is_none() {
+            signal_each(&left, Signal::KILL);
+        }
+        exits_within(first.pid, ORPHAN_INTERVAL);
+        left = search()?;
+    }
+    Ok(())
+}
+
 /// Returns whether any child is still running. Reaps those that have exited.
 pub(super) fn has_children() -> bool {
     loop {
@@ -78,7 +103,12 @@ pub(super) fn end_descendants() {
 }
 
 pub(super) fn signal_descendants(signal: Signal) {
-    for process in processes::descendants(&processes::all(), std::process::id()) {
+    let below = processes::descendants(&processes::all(), std::process::id());
+    signal_each(&below, signal);
+}
+
+fn signal_each(all: &[Process], signal: Signal) {
+    for process in all {
         let pid = i32::try_from(process.pid).ok().and_then(Pid::from_raw);
         if let Some(pid) = pid {
             // The process may have just exited.

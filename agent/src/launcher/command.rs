@@ -11,15 +11,17 @@ use rustix::io::Errno;
 
 use super::children::wait_for;
 use super::error::Error;
-use super::group::Group;
-use super::holder::{Holder, Namespaces, fork_into};
+use super::group::{Group, enter_launchers};
+use super::holder::{self, Namespaces, fork_into};
 use super::inside;
+use super::team_init::Lease;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
+use crate::processes::Identity;
 
 /// Starts the command, in a process group of its own.
-pub(super) fn spawn(info: &LaunchInfo, holder: Option<&Holder>) -> Result<u32, Error> {
-    let namespaces = holder.map(|it| Namespaces::of(&it.identity)).transpose()?;
+pub(super) fn spawn(info: &LaunchInfo, holder: Option<&Identity>) -> Result<u32, Error> {
+    let namespaces = holder.map(Namespaces::of).transpose()?;
     let namespaces = namespaces.as_ref();
     // All threads of a process share its rlimits.
     if !info.rlimits.is_empty() {
@@ -185,6 +187,10 @@ fn create_session(takes_terminal: bool) -> Result<(), Error> {
 /// Runs a command with the limits of a plain container, and its view of the machine. `run` is the
 /// command's own run directory, if it has one.
 fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
+    let team = match lease_for_pod(info) {
+        Ok(team) => team,
+        Err(error) => return error,
+    };
     if let Some(paths) = &info.group
         && let Err(error) = Group::open(paths).and_then(|group| group.join_plain())
     {
@@ -192,7 +198,7 @@ fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
     }
     let view = info.view.as_ref();
     if let Some(holder) = view.and_then(|view| view.holder.as_ref()) {
-        return Namespaces::of(holder).map_or_else(|error| error, |it| run_in(info, &it, None));
+        return Namespaces::of(holder).map_or_else(|error| error, |it| run_in(info, &it));
     }
     if let Err(error) = mounts::protect(&info.read_only, &info.directory) {
         return error.into();
@@ -203,16 +209,25 @@ fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
         (Some(view), Some(run)) => (view, run),
     };
     // A pod has no process, so a session in it gets namespaces of its own.
-    let started = Holder::start(view, &run.bundle_dir());
-    match started.and_then(|holder| Ok((Namespaces::of(&holder.identity)?, holder))) {
-        Ok((namespaces, holder)) => run_in(info, &namespaces, Some(holder)),
-        Err(error) => error,
+    let holder = holder::start(view.clone(), run.bundle_dir(), team);
+    let namespaces = holder.and_then(|holder| Namespaces::of(&holder));
+    namespaces.map_or_else(|error| error, |it| run_in(info, &it))
+}
+
+/// Takes the team's PID namespace for a session whose container has no namespaces to join.
+fn lease_for_pod(info: &LaunchInfo) -> Result<Option<Lease>, Error> {
+    if info.view.as_ref().is_none_or(|it| it.holder.is_some()) {
+        return Ok(None);
     }
+    if let Some(paths) = &info.group {
+        enter_launchers(&paths.launchers)?;
+    }
+    Lease::take(info)
 }
 
 /// Runs a command in a child, because no process can change its own PID namespace, and exits with
 /// its status. Either process returns only on failure.
-fn run_in(info: &LaunchInfo, namespaces: &Namespaces, own: Option<Holder>) -> Error {
+fn run_in(info: &LaunchInfo, namespaces: &Namespaces) -> Error {
     let child = match fork_into(Some(namespaces)) {
         Ok(Some(child)) => child,
         // The terminal's signals must reach only the command, and a shell must see the leader of
@@ -224,9 +239,7 @@ fn run_in(info: &LaunchInfo, namespaces: &Namespaces, own: Option<Holder>) -> Er
         Ok(None) => return execute(info, Some(namespaces)),
         Err(error) => return error,
     };
-    let status = wait_for(child);
-    own.into_iter().for_each(Holder::release);
-    match status {
+    match wait_for(child) {
         Ok(status) => inside::exit_like(status),
         Err(error) => Error::io("wait for the command", error),
     }

@@ -1,77 +1,51 @@
-//! The process that holds the namespaces of a confined plain container. Checks and sessions join
-//! them through it, because the task cannot change what a process of root is in.
-//!
-//! It is PID 1 of the container, so the command receives signals like any other process. The
-//! command is not its child but the launcher's, which therefore learns the true exit status.
+//! The thread that holds the namespaces of a confined plain container. The command, checks and
+//! sessions join them through it, because the task cannot change what a thread of root is in. A
+//! process would cost as much as a short command.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::Shutdown;
-use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::sync::Arc;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 use fork::Fork;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::{Errno, retry_on_intr};
 use rustix::mount::{MountFlags, mount};
-use rustix::process::{Pid, Signal, WaitOptions, set_parent_process_death_signal, wait, waitpid};
-use rustix::thread::{UnshareFlags, move_into_link_name_space};
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use rustix::thread::UnshareFlags;
 
-use super::children::has_children;
 use super::error::Error;
-use crate::container::view::{self, View};
+use super::team_init::Lease;
+use crate::container::view::{self, View, join};
 use crate::processes::Identity;
 
-/// The holder watches for orphans only after this time, so that a short command costs less.
-const SHORT_COMMAND: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 50_000_000,
-};
-
-/// A running holder. It is killed when the process that has started it exits.
-#[derive(Debug)]
-pub(super) struct Holder {
-    pub identity: Identity,
-    link: UnixStream,
+/// Creates the namespaces, and returns the thread that holds them until this process exits.
+pub(super) fn start(view: View, scratch: PathBuf, team: Option<Lease>) -> Result<Identity, Error> {
+    let (report, reported) = mpsc::sync_channel(1);
+    let hold = move || {
+        let id = rustix::thread::gettid().as_raw_pid().unsigned_abs();
+        let outcome = set_up(&view, &scratch, team.as_ref());
+        // The receiver waits for this message.
+        let _ = report.send(outcome.map(|()| id));
+        loop {
+            std::thread::park();
+        }
+    };
+    let thread = std::thread::Builder::new().spawn(hold);
+    let id = thread.and_then(|_| reported.recv().map_err(io::Error::other)?);
+    id.and_then(Identity::of)
+        .map_err(|error| Error::io("confine the task", error))
 }
 
-impl Holder {
-    /// Returns once the namespaces are complete. This process must have only one thread.
-    pub fn start(view: &View, scratch: &Path) -> Result<Self, Error> {
-        let failed = |error| Error::io("confine the task", error);
-        let (link, theirs) = UnixStream::pair().map_err(failed)?;
-        let create = || view::unshare(UnshareFlags::NEWPID);
-        let forked = fork_after(view.has_own_processes.then_some(create));
-        let Some(pid) = forked.map_err(failed)? else {
-            drop(link);
-            hold(view, scratch, &theirs)
-        };
-        drop(theirs);
-        let identity = Identity::of(pid).map_err(failed)?;
-        let mut line = String::new();
-        BufReader::new(&link).read_line(&mut line).map_err(failed)?;
-        match line.as_str() {
-            "\n" => Ok(Self { identity, link }),
-            "" => Err(failed(io::Error::other("its init process has exited"))),
-            cause => Err(failed(io::Error::other(cause.trim_end().to_owned()))),
+fn set_up(view: &View, scratch: &Path, team: Option<&Lease>) -> io::Result<()> {
+    let proc = team.map(Lease::enter).transpose()?;
+    caprock_runtime::unshare_mounts()?;
+    view.mount(scratch)?;
+    if view.has_own_ipc {
+        view::unshare(UnshareFlags::NEWIPC)?;
+        if Path::new("/dev/mqueue").is_dir() {
+            let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+            mount("mqueue", "/dev/mqueue", "mqueue", flags, None)?;
         }
     }
-
-    /// Lets the holder exit after the container's last process. If none is left, this waits for
-    /// the holder, so that the caller need not search for leftovers.
-    pub fn release(mut self) {
-        // The holder may have been killed, in which case the read returns immediately.
-        let _ = self.link.shutdown(Shutdown::Write);
-        let has_leftovers = self.link.read_exact(&mut [0]).is_ok();
-        let pid = self.identity.pid.try_into().ok().and_then(Pid::from_raw);
-        if pid.is_some() && !has_leftovers {
-            // A holder that was killed may have been reaped already.
-            let _ = retry_on_intr(|| waitpid(pid, WaitOptions::empty()));
-        }
-    }
+    proc.map_or(Ok(()), |proc| view::attach(&proc, Path::new("/proc")))
 }
 
 /// The open namespaces of a holder.
@@ -83,11 +57,9 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     pub fn of(holder: &Identity) -> Result<Self, Error> {
-        let open = |kind| view::namespace_of(holder, kind).map_err(cannot_enter);
-        Ok(Self {
-            pid: open("pid")?,
-            others: [open("ipc")?, open("mnt")?],
-        })
+        let opened = view::namespaces_of(holder, ["pid_for_children", "ipc", "mnt"]);
+        let [pid, others @ ..] = opened.map_err(cannot_enter)?;
+        Ok(Self { pid, others })
     }
 
     /// Lets this thread [enter](Self::enter) the namespaces without the rest of its process, and
@@ -109,11 +81,7 @@ fn cannot_enter(error: io::Error) -> Error {
     Error::io("enter the namespaces of the container", error)
 }
 
-fn join(namespace: &File) -> io::Result<()> {
-    Ok(move_into_link_name_space(namespace.as_fd(), None)?)
-}
-
-/// Forks this process, which must have only one thread, and returns the PID to the parent. The
+/// Forks this process, whose other threads must be idle, and returns the PID to the parent. The
 /// child is in the PID namespace of `namespaces`.
 pub(super) fn fork_into(namespaces: Option<&Namespaces>) -> Result<Option<u32>, Error> {
     let change = namespaces.map(|it| move || join(&it.pid));
@@ -134,66 +102,4 @@ fn fork_after(change: Option<impl FnOnce() -> io::Result<()>>) -> io::Result<Opt
         Err(error) => Err(error),
     };
     own.iter().try_for_each(join).and(child)
-}
-
-/// Is the holder. It answers with an empty line or with an error.
-fn hold(view: &View, scratch: &Path, mut link: &UnixStream) -> ! {
-    let held = match set_up(view, scratch) {
-        Ok(()) => link.write_all(b"\n").and_then(|()| reap(link)),
-        Err(error) => writeln!(link, "{error}"),
-    };
-    signal_hook::low_level::exit(i32::from(held.is_err()))
-}
-
-/// Creates the other namespaces.
-fn set_up(view: &View, scratch: &Path) -> io::Result<()> {
-    // The holder has copies of the files by which the agent notices the exit of the launcher.
-    set_parent_process_death_signal(Some(Signal::KILL))?;
-    caprock_runtime::unshare_mounts()?;
-    view.mount(scratch)?;
-    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    if view.has_own_ipc {
-        view::unshare(UnshareFlags::NEWIPC)?;
-        if Path::new("/dev/mqueue").is_dir() {
-            mount("mqueue", "/dev/mqueue", "mqueue", flags, None)?;
-        }
-    }
-    if view.has_own_processes {
-        mount("proc", "/proc", "proc", flags, None)?;
-    } else {
-        // Only a PID 1 is immune to the signals that are sent to all processes of the container.
-        let power = Signal::POWER.as_raw();
-        for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, power] {
-            signal_hook::flag::register(signal, Arc::default())?;
-        }
-    }
-    Ok(())
-}
-
-/// Reaps orphans until the holder is released and none is left. Its exit would kill them, but they
-/// may be in their grace period.
-fn reap(mut link: &UnixStream) -> io::Result<()> {
-    let mut released = [PollFd::new(link, PollFlags::IN)];
-    if retry_on_intr(|| poll(&mut released, Some(&SHORT_COMMAND)))? == 0 {
-        reap_until_readable(link)?;
-    }
-    if has_children() {
-        link.write_all(b"\n")?;
-        while matches!(wait(WaitOptions::empty()), Ok(_) | Err(Errno::INTR)) {}
-    }
-    Ok(())
-}
-
-fn reap_until_readable(link: &UnixStream) -> io::Result<()> {
-    let (mut exits, notifier) = UnixStream::pair()?;
-    signal_hook::low_level::pipe::register(SIGCHLD, notifier)?;
-    loop {
-        has_children();
-        let mut files = [link, &exits].map(|file| PollFd::new(file, PollFlags::IN));
-        retry_on_intr(|| poll(&mut files, None))?;
-        if !files[0].revents().is_empty() {
-            return Ok(());
-        }
-        exits.read_exact(&mut [0])?;
-    }
 }

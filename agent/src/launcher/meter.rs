@@ -11,8 +11,8 @@ use caprock_model::exit::Consumption;
 use procfs::process::Process;
 
 use super::group::Group;
+use crate::container::members;
 use crate::container::run_dir::{CONSUMPTION, LaunchInfo, RunDir};
-use crate::processes;
 
 /// The interval between samples is a quarter of the container's age, within these bounds.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -112,7 +112,7 @@ fn take_samples(
         let _ = run.record_age(start.elapsed());
         if sees_processes {
             let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
-            let memory = memory.or_else(memory_of_descendants);
+            let memory = memory.or_else(|| memory_of_members(run));
             samples.add(start.elapsed(), memory, true);
         }
         interval = (start.elapsed() / 4).clamp(INTERVAL_MIN, longest);
@@ -131,8 +131,8 @@ fn reaped_cpu_time() -> io::Result<Duration> {
 }
 
 /// Adds up the resident memory of the container's processes, if it has any.
-fn memory_of_descendants() -> Option<Memory> {
-    let below = processes::descendants(&processes::all(), std::process::id());
+fn memory_of_members(run: &RunDir) -> Option<Memory> {
+    let below = members::of(run, std::process::id());
     // A process may exit at any point, so errors are skipped.
     let sizes = below.iter().filter_map(|process| {
         let status = Process::new(process.pid.try_into().ok()?)

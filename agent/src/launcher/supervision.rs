@@ -9,16 +9,19 @@ use std::time::Duration;
 
 use caprock_model::Protection;
 use caprock_runtime::Bundle;
+use caprock_runtime::container::Namespace;
 use rustix::net::SendFlags;
 use rustix::process::{Pid, Signal};
 
-use super::children::{end_descendants, end_leftovers, exits_within, signal_descendants, wait_for};
+use super::children::{
+    end_descendants, end_leftovers, end_orphans, exits_within, signal_descendants, wait_for,
+};
 use super::error::Error;
 use super::group::Group;
-use super::holder::Holder;
 use super::meter::Meter;
 use super::output::Output;
-use super::{bundle, command, inside, shutdown};
+use super::team_init::Lease;
+use super::{bundle, command, holder, inside, shutdown};
 use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
 use crate::logs::Rotation;
 use crate::mounts;
@@ -68,22 +71,25 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
     let (info, _lock) = opened.inspect_err(|error| agent.report_failure(error))?;
     // This fails only for a process group leader, which needs no new session.
     let _ = rustix::process::setsid();
+    let mut team = Lease::take(&info).inspect_err(|error| agent.report_failure(error))?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .map_err(|error| Error::io("become a subreaper", error))?;
     // This is dropped before the lock, so that the logs are complete when the container is seen to
     // exit.
     let mut output = None;
-    let mut holder = None;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
         let group = info.group.as_ref().map(Group::open).transpose()?;
         let (child, running) = match bundle {
-            Some(bundle) => {
+            Some(mut bundle) => {
+                if let Some(team) = &team {
+                    bundle.container.namespaces.pid = Namespace::At(team.path());
+                }
                 let (child, running) = bundle::start(bundle, group.as_ref())?;
                 (child, Some(running))
             }
             None => {
-                holder = start_holder(&run, &info)?;
+                let holder = start_holder(&run, &info, team.take())?;
                 (
                     start(&info, spec_path, group.as_ref(), holder.as_ref())?,
                     None,
@@ -123,7 +129,9 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
         eprintln!("caprock launch: cannot start a grace period: {error}");
         None
     });
-    holder.into_iter().for_each(Holder::release);
+    if let Err(error) = end_orphans(&run, &info) {
+        eprintln!("caprock launch: cannot find the remaining processes: {error}");
+    }
     end_leftovers(&run);
     drop(deadline);
     // Dropping the meter records the consumption, for which the cgroup must still exist.
@@ -167,12 +175,16 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
 }
 
 /// Creates the namespaces of a confined plain container, and records them for checks and sessions.
-fn start_holder(run: &RunDir, info: &LaunchInfo) -> Result<Option<Holder>, Error> {
+fn start_holder(
+    run: &RunDir,
+    info: &LaunchInfo,
+    team: Option<Lease>,
+) -> Result<Option<Identity>, Error> {
     let Some(view) = &info.view else {
         return Ok(None);
     };
-    let holder = Holder::start(view, &run.bundle_dir())?;
-    let recorded = run.write_record(HOLDER, &holder.identity);
+    let holder = holder::start(view.clone(), run.bundle_dir(), team)?;
+    let recorded = run.write_record(HOLDER, &holder);
     recorded.map_err(|error| Error::io("record the namespaces", error))?;
     Ok(Some(holder))
 }
@@ -182,7 +194,7 @@ fn start(
     info: &LaunchInfo,
     spec_path: &Path,
     group: Option<&Group>,
-    holder: Option<&Holder>,
+    holder: Option<&Identity>,
 ) -> Result<u32, Error> {
     if let Some(inside) = &info.inside {
         // The command joins the cgroup of its container.

@@ -8,13 +8,13 @@ use caprock_images::testing::{Access, TestImage, TestRegistry};
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{ContainerInfo, TaskInfo, TaskState};
+use caprock_proto::mesos::v1::{ContainerInfo, Environment, TaskInfo, TaskState};
 
-use super::fake::command_task;
+use super::fake::{AgentProcess, command_task};
 use super::interrupted::{Sleep, hanging_check, until_exited};
-use super::{World, command, sandbox, until, world_with};
+use super::{World, command, has_exited, sandbox, text_of, until, world_with};
 
-struct Engine {
+pub(super) struct Engine {
     service: Child,
     dir: tempfile::TempDir,
 }
@@ -22,7 +22,7 @@ struct Engine {
 impl Engine {
     /// Starts an engine that allows plaintext registries on loopback, as Docker does. Returns
     /// `None` if none is installed.
-    fn start(registry: &TestRegistry) -> Option<Self> {
+    pub(super) fn start(registry: &TestRegistry) -> Option<Self> {
         if caprock_process::prerequisites::skip_without_root() {
             return None;
         }
@@ -36,21 +36,26 @@ impl Engine {
             registry.address()
         );
         fs::write(dir.path().join("registries.conf"), registries).unwrap();
-        let socket = format!("unix://{}", dir.path().join("docker.sock").display());
-        let service = podman(dir.path())
-            .args(["system", "service", "--time=0", &socket])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(fs::File::create(dir.path().join("log")).unwrap())
-            .spawn()
-            .expect("the package podman is installed");
+        let service = serve(dir.path());
         Some(Self { service, dir })
     }
 
-    async fn world(&self) -> World {
+    /// Kills the daemon. Its containers keep running, as with Docker's `live-restore`.
+    fn stop(&mut self) {
+        self.service.kill().unwrap();
+        self.service.wait().unwrap();
+        fs::remove_file(self.dir.path().join("docker.sock")).unwrap();
+    }
+
+    /// Returns the flag with which an agent uses this engine.
+    pub(super) fn flag(&self) -> String {
         let socket = self.dir.path().join("docker.sock");
         until("the engine listens", || socket.exists());
-        world_with(&[&format!("--docker-socket={}", socket.display())]).await
+        format!("--docker-socket={}", socket.display())
+    }
+
+    async fn world(&self) -> World {
+        world_with(&[&self.flag()]).await
     }
 
     fn containers(&self) -> String {
@@ -78,6 +83,17 @@ impl Drop for Engine {
             .is_ok_and(|status| status.success())
         {}
     }
+}
+
+fn serve(dir: &Path) -> Child {
+    let socket = format!("unix://{}", dir.join("docker.sock").display());
+    podman(dir)
+        .args(["system", "service", "--time=0", &socket])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(fs::File::create(dir.join("log")).unwrap())
+        .spawn()
+        .expect("the package podman is installed")
 }
 
 fn podman(dir: &Path) -> Command {
@@ -194,4 +210,143 @@ async fn timed_out_check_is_killed_in_the_container_of_an_engine() {
         .receive_state("t1", TaskState::TaskRunning)
         .await;
     until_exited(&sleep.started(2));
+}
+
+/// Starts a task that runs until it is stopped. Returns the path and the contents of its record.
+async fn database(world: &mut World, image: &str) -> (std::path::PathBuf, serde_json::Value) {
+    world.master.launch(task(
+        "db",
+        image,
+        "trap exit TERM; echo ready; sleep 1000 & wait",
+    ));
+    world
+        .master
+        .receive_state("db", TaskState::TaskRunning)
+        .await;
+    let directory = sandbox(world.work.path(), "db").canonicalize().unwrap();
+    text_of(&directory.join("stdout"));
+    let run = world
+        .work
+        .path()
+        .join("containers")
+        .join(directory.file_name().unwrap());
+    let path = run.join("engine.json");
+    let record = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    (path, record)
+}
+
+/// Tasks were started again beside containers that had survived a restart (nomad#4368).
+#[tokio::test(flavor = "multi_thread")]
+async fn container_that_outlives_its_engine_is_stopped_before_its_task_fails() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let Some(mut engine) = Engine::start(&registry) else {
+        return;
+    };
+    let mut world = engine.world().await;
+    let image = registry.push("test/app:1", &TestImage::busybox());
+    let (_, record) = database(&mut world, &image).await;
+    let pid = record["seen"]["pid"].to_string();
+    assert!(!has_exited(&pid));
+    engine.stop();
+    world
+        .master
+        .receive_state("db", TaskState::TaskFailed)
+        .await;
+    assert!(has_exited(&pid));
+    engine.service = serve(engine.dir.path());
+    until("the container is removed", || {
+        engine.containers().is_empty()
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_of_an_earlier_release_keeps_its_resources_until_the_engine_is_back() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let Some(mut engine) = Engine::start(&registry) else {
+        return;
+    };
+    let (flag, mut world) = (engine.flag(), engine.world().await);
+    let image = registry.push("test/app:1", &TestImage::busybox());
+    let (path, mut record) = database(&mut world, &image).await;
+    world.agent.child.kill().unwrap();
+    world.agent.child.wait().unwrap();
+    record["seen"].as_object_mut().unwrap().remove("main");
+    fs::write(path, record.to_string()).unwrap();
+    engine.stop();
+    world.agent = AgentProcess::start_with(
+        world.master.address,
+        world.work.path(),
+        world.agent.port,
+        &[&flag],
+    );
+    let reported = world.master.receive_attach().await.tasks.remove(0);
+    assert_eq!(
+        reported.latest_status.unwrap().state(),
+        TaskState::TaskRunning
+    );
+    engine.service = serve(engine.dir.path());
+    world
+        .master
+        .receive_state("db", TaskState::TaskFailed)
+        .await;
+    assert!(has_exited(&record["seen"]["pid"].to_string()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_fails_in_an_engine_that_does_not_provide_its_gpu() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let Some(engine) = Engine::start(&registry) else {
+        return;
+    };
+    let specs = tempfile::tempdir().unwrap();
+    let spec = r#"{"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": [{"name": "99",
+        "containerEdits": {"deviceNodes": [{"path": "/dev/null"}]}}]}"#;
+    fs::write(specs.path().join("gpu.json"), spec).unwrap();
+    let specs_flag = format!("--cdi-spec-dirs={}", specs.path().display());
+    let mut world = world_with(&[&engine.flag(), &specs_flag]).await;
+    let image = registry.push("test/app:1", &TestImage::busybox());
+    let task = task("t1", &image, "true");
+    world.master.launch(super::images::support::with_resources(
+        task,
+        "cpus:1;mem:32;gpus:1",
+    ));
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    let status = update.status.unwrap();
+    assert!(status.message().contains("the Docker engine"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn task_in_an_engine_gets_its_stop_signal_and_a_secret_that_no_command_line_shows() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let Some(engine) = Engine::start(&registry) else {
+        return;
+    };
+    let mut world = engine.world().await;
+    let image = registry.push("test/app:1", &TestImage::busybox());
+    let secret = format!("first\nsecond line of {}", std::process::id());
+    let script = r#"sh -c 'trap "echo stopped; exit" USR1; echo "$KEY"; sleep 1000 & wait'; true"#;
+    let mut task = task("t1", &image, script);
+    let variables = serde_json::json!({"variables": [
+        {"name": "KEY", "value": secret}, {"name": "CAPROCK_STOP_SIGNAL", "value": "SIGUSR1"}]});
+    let variables = Environment::from_json(variables.to_string().as_bytes()).unwrap();
+    task.command.as_mut().unwrap().environment = Some(variables);
+    world.master.launch(task);
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    let stdout = sandbox(world.work.path(), "t1").join("stdout");
+    until("it prints the secret", || text_of(&stdout) == secret);
+    for process in fs::read_dir("/proc").unwrap().flatten() {
+        let arguments = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+        assert!(!arguments.contains(&secret), "{arguments}");
+    }
+    assert!(
+        super::images::support::stop(&mut world, "t1")
+            .await
+            .ends_with("stopped\n")
+    );
 }

@@ -40,11 +40,21 @@ impl Disk {
     }
 
     fn start_agent(&self, master: &FakeMaster, port: u16, flags: &[&str]) -> AgentProcess {
+        self.start_agent_in(self.place.path(), master, port, flags)
+    }
+
+    fn start_agent_in(
+        &self,
+        work: &Path,
+        master: &FakeMaster,
+        port: u16,
+        flags: &[&str],
+    ) -> AgentProcess {
         let child = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .arg(env!("CARGO_BIN_EXE_agent-under-test"))
             .args(["agent", &master.address.to_string(), &port.to_string()])
-            .arg(self.place.path())
+            .arg(work)
             .args(flags)
             .stdin(Stdio::null())
             .spawn()
@@ -135,17 +145,78 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
         ("visible", "head -c 30M /dev/zero > big"),
         ("deleted", "exec 3> big; rm big; head -c 30M /dev/zero >&3"),
     ] {
-        let mut task = command_task(id, &format!("{script}; exec sleep 1000"));
-        // The files of a tmpfs count as memory.
-        let memory = caprock_proto::mesos::v1::value::Scalar { value: 128.0 };
-        task.limits.insert("mem".into(), memory);
-        master.launch_confined(task, Confinement::from_iter([Protection::Limits]));
+        launch_limited(&master, id, script);
         let update = master.receive_state(id, TaskState::TaskFailed).await;
         let reason = update.status.unwrap().reason();
         assert_eq!(reason, Reason::ContainerLimitationDisk);
         until("its space is free", || free() + (2 << 20) > before);
         assert!(executors.join("done/runs/latest/result").exists());
     }
+}
+
+/// Starts an agent that needs 40 MB, and has its work directory beside a directory `home`.
+async fn beside_a_home(disk: &Disk) -> (FakeMaster, AgentProcess) {
+    fs::create_dir(disk.path().join("home")).unwrap();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let flags = ["--min-free-disk=40MB", "--container-log-max-size=4MB"];
+    let agent = disk.start_agent_in(&disk.place.path().join("work"), &master, port, &flags);
+    master.receive_attach().await;
+    (master, agent)
+}
+
+fn launch_limited(master: &FakeMaster, id: &str, script: &str) {
+    let mut task = command_task(id, &format!("{script}; echo $$ > pid; exec sleep 1000"));
+    // The files of a tmpfs count as memory.
+    let memory = caprock_proto::mesos::v1::value::Scalar { value: 128.0 };
+    task.limits.insert("mem".into(), memory);
+    master.launch_confined(task, Confinement::from_iter([Protection::Limits]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotated_logs_are_deleted_and_their_task_keeps_running() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (master, _agent) = beside_a_home(&disk).await;
+    launch_limited(&master, "web", "echo own > stderr.1; head -c 17M /dev/zero");
+    let sandbox = super::sandbox(&disk.path().join("work"), "web");
+    let pid = text_of(&sandbox.join("pid"));
+    let space = rustix::fs::statvfs(disk.path()).unwrap();
+    let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (39 << 20);
+    assert!(sandbox.join("stdout.4").exists());
+    fs::write(disk.path().join("home/backup"), vec![1; excess]).unwrap();
+    until("the oldest logs are deleted", || {
+        (2..=4).all(|it| !sandbox.join(format!("stdout.{it}")).exists())
+    });
+    assert!(sandbox.join("stdout.1").exists() && sandbox.join("stderr.1").exists());
+    assert!(!super::has_exited(pid.trim()));
+}
+
+/// Idle pods were evicted for one that wrote to a directory of the host (kubernetes#127548).
+#[tokio::test(flavor = "multi_thread")]
+async fn task_that_keeps_writing_to_its_home_is_stopped_and_an_idle_one_is_not() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (mut master, _agent) = beside_a_home(&disk).await;
+    let home = disk.place.path().join("home").display().to_string();
+    launch_limited(
+        &master,
+        "idle",
+        &format!("head -c 12M /dev/zero > own; cd {home}"),
+    );
+    let pid = text_of(&disk.path().join("home/pid"));
+    let script = "fallocate -l 32M big; while head -c 256K /dev/zero >> big; do sleep 0.1; done";
+    launch_limited(&master, "script", &format!("cd {home}; {script}"));
+    let update = master.receive_state("script", TaskState::TaskFailed).await;
+    assert_eq!(
+        update.status.unwrap().reason(),
+        Reason::ContainerLimitationDisk
+    );
+    assert!(!super::has_exited(pid.trim()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ mod inside;
 mod isolation;
 mod real_images;
 mod servers;
-mod support;
+pub(super) mod support;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -32,6 +32,14 @@ impl Space {
         }
     }
 
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes.saturating_add(other.bytes),
+            inodes: self.inodes.saturating_add(other.inodes),
+        }
+    }
+
     pub fn is_zero(self) -> bool {
         self == Self::default()
     }

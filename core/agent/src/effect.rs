@@ -65,8 +65,8 @@ pub enum Effect {
     /// Launch a container of the agent's own that needs this part of the machine, and answer with a
     /// reading of [`crate::conditions::Kind::LaunchesFailing`].
     ProbeLaunch(String),
-    /// A disk is so full that the agent is not offered. Delete what can be downloaded again and
-    /// the sandboxes that are no longer young, and answer with [`crate::Input::DiskSurveyed`].
+    /// A disk is so full that the agent is not offered. Delete what can be downloaded again, old
+    /// sandboxes and rotated logs, and answer with [`crate::Input::DiskSurveyed`].
     FreeDiskSpace,
     /// Delete as many of the remaining sandboxes of terminated containers as the disk needs.
     DeleteYoungSandboxes,

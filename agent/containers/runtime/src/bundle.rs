@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::Container;
 use crate::error::Error;
-use crate::propagation::SharedMounts;
+use crate::propagation::{SharedMounts, follow_host};
 use crate::runtime::{Created, ExecRequest, Runtime};
 use crate::{
     compiled_filter, console, image_volumes, login, machine, mounts, new_volume, ownership, spec,
@@ -122,6 +122,9 @@ impl Bundle {
         self.keep_filter();
         let pid = read_pid(&self.path);
         let pid = pid.map_err(|error| Error::io("read the pid of the container", error))?;
+        if self.loses_propagation() {
+            follow_host(pid, &self.path).map_err(|error| Error::io("read the mounts", error))?;
+        }
         let terminal = listener.as_ref().map(take_terminal).transpose();
         let terminal = terminal.map_err(|error| Error::io("receive the terminal", error))?;
         if let (Some(terminal), Some(size)) = (&terminal, self.container.terminal) {
@@ -139,11 +142,19 @@ impl Bundle {
     /// Creates and starts the container in one faster step. A container with a terminal cannot use
     /// this, because its window size must be set in between.
     pub fn create_and_start(&self) -> Result<u32, Error> {
+        if self.loses_propagation() {
+            let created = self.create()?;
+            return self.start().map(|()| created.pid);
+        }
         let arguments = ["run", "--detach", "--bundle", ".", "--pid-file", "pid"];
         self.run(&[&arguments[..], &[&self.id]].concat())?;
         self.keep_filter();
         let pid = read_pid(&self.path);
         pid.map_err(|error| Error::io("read the pid of the container", error))
+    }
+
+    fn loses_propagation(&self) -> bool {
+        self.container.is_ordinary && self.runtime.is_crun()
     }
 
     fn keep_filter(&self) {

@@ -77,6 +77,11 @@ pub fn of_mask(mask: u64) -> Capabilities {
         .collect()
 }
 
+/// Returns the sets of a login shell: root has all capabilities, and other users have none.
+pub fn unrestricted() -> LinuxCapabilities {
+    sets(ALL.into(), &Capabilities::new())
+}
+
 /// `--cap-add` and `--cap-drop`. Docker applies `ALL` first, then the names.
 #[derive(Debug, Default)]
 pub struct Changes {
@@ -96,7 +101,7 @@ pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, ValueError
     };
     let (added, dropped) = (named(&changes.added)?, named(&changes.dropped)?);
     if privileged {
-        return Ok((sets(ALL.into(), &Capabilities::new()), Capabilities::new()));
+        return Ok((unrestricted(), Capabilities::new()));
     }
     let mut granted: Capabilities = if changes.added.iter().any(is_all) {
         ALL.into()

@@ -147,6 +147,17 @@ impl Spec {
         self.devices().contains_key(name)
     }
 
+    /// Returns the kind, such as `nvidia.com/gpu`.
+    pub fn kind(&self) -> Option<&str> {
+        Some(&self.files.first()?.kind)
+    }
+
+    /// Returns the host's nodes of one device, without those that all devices need.
+    pub fn nodes_of(&self, name: &str) -> Vec<PathBuf> {
+        let nodes = self.devices().get(name).map(|(_, device)| device.nodes());
+        nodes.into_iter().flatten().map(|it| it.1.into()).collect()
+    }
+
     /// Returns one name for each GPU or partition. Vendors list a GPU under several names, such as
     /// its index and its UUID, so names with the same device nodes are one GPU.
     pub fn names(&self) -> Vec<String> {

@@ -53,6 +53,9 @@ pub struct Container {
     pub privileged: bool,
     #[serde(default)]
     pub unmasked: bool,
+    /// Whether it has the host's `/dev`, and its root receives the host's later mounts.
+    #[serde(default)]
+    pub is_ordinary: bool,
     #[serde(default)]
     pub read_only_root: bool,
     /// The size of `/dev/shm`; 0 omits the mount.
@@ -192,9 +195,36 @@ impl Mount {
     pub(crate) fn has_option(&self, option: &str) -> bool {
         self.file_system.is_none() && self.options.iter().any(|known| known == option)
     }
+
+    pub(crate) fn has_propagation(&self) -> bool {
+        let kinds = ["private", "slave", "shared"];
+        let is_kind = |option: &String| kinds.iter().any(|kind| option.ends_with(kind));
+        self.options.iter().any(is_kind)
+    }
 }
 
 impl Container {
+    /// Lifts Docker's default restrictions from a container that has the host's root, so that it
+    /// can do what its user can do on the host.
+    pub fn make_ordinary(&mut self) {
+        (self.is_ordinary, self.unmasked) = (true, true);
+        self.capabilities = crate::capabilities::unrestricted();
+        if self.seccomp == Seccomp::Default {
+            self.seccomp = Seccomp::Unconfined;
+        }
+    }
+
+    /// Lets the host's later mounts appear in the volumes. They would be writable in a read-only
+    /// volume, so that gets them only if the container reaches them through the host's root anyway.
+    pub fn follow_mounts(&mut self) {
+        for mount in &mut self.mounts {
+            let is_undecided = mount.file_system.is_none() && !mount.has_propagation();
+            if is_undecided && (self.is_ordinary || !mount.read_only) {
+                mount.options.push("rslave".into());
+            }
+        }
+    }
+
     /// Returns whether the container has limits in addition to those of the task's resources.
     pub fn has_more_limits(&self) -> bool {
         self.resources != LinuxResources::default()

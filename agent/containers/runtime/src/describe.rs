@@ -208,6 +208,7 @@ fn base(
         device_rules: Vec::new(),
         privileged: false,
         unmasked: false,
+        is_ordinary: false,
         read_only_root: false,
         shm_size_bytes: shm_size_of(linux, defaults)?,
         shm: None,

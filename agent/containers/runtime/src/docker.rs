@@ -11,7 +11,7 @@ use caprock_proto::mesos::v1::container_info::DockerInfo;
 pub(crate) use apply::Applied;
 use options::Handling;
 pub use values::bytes;
-pub(crate) use values::signal;
+pub use values::signal;
 use volumes::Mounted;
 
 use crate::error::{DescribeError, ValueError};

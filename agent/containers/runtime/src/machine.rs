@@ -77,6 +77,7 @@ pub fn look_up(
             .collect(),
         is_unified: is_unified(container),
         capabilities: available,
+        has_host_queues: Path::new("/dev/mqueue").is_dir(),
         is_host: *kind == Root::Host,
         root,
     })

@@ -1,6 +1,6 @@
-//! Volumes with bidirectional mount propagation. The launcher's mount namespace only receives
-//! mounts from the host, so the sources of these volumes are cloned before the launcher enters it:
-//! a clone stays in the peer group of its original.
+//! Mount propagation between the host and a container. The launcher's mount namespace only receives
+//! mounts from the host, so the sources of bidirectional volumes are cloned before the launcher
+//! enters it: a clone stays in the peer group of its original.
 
 use std::fs;
 use std::io;
@@ -11,6 +11,7 @@ use procfs::FromBufRead;
 use procfs::process::{MountInfos, MountOptFields};
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::container::Mount;
@@ -51,12 +52,42 @@ impl SharedMounts {
     }
 }
 
+/// Lets the copies of the host's mounts in a container that has not started receive later mounts.
+/// crun makes the root filesystem private, whatever propagation the configuration names.
+pub fn follow_host(pid: u32, bundle: &Path) -> io::Result<()> {
+    let root = format!("/proc/{pid}/root/.");
+    for mount in own_mounts()? {
+        let mut fields = mount.opt_fields.iter();
+        let receives = fields.any(|field| matches!(field, MountOptFields::Master(_)));
+        let point = mount.mount_point;
+        if !receives || point.starts_with(bundle) {
+            continue;
+        }
+        let copy = Path::new(&root).join(point.strip_prefix("/").unwrap_or(&point));
+        match move_mount(CWD, &point, CWD, copy, MoveMountFlags::MOVE_MOUNT_SET_GROUP) {
+            // The container has something else there, the mount is a user's own, or the kernel is
+            // older than 5.15.
+            Ok(()) | Err(Errno::INVAL | Errno::NOENT | Errno::ACCESS | Errno::NOSYS) => {}
+            // A broken file system must not stop the tasks that do not use it.
+            Err(error) => {
+                let point = point.display();
+                eprintln!("caprock launch: later mounts below {point} stay invisible: {error}");
+            }
+        }
+    }
+    Ok(())
+}
+
+fn own_mounts() -> io::Result<MountInfos> {
+    // Mount points need not be UTF-8.
+    let text = String::from_utf8_lossy(&fs::read("/proc/thread-self/mountinfo")?).into_owned();
+    MountInfos::from_buf_read(text.as_bytes()).map_err(io::Error::other)
+}
+
 fn clone_shared(source: &Path) -> io::Result<OwnedFd> {
     let original = open_tree(CWD, source, OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
     let id = statx(&original, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)?.stx_mnt_id;
-    // Mount points need not be UTF-8.
-    let text = String::from_utf8_lossy(&fs::read("/proc/thread-self/mountinfo")?).into_owned();
-    let mounts = MountInfos::from_buf_read(text.as_bytes()).map_err(io::Error::other)?;
+    let mounts = own_mounts()?;
     let mount = mounts
         .iter()
         .find(|mount| u64::try_from(mount.mnt_id) == Ok(id));

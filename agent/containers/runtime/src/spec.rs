@@ -46,6 +46,8 @@ pub struct Found {
     pub root: PathBuf,
     /// Whether the root filesystem is the host's.
     pub is_host: bool,
+    /// Whether the host has `/dev/mqueue`.
+    pub has_host_queues: bool,
     pub account: Account,
     /// Whether the image has no account for the user, from which the runtime would take `HOME`.
     pub lacks_home: bool,
@@ -97,7 +99,9 @@ impl Container {
     fn root_propagation(&self) -> Option<String> {
         let is_used = |option: &&str| self.mounts.iter().any(|mount| mount.has_option(option));
         let modes = ["rshared", "rslave"];
-        modes.into_iter().find(is_used).map(str::to_string)
+        let mode = modes.into_iter().find(is_used);
+        mode.or(self.is_ordinary.then_some("rslave"))
+            .map(str::to_string)
     }
 
     fn own_hostname(&self) -> Option<String> {
@@ -138,7 +142,8 @@ impl Container {
     }
 
     fn linux(&self, found: &Found) -> Linux {
-        let rules = devices::rules(&found.devices, &self.device_rules, self.privileged);
+        let has_all = self.privileged || self.is_ordinary;
+        let rules = devices::rules(&found.devices, &self.device_rules, has_all);
         let mut resources = self.resources.clone();
         resources.set_devices(Some(rules));
         if let Some(swap) = self.swap_bytes.filter(|_| found.is_unified) {
@@ -217,24 +222,6 @@ impl Container {
         let access = if self.privileged { "rw" } else { "ro" };
         let mut all = vec![
             self.kernel_mount(found, "/proc", "proc", &safe),
-            of_kind(
-                "/dev",
-                "tmpfs",
-                &["nosuid", "strictatime", "mode=755", "size=65536k"],
-            ),
-            of_kind(
-                "/dev/pts",
-                "devpts",
-                &[
-                    "nosuid",
-                    "noexec",
-                    "newinstance",
-                    "ptmxmode=0666",
-                    "mode=0620",
-                    "gid=5",
-                ],
-            ),
-            of_kind("/dev/mqueue", "mqueue", &safe),
             self.kernel_mount(found, "/sys", "sysfs", &[&safe[..], &[access]].concat()),
             of_kind(
                 "/sys/fs/cgroup",
@@ -242,6 +229,7 @@ impl Container {
                 &[&safe[..], &["relatime", access]].concat(),
             ),
         ];
+        all.extend(self.device_mounts(found));
         if let Some(dir) = &self.shm {
             let shared = Mount {
                 source: dir.clone(),
@@ -251,10 +239,38 @@ impl Container {
             all.push(bound(&shared, false));
         } else if self.shm_size_bytes > 0 {
             let size = format!("size={}", self.shm_size_bytes);
-            let options = [&safe[..], &["mode=1777", &size]].concat();
+            let mut options = [&safe[..], &["mode=1777", &size]].concat();
+            options.retain(|option| !self.is_ordinary || *option != "noexec");
             all.push(of_kind("/dev/shm", "tmpfs", &options));
         }
         all
+    }
+
+    /// Returns `/dev` with its terminals and message queues.
+    fn device_mounts(&self, found: &Found) -> Vec<SpecMount> {
+        let queues = of_kind("/dev/mqueue", "mqueue", &["nosuid", "noexec", "nodev"]);
+        if self.is_ordinary {
+            let of_host = Mount {
+                source: "/dev".into(),
+                target: "/dev".into(),
+                options: vec!["rslave".into()],
+                ..Mount::default()
+            };
+            let has_own = found.has_host_queues && self.namespaces.ipc != Namespace::Host;
+            let mounts = [Some(bound(&of_host, false)), has_own.then_some(queues)];
+            return mounts.into_iter().flatten().collect();
+        }
+        let nodes = ["nosuid", "strictatime", "mode=755", "size=65536k"];
+        let terminals = [
+            "nosuid",
+            "noexec",
+            "newinstance",
+            "ptmxmode=0666",
+            "mode=0620",
+            "gid=5",
+        ];
+        let terminals = of_kind("/dev/pts", "devpts", &terminals);
+        vec![of_kind("/dev", "tmpfs", &nodes), terminals, queues]
     }
 
     /// Mounts `/proc` or `/sys`. A container with the host's root and the host's namespace gets a
@@ -299,9 +315,7 @@ fn bound(mount: &Mount, has_recursive_read_only: bool) -> SpecMount {
     let is_bound = mount.file_system.is_none();
     if is_bound {
         options.insert(0, "rbind".into());
-        let kinds = ["private", "slave", "shared"];
-        let is_kind = |option: &String| kinds.iter().any(|kind| option.ends_with(kind));
-        if !options.iter().any(is_kind) {
+        if !mount.has_propagation() {
             options.push("rprivate".into());
         }
     }

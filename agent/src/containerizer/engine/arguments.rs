@@ -30,8 +30,8 @@ pub struct Described<'a> {
     pub volumes: &'a [(DockerVolume, String, bool)],
     /// The path of the environment file.
     pub environment: &'a Path,
-    /// Multi-line variables, which an environment file cannot hold.
-    pub long_variables: &'a [(String, String)],
+    /// The variables that the client takes from its own environment.
+    pub inherited: &'a [(String, String)],
     /// The sandbox's path inside the container.
     pub sandbox: &'a Path,
 }
@@ -51,8 +51,8 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
         all.push("--oom-score-adj=1000".to_owned());
     }
     all.push(format!("--env-file={}", described.environment.display()));
-    let variables = described.long_variables.iter();
-    all.extend(variables.map(|(name, value)| format!("--env={name}={value}")));
+    let variables = described.inherited.iter();
+    all.extend(variables.map(|(name, _)| format!("--env={name}")));
     for mount in described.mounts {
         all.push(bind(mount, described.sandbox)?);
     }
@@ -139,7 +139,7 @@ pub fn is_volume(parameter: &Parameter) -> bool {
 }
 
 /// Returns the canonical name of an option.
-fn name_of(key: &str) -> String {
+pub fn name_of(key: &str) -> String {
     match options::find(key) {
         Some(known) => known.name.to_owned(),
         None => key.trim_start_matches('-').replace('_', "-"),
@@ -248,7 +248,7 @@ mod tests {
             mounts: &mounts,
             volumes: &[],
             environment: Path::new("/private/environment"),
-            long_variables: &[],
+            inherited: &[],
             sandbox: Path::new("/mnt/mesos/sandbox"),
         })
     }

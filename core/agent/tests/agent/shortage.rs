@@ -61,16 +61,31 @@ fn disk(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
             megabytes: 1,
         },
         free: free * MB,
-        lack: (1600 - free) * MB,
+        lack: 1600_u64.saturating_sub(free) * MB,
         used: used
             .iter()
             .map(|(id, it)| ((*id).clone(), it * MB))
             .collect(),
+        lasting: [].into(),
         largest_ended: 0,
     }
 }
 
+/// Describes a disk on which all that the tasks use is in their volumes.
+fn volumes(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
+    let measured = disk(free, used);
+    Shortage {
+        lasting: measured.used.clone(),
+        ..measured
+    }
+}
+
+fn baseline(rig: &mut AgentRig, measured: Shortage) {
+    rig.step(Input::DiskMeasured(vec![measured]));
+}
+
 fn survey(rig: &mut AgentRig, shortage: Shortage) -> Effects {
+    rig.advance(1_000);
     assert!(asks_for_survey(rig));
     rig.step(Input::DiskSurveyed(vec![shortage]))
 }
@@ -92,11 +107,12 @@ fn condition(effects: &Effects) -> String {
 }
 
 #[test]
-fn task_that_exceeds_its_disk_most_is_stopped_and_named() {
+fn task_that_has_grown_most_is_stopped_and_named() {
     let mut rig = AgentRig::attached();
     let db = confined(&mut rig, "db", "mem:32;disk:900");
     let filler = confined(&mut rig, "filler", "mem:32");
-    let effects = survey(&mut rig, disk(1200, &[(&db, 1100), (&filler, 500)]));
+    baseline(&mut rig, disk(1710, &[(&db, 5000)]));
+    let effects = survey(&mut rig, disk(1200, &[(&db, 5010), (&filler, 500)]));
     assert_eq!(killed(&effects), std::slice::from_ref(&filler));
     assert!(!deletes(&effects), "the output of other tasks stays");
     let named = "full; stopped task filler, which used 500 MB with a share of 0 MB";
@@ -115,6 +131,7 @@ fn task_that_exceeds_its_disk_most_is_stopped_and_named() {
 fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
     let mut rig = AgentRig::attached();
     let [first, second] = ["first", "second"].map(|id| confined(&mut rig, id, "mem:32"));
+    baseline(&mut rig, disk(2900, &[]));
     assert!(asks_for_survey(&mut rig) && !asks_for_survey(&mut rig));
     let both = disk(1200, &[(&first, 900), (&second, 800)]);
     assert_eq!(
@@ -129,8 +146,6 @@ fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
     };
     let effects = survey(&mut rig, with_sandbox);
     assert!(killed(&effects).is_empty() && deletes(&effects));
-    assert!(!asks_for_survey(&mut rig));
-    rig.advance(1_000);
     assert_eq!(
         killed(&survey(&mut rig, disk(1200, &[(&second, 1700)]))),
         [second]
@@ -141,39 +156,97 @@ fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
 fn task_that_cannot_be_killed_does_not_protect_the_others() {
     let mut rig = AgentRig::attached();
     let [stuck, next] = ["stuck", "next"].map(|id| confined(&mut rig, id, "mem:32"));
+    baseline(&mut rig, disk(2900, &[]));
     let both = disk(1200, &[(&stuck, 900), (&next, 800)]);
-    assert_eq!(killed(&survey(&mut rig, both.clone())), [stuck]);
+    assert_eq!(
+        killed(&survey(&mut rig, both.clone())),
+        std::slice::from_ref(&stuck)
+    );
     rig.advance(10_000);
-    assert_eq!(killed(&survey(&mut rig, both)), [next]);
+    assert!(killed(&survey(&mut rig, both)).is_empty());
+    let more = disk(700, &[(&stuck, 900), (&next, 1300)]);
+    assert_eq!(killed(&survey(&mut rig, more)), [next]);
 }
 
 /// A pod was evicted for using 92 KB with a request of 0 (kubernetes#91600).
 #[test]
 fn no_task_is_stopped_in_vain() {
-    for (free, used, is_stopped) in [
-        (0, 100, false),
-        (0, 101, true),
-        (900, 600, false),
-        (900, 700, true),
-        (500, 500, true),
+    // Each step has the free space and the task's usage. Only the last may stop the task.
+    for (case, request, steps, is_stopped) in [
+        ("tiny", 0, &[(1600, 0), (1499, 100)][..], false),
+        ("idle", 0, &[(2000, 9000), (900, 9000), (0, 9001)], false),
+        ("minor part", 0, &[(3000, 0), (1000, 900)], false),
+        ("major part", 0, &[(3000, 0), (1000, 1100)], true),
+        ("within its request", 3000, &[(3000, 0), (0, 3000)], false),
+        ("found short", 0, &[(100, 9000), (100, 9000)], false),
+        ("adds little", 0, &[(9000, 0), (1100, 0), (900, 200)], false),
+        (
+            "takes the rest",
+            0,
+            &[(9000, 0), (1100, 0), (900, 200), (700, 400)],
+            true,
+        ),
+        (
+            "creeps",
+            0,
+            &[(700, 500), (660, 540), (620, 580), (580, 620)],
+            true,
+        ),
     ] {
         let mut rig = AgentRig::attached();
-        let task = confined(&mut rig, "t", "mem:32");
-        let effects = survey(&mut rig, disk(free, &[(&task, used)]));
-        let outcome = (!killed(&effects).is_empty(), deletes(&effects));
-        assert_eq!(outcome, (is_stopped, !is_stopped), "{free} {used}");
+        let task = confined(&mut rig, "t", &format!("mem:32;disk:{request}"));
+        baseline(&mut rig, disk(steps[0].0, &[(&task, steps[0].1)]));
+        for (at, (free, used)) in steps.iter().enumerate().skip(1) {
+            let effects = survey(&mut rig, disk(*free, &[(&task, *used)]));
+            let stops = is_stopped && at + 1 == steps.len();
+            let outcome = (!killed(&effects).is_empty(), deletes(&effects));
+            assert_eq!(outcome, (stops, !stops), "{case}, step {at}");
+        }
     }
+}
+
+/// Evicting a pod freed nothing, because its files were on the host (kubernetes#35017).
+#[test]
+fn task_whose_files_outlive_it_is_stopped_only_to_end_its_growth() {
+    for (steps, is_stopped) in [
+        (&[(300, 2700), (300, 2700), (290, 2710)][..], false),
+        (&[(1200, 1800), (300, 2700), (300, 2700)], false),
+        (&[(1400, 1600), (1200, 1800), (900, 2100)], false),
+        (&[(1200, 1800), (900, 2100), (700, 2300)], true),
+    ] {
+        let mut rig = AgentRig::attached();
+        let db = confined(&mut rig, "db", "mem:32;disk:1000");
+        baseline(&mut rig, disk(3000, &[]));
+        let stops = steps.iter().map(|(free, used)| {
+            !killed(&survey(&mut rig, volumes(*free, &[(&db, *used)]))).is_empty()
+        });
+        assert_eq!(
+            Vec::from_iter(stops),
+            [false, false, is_stopped],
+            "{steps:?}"
+        );
+    }
+}
+
+#[test]
+fn surveys_pause_while_nothing_changes() {
+    let mut rig = AgentRig::attached();
+    survey(&mut rig, disk(1200, &[]));
+    assert!(!asks_for_survey(&mut rig));
+    survey(&mut rig, disk(900, &[]));
+    assert!(asks_for_survey(&mut rig));
 }
 
 #[test]
 fn unconfined_task_is_named_until_the_condition_clears() {
     let mut rig = AgentRig::attached();
     let task = run(&mut rig, "old", "mem:32", Confinement::NONE);
+    baseline(&mut rig, disk(5000, &[]));
     let effects = survey(&mut rig, disk(0, &[(&task, 5000)]));
     assert!(killed(&effects).is_empty() && deletes(&effects));
     assert_eq!(
         condition(&effects),
-        "full; task old exceeds its share most, and keeps running"
+        "full; task old grew most, by 5000 MB, and was not stopped"
     );
     for _ in 0..2 {
         measure(&mut rig, Kind::DiskPressure, Finding::Good);
@@ -197,6 +270,7 @@ fn task_that_leaks_threads_is_stopped_once_they_are_short() {
         free: 0,
         lack: 500,
         used: [(large, 4200), (leak.clone(), 1000)].into(),
+        lasting: [].into(),
         largest_ended: 0,
     };
     let count = |rig: &mut AgentRig| killed(&rig.step(Input::ProcessesCounted(counted.clone())));

@@ -1,0 +1,61 @@
+//! Finds the processes of a container. They descend from its launcher, except for the orphans in a
+//! team's PID namespace: the kernel gives those to the init process of that namespace.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+
+use super::run_dir::{HOLDER, LaunchInfo, RunDir};
+use super::{hierarchies, team_file};
+use crate::processes::{self, Identity, Process};
+
+/// Returns the processes of a container, without its launcher, its checks and its sessions.
+pub fn of(run: &RunDir, launcher: u32) -> Vec<Process> {
+    let mut found = processes::descendants(&processes::all(), launcher);
+    // The spec is missing only after the container has exited.
+    let adopted = run.read_spec().map(|info| orphans(run, &info));
+    match adopted.unwrap_or(Ok(Vec::new())) {
+        Ok(adopted) => found.extend(adopted),
+        Err(error) => tracing::warn!(%error, "cannot find the orphans of a container"),
+    }
+    // A process may have become an orphan between the two searches.
+    let mut seen = BTreeSet::new();
+    found.retain(|process| seen.insert(process.pid));
+    found
+}
+
+/// Returns the processes of a container that descend from the init process of its team.
+pub fn orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<Vec<Process>> {
+    let Some(path) = info.view.as_ref().and_then(|it| it.team_file.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let init = team_file::init_in(&File::open(path)?);
+    let Some(init) = init.filter(may_have_children) else {
+        return Ok(Vec::new());
+    };
+    let own = match &info.group {
+        Some(paths) => hierarchies()?.group(&paths.container).processes()?,
+        None => in_mount_namespace(run),
+    };
+    if own.is_empty() || !init.exists() {
+        return Ok(Vec::new());
+    }
+    let mut adopted = processes::descendants(&processes::all(), init.pid);
+    adopted.retain(|process| own.contains(&process.pid));
+    Ok(adopted)
+}
+
+/// Saves most containers the search. Not every kernel has this file.
+fn may_have_children(Identity { pid, .. }: &Identity) -> bool {
+    !fs::read(format!("/proc/{pid}/task/{pid}/children")).is_ok_and(|list| list.is_empty())
+}
+
+/// Without a cgroup, only its mount namespace sets a container apart from the team's others.
+fn in_mount_namespace(run: &RunDir) -> BTreeSet<u32> {
+    let namespace_of = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+    let holder = run.read_record::<Identity>(HOLDER);
+    let own = holder.and_then(|it| namespace_of(it.pid).filter(|_| it.is_running()));
+    let all = processes::all().into_keys();
+    all.filter(|pid| own.is_some() && namespace_of(*pid) == own)
+        .collect()
+}
