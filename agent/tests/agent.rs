@@ -15,6 +15,7 @@ mod limits;
 mod measured;
 mod nested;
 mod networks;
+mod ordinary;
 mod pods;
 mod surroundings;
 
