@@ -1,5 +1,7 @@
 //! Tests of what a confined task sees of the machine and of other tasks, which need root.
 
+mod teams;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
@@ -25,7 +27,11 @@ const IMAGE: &str =
     r#"{"type":"MESOS","mesos":{"image":{"type":"DOCKER","docker":{"name":"app"}}}}"#;
 
 async fn world() -> Option<(World, tempfile::TempDir)> {
-    let (world, images) = world_and(&FLAGS).await?;
+    world_with(&[]).await
+}
+
+async fn world_with(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
+    let (world, images) = world_and(&[&FLAGS, flags].concat()).await?;
     fs::set_permissions(world.work.path(), Permissions::from_mode(0o755)).unwrap();
     Some((world, images))
 }
@@ -133,7 +139,7 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     let Some((mut world, _images)) = world().await else {
         return;
     };
-    let script = "echo a > /tmp/a; echo b > /dev/shm/b; echo ready; exec sleep 1000";
+    let script = "echo a > /tmp/a; echo b > /dev/shm/b; echo $$ > p; echo ready; exec sleep 1000";
     let mut checked = task("t1", None, script);
     checked.health_check = Some(HealthCheck {
         r#type: Some(health_check::Type::Command.into()),
@@ -153,7 +159,8 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     world.agent = AgentProcess::start_with(master, world.work.path(), port, &FLAGS);
     world.master.receive_attach().await;
 
-    let look = "cat /tmp/a /dev/shm/b /proc/2/comm; grep -c 'NoNewPrivs:.1' /proc/self/status";
+    let look = "cat /tmp/a /dev/shm/b /proc/$(cat p)/comm; \
+                grep -c 'NoNewPrivs:.1' /proc/self/status";
     let look = format!(r#""command":{{"value":"{look}"}}"#);
     let session = open_session(&world.agent, container, "s1", &look);
     assert_eq!(output_of(session, "STDOUT"), "a\nb\nsleep\n1\n");
@@ -230,7 +237,7 @@ async fn signals_orphans_and_the_grace_period_work_as_without_a_pid_namespace() 
     let status = failed.status.unwrap();
     assert!(status.message().contains("signal"), "{status:?}");
 
-    let server = "trap 'while test -e /proc/2; do :; done; echo saved; exit' TERM; echo ready; \
+    let server = "trap 'while test -e /proc/$$; do :; done; echo saved; exit' TERM; echo ready; \
                   while :; do sleep 0.1; done";
     let script = format!("({server}) & wait");
     serve(&mut world, task("t2", None, &script), FULL).await;
