@@ -34,6 +34,9 @@ pub(super) async fn show(reader: &Reader) -> Value {
             }),
     );
     let answers = answers.await;
+    // The probe of a silent leader outlasts the election that replaces it.
+    let latest = console.admin.status();
+    let problem = problem.and(latest.not_ready.as_deref().filter(|text| !text.is_empty()));
     let of_leader = answers.iter().flatten().filter(|answer| answer.serving);
     let of_leader = of_leader.max_by_key(|answer| answer.term);
     let members = own.members.iter().zip(&answers).map(|(member, answer)| {
@@ -62,8 +65,8 @@ pub(super) async fn show(reader: &Reader) -> Value {
         "may": reader.may.general(),
         "teams": teams::choices(reader),
         "member": own_id,
-        "leader": own.leader.as_ref().map(|leader| leader.member_id),
-        "term": own.term,
+        "leader": latest.leader.as_ref().map(|leader| leader.member_id),
+        "term": latest.term,
         "version": own.version,
         "problem": problem,
         "failure_tolerance": of_leader.and_then(|leader| leader.failure_tolerance),
