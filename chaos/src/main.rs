@@ -91,14 +91,17 @@ struct RunFlags {
     /// How long faults are injected
     #[arg(long, default_value_t = 5.0)]
     minutes: f64,
-    /// Faults to choose from: all, or a list
+    /// Faults to choose from: all short ones, the long ones, or a list
     #[arg(
         long,
         default_value = "all",
         value_delimiter = ',',
-        value_name = "all|KIND,..."
+        value_name = "all|long|KIND,..."
     )]
     nemesis: Vec<String>,
+    /// Length of a long fault, which always runs to its end; the default outlasts every timeout
+    #[arg(long, default_value_t = 660)]
+    outage_seconds: u64,
     /// New or empty directory for the run's history, logs, data and report
     #[arg(long)]
     dir: PathBuf,
@@ -117,7 +120,7 @@ struct RunFlags {
     masters: usize,
     #[arg(long, default_value_t = 3)]
     agents: usize,
-    /// Launches per second of each of the four schedulers
+    /// Launches per second of each of the five schedulers
     #[arg(long, default_value_t = 4.0)]
     rate: f64,
     /// Number of weight and quota reads and writes per second
@@ -166,7 +169,11 @@ impl RunFlags {
             wide_area::NEMESES.to_vec()
         } else if all {
             let kinds = Kind::value_variants().iter().copied();
-            kinds.filter(|kind| *kind != Kind::ZoneLoss).collect()
+            kinds
+                .filter(|kind| *kind != Kind::ZoneLoss && !Kind::LONG.contains(kind))
+                .collect()
+        } else if self.nemesis == ["long"] {
+            Kind::LONG.to_vec()
         } else {
             let of = |name: &String| {
                 Kind::from_str(name, true).map_err(|_| {
@@ -212,6 +219,7 @@ impl RunFlags {
             rate: self.rate,
             register_rate: self.register_rate,
             nemeses,
+            outage_seconds: self.outage_seconds,
             tls: self.tls,
             jobs: self.jobs,
             evictions,

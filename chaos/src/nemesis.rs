@@ -8,6 +8,7 @@ mod disk;
 mod kill;
 mod membership;
 mod network;
+mod outage;
 mod partition;
 mod pause;
 mod restart;
@@ -88,9 +89,22 @@ pub enum Kind {
     RotateCa,
     /// A client floods a master or gateway with calls, stops reading, or declines every offer
     CarelessClient,
+    /// SIGSTOP of the leader for --outage-seconds
+    LongPauseLeader,
+    /// SIGSTOP of a follower for --outage-seconds
+    LongPauseFollower,
+    /// The leader receives traffic only from clients for --outage-seconds
+    LongIsolation,
 }
 
 impl Kind {
+    /// The faults that outlast every timeout. A run has them only on request.
+    pub const LONG: [Kind; 3] = [
+        Kind::LongPauseLeader,
+        Kind::LongPauseFollower,
+        Kind::LongIsolation,
+    ];
+
     /// Returns the name used on the command line.
     pub fn name(self) -> String {
         self.to_possible_value()
@@ -105,7 +119,10 @@ impl Kind {
             Kind::KillAll | Kind::RollingRestart | Kind::Membership | Kind::AgentGone => {
                 Group::Alone
             }
-            Kind::ZoneLoss => Group::Alone,
+            Kind::ZoneLoss
+            | Kind::LongPauseLeader
+            | Kind::LongPauseFollower
+            | Kind::LongIsolation => Group::Alone,
             Kind::IsolateLeader
             | Kind::SplitMinority
             | Kind::OneWay
@@ -152,6 +169,9 @@ impl Kind {
             {
                 Some("needs three masters")
             }
+            _ if Kind::LONG.contains(&self) && world.settings.masters < 3 => {
+                Some("needs three masters")
+            }
             _ => None,
         }
     }
@@ -183,6 +203,9 @@ impl Kind {
             Kind::AgentGone => agent_gone::run(world, random).await,
             Kind::KillScheduler => scheduler::kill(world, random, span).await,
             Kind::CarelessClient => careless::run(world, random, span).await,
+            Kind::LongPauseLeader | Kind::LongPauseFollower | Kind::LongIsolation => {
+                outage::run(world, self).await
+            }
         }
     }
 }

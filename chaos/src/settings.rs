@@ -23,6 +23,8 @@ pub struct Settings {
     /// The total number of register operations per second of all operators.
     pub register_rate: f64,
     pub nemeses: Vec<Kind>,
+    /// The length of the long faults.
+    pub outage_seconds: u64,
     pub tls: TlsMode,
     /// The workload includes batch jobs and services.
     pub jobs: bool,

@@ -53,6 +53,7 @@ impl Work {
             ("behind-member", Home::Fixed(fronts[0].clone())),
             ("direct", Home::Any(fronts.clone())),
             ("failing-over", Home::Fixed(gateways[1].clone())),
+            (scheduler::DEFAULTS, Home::Any(fronts.clone())),
         ];
         let mut schedulers = Vec::new();
         for (place, (name, home)) in (0u64..).zip(homes) {

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::Finding;
 use crate::clock::seconds;
 use crate::history::{Record, What};
+use crate::nemesis::Kind;
+use crate::report::faults::{self, Fault};
 use crate::work::pymesos;
 
 const PROMISE: &str = "streams are intact: one SUBSCRIBED, and no error, silence or needless close";
@@ -35,6 +37,7 @@ struct Causes<'a> {
     first_led: HashMap<&'a str, u64>,
     /// When each process was replaced with a newer version.
     upgraded: HashMap<&'a str, u64>,
+    faults: Vec<Fault>,
 }
 
 pub fn check(records: &[Record]) -> Finding {
@@ -66,6 +69,11 @@ pub fn check(records: &[Record]) -> Finding {
                 ..
             } => {
                 if let Some(open) = open.get_mut(&(by, *stream)) {
+                    // A frozen master sends no heartbeats.
+                    let pauses = [Kind::LongPauseLeader, Kind::LongPauseFollower];
+                    if causes.suffers(open.address, at, &pauses) {
+                        open.last = at;
+                    }
                     for problem in look(open, at, event, detail) {
                         wrong(problem);
                     }
@@ -117,7 +125,10 @@ fn look<'a>(open: &mut Open<'a>, at: u64, event: &str, detail: &'a str) -> Vec<S
 }
 
 fn causes(records: &[Record]) -> Causes<'_> {
-    let mut causes = Causes::default();
+    let mut causes = Causes {
+        faults: faults::of(records),
+        ..Causes::default()
+    };
     for record in records {
         match &record.what {
             What::Process { event, detail, .. } if event == "address" => {
@@ -144,7 +155,17 @@ fn causes(records: &[Record]) -> Causes<'_> {
 }
 
 impl Causes<'_> {
-    /// Returns whether the process at this address has exited, or is a leader of an older version.
+    /// Returns whether the master at this address is the victim of such a fault, or has just been.
+    fn suffers(&self, address: &str, at: u64, kinds: &[Kind]) -> bool {
+        self.faults.iter().any(|fault| {
+            (fault.begin..=fault.end + EXPLAINS_NS).contains(&at)
+                && self.names.get(address) == Some(&fault.detail.as_str())
+                && kinds.iter().any(|kind| kind.name() == fault.kind)
+        })
+    }
+
+    /// Returns whether the process at this address has exited, has a long outage, or is a leader of
+    /// an older version.
     fn explain(&self, address: &str, at: u64) -> bool {
         let Some(name) = self.names.get(address) else {
             return false;
@@ -154,7 +175,9 @@ impl Causes<'_> {
         // Up to release 0.4.0, a master closes its streams when it stops leading.
         let is_old_leader = self.first_led.get(name).is_some_and(|then| *then <= at)
             && self.upgraded.get(name).is_some_and(|then| at <= *then);
-        is_old_leader || lives.iter().any(|then| near(*then))
+        is_old_leader
+            || self.suffers(address, at, &Kind::LONG)
+            || lives.iter().any(|then| near(*then))
     }
 }
 
@@ -244,6 +267,32 @@ mod tests {
             history.add(3, "nemesis", fault);
             close(&mut history, 4, "ended");
             assert_eq!(check(&history.done()).count, violations, "{full}");
+        }
+    }
+
+    #[test]
+    fn long_outage_excuses_only_the_streams_of_its_victim_while_it_lasts() {
+        use crate::history::Phase;
+        let second = 1_000_000_000;
+        for (kind, victim, closed_at, violations) in [
+            ("long-pause-leader", "master-1", 80, 0),
+            ("long-pause-leader", "master-1", 200, 1),
+            ("long-pause-leader", "master-2", 80, 1),
+            ("pause", "master-1", 80, 1),
+        ] {
+            let mut history = opened("master-1");
+            for (at, phase) in [(5, Phase::Begin), (100, Phase::End)] {
+                let fault = What::Fault {
+                    fault: 1,
+                    kind: kind.to_owned(),
+                    phase,
+                    detail: victim.to_owned(),
+                };
+                history.add(at * second, "nemesis", fault);
+            }
+            close(&mut history, closed_at * second, "silent for too long");
+            let found = check(&history.done()).count;
+            assert_eq!(found, violations, "{kind} {victim} {closed_at}");
         }
     }
 

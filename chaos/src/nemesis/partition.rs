@@ -146,6 +146,16 @@ pub async fn leader(world: &World, random: &mut StdRng, span: Duration) -> Resul
     hold(world, "isolate-leader", &detail, cut, span).await
 }
 
+/// Drops all traffic between a master and the other masters, the agents and the gateways.
+pub async fn silently(world: &World, kind: &str, master: &str, span: Duration) -> Result<()> {
+    let mut cut = Cut::new(world);
+    let peers = masters(world).into_iter().chain(others(world));
+    for peer in peers.filter(|peer| peer != master) {
+        cut.apart(master, &peer, Style::Silent);
+    }
+    hold(world, kind, master, cut, span).await
+}
+
 pub async fn minority(world: &World, random: &mut StdRng, span: Duration) -> Result<()> {
     let mut masters = masters(world);
     masters.shuffle(random);

@@ -13,7 +13,13 @@ const KIND: &str = "kill-scheduler";
 
 pub async fn kill(world: &World, random: &mut StdRng, span: Duration) -> Result<()> {
     let work = world.work.get().context("no workload")?;
-    let chosen = work.schedulers.choose(random).context("no scheduler")?;
+    // Without a failover timeout, a scheduler that crashes is meant to lose its tasks.
+    let durable: Vec<_> = work
+        .schedulers
+        .iter()
+        .filter(|it| !it.has_defaults)
+        .collect();
+    let chosen = durable.choose(random).context("no scheduler")?;
     let fault = world.begin(KIND, &chosen.name);
     let away = span / 2;
     chosen.tell(Command::Crash(away));

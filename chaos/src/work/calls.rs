@@ -4,13 +4,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::scheduler::DEFAULTS;
 use crate::executor::{ENDS, STAYS};
 use crate::history::TaskKind;
 
 pub const CPUS: f64 = 0.01;
 pub const MEM: f64 = 2.0;
 
-/// Builds the SUBSCRIBE of a partition-aware framework with a failover timeout of one week.
+/// Builds the SUBSCRIBE of a partition-aware framework. Its failover timeout is one week, unless
+/// it is the one with default settings.
 pub fn subscribe(name: &str, framework: Option<&str>) -> Value {
     let capabilities = ["MULTI_ROLE", "PARTITION_AWARE", "RESERVATION_REFINEMENT"];
     let mut info = json!({
@@ -18,9 +20,11 @@ pub fn subscribe(name: &str, framework: Option<&str>) -> Value {
         "name": name,
         "roles": [name],
         "checkpoint": true,
-        "failover_timeout": 604_800.0,
         "capabilities": capabilities.map(|c| json!({"type": c})),
     });
+    if name != DEFAULTS {
+        info["failover_timeout"] = json!(604_800.0);
+    }
     let mut call = json!({"type": "SUBSCRIBE"});
     if let Some(id) = framework {
         info["id"] = json!({"value": id});

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::book::Book;
@@ -19,10 +19,13 @@ use crate::http::{Http, Stream};
 use crate::world::World;
 
 pub const PATH: &str = "/api/v1/scheduler";
+/// The name of the scheduler that sets no failover timeout, and waits for [`MESOS_SILENCE`].
+pub const DEFAULTS: &str = "defaults";
 const TICK: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(100);
-/// The idle timeout of a stream. Mesos clients allow five missed heartbeats of 15 seconds; this
-/// timeout is shorter, but longer than the interval.
+/// The idle timeout of a stream that Mesos advises: five heartbeats of 15 seconds.
+const MESOS_SILENCE: Duration = Duration::from_secs(75);
+/// The idle timeout of the other schedulers.
 const SILENCE: Duration = Duration::from_secs(40);
 /// The number of long-lived tasks at the start, and the interval at which one is added.
 const LONG_AT_START: u64 = 3;
@@ -54,6 +57,8 @@ pub enum Command {
 #[derive(Debug)]
 pub struct Handle {
     pub name: String,
+    pub has_defaults: bool,
+    address: watch::Receiver<Option<String>>,
     commands: mpsc::UnboundedSender<Command>,
     shared: Arc<Shared>,
 }
@@ -77,6 +82,11 @@ impl Handle {
     pub fn tell(&self, command: Command) {
         // The receiver lives as long as the run.
         drop(self.commands.send(command));
+    }
+
+    /// Returns the address that serves its stream, if it has one.
+    pub fn address(&self) -> Option<String> {
+        self.address.borrow().clone()
     }
 
     /// Returns whether nothing is waiting, and only long-lived tasks are running.
@@ -144,7 +154,11 @@ pub fn start(world: &World, name: &str, home: Home, random: StdRng) -> Handle {
         world.settings.rate,
         random,
     ));
+    let has_defaults = name == DEFAULTS;
+    let (sender, address) = watch::channel(None);
     let scheduler = Scheduler {
+        silence: if has_defaults { MESOS_SILENCE } else { SILENCE },
+        address: sender,
         shared: Arc::clone(&shared),
         home,
         framework: None,
@@ -157,6 +171,8 @@ pub fn start(world: &World, name: &str, home: Home, random: StdRng) -> Handle {
     tokio::spawn(scheduler.run());
     Handle {
         name: name.to_owned(),
+        has_defaults,
+        address,
         commands,
         shared,
     }
@@ -197,6 +213,8 @@ async fn ask_for_launches(shared: Arc<Shared>, rate: f64, mut random: StdRng) {
 pub(super) struct Scheduler {
     pub shared: Arc<Shared>,
     home: Home,
+    silence: Duration,
+    address: watch::Sender<Option<String>>,
     pub framework: Option<String>,
     http: Http,
     streams: u64,
@@ -222,7 +240,9 @@ impl Scheduler {
                     continue;
                 }
             };
+            self.address.send_replace(Some(connected.address.clone()));
             let (reason, away) = self.serve(&mut connected).await;
+            self.address.send_replace(None);
             let stream = connected.number;
             let what = What::Closed { stream, reason };
             self.shared.history.note(&self.shared.name, what);
@@ -282,7 +302,7 @@ impl Scheduler {
         let mut last = Instant::now();
         loop {
             tokio::select! {
-                event = tokio::time::timeout_at(last + SILENCE, connected.stream.next()) => {
+                event = tokio::time::timeout_at(last + self.silence, connected.stream.next()) => {
                     last = Instant::now();
                     match event {
                         Ok(Ok(Some(event))) => self.take(connected, &event),
