@@ -43,7 +43,7 @@ fn subscribed_framework_gets_its_full_timeout_after_an_election() {
     for hours in HOURS {
         let (mut harness, _, scheduler) = pair(&[]);
         elect_with_clock(&mut harness, hours);
-        harness.pass(59_000);
+        harness.pass(599_000);
         assert!(is_there(&harness, &scheduler), "{hours} hours");
         harness.pass(2_000);
         assert!(!is_there(&harness, &scheduler), "{hours} hours");
@@ -162,6 +162,8 @@ fn timestamps_include_the_pauses_that_timeouts_exclude() {
     let rejection = harness.statuses(scheduler.session).remove(0);
     assert_eq!(rejection.timestamp, Some(timestamp.seconds_f64()));
 
+    // A stream that closes directly after the pause would get the reconnect grace.
+    harness.pass(5_000);
     harness.step(Input::SessionClosed(scheduler.session));
     harness.pass(59_000);
     assert!(is_there(&harness, &scheduler));
