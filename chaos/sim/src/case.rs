@@ -40,6 +40,8 @@ pub struct Case {
     pub lends: bool,
     /// Whether agents have GPUs, for which gangs compete.
     pub has_gpus: bool,
+    /// Whether the schedulers have default settings, and only masters fail.
+    pub has_default_schedulers: bool,
 }
 
 /// The parts of a seed's scenario to keep.
@@ -56,6 +58,9 @@ pub struct Cut {
 
 impl Case {
     pub fn of(seed: u64) -> Self {
+        if crate::outages::is_chosen(seed) {
+            return Self::of_long_outages(seed);
+        }
         let mut case = Self::without_lending(seed);
         jobs::plan_time_limits(&mut case, &mut Rng::new(seed, 400));
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));
@@ -80,6 +85,7 @@ impl Case {
             snapshot_every: 300,
             lends: false,
             has_gpus: false,
+            has_default_schedulers: false,
         }
     }
 
@@ -110,6 +116,7 @@ impl Case {
             snapshot_every,
             lends: false,
             has_gpus: false,
+            has_default_schedulers: false,
         };
         case.faults = fault::plan(&case, &mut Rng::new(seed, 2));
         case.operations = operator::plan(&case, &mut Rng::new(seed, 3));

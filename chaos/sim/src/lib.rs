@@ -36,6 +36,7 @@ pub mod network;
 pub mod node;
 pub mod operator;
 pub mod oracle;
+pub mod outages;
 pub mod pace;
 pub mod queue;
 pub mod quorum;

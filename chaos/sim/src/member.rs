@@ -282,7 +282,7 @@ impl World {
             Node::Agent(_) if known => {
                 self.step_member(member, Input::AgentDisconnected(AgentSessionId(pipe)));
             }
-            Node::Scheduler(_) if leads => {
+            Node::Scheduler(_) | Node::Member(_) if leads => {
                 self.step_member(member, Input::SessionClosed(SessionId(pipe)));
             }
             _ => {}

@@ -50,6 +50,8 @@ pub fn all() -> Vec<Mutant> {
         ("LieInReconciliation", &[RECONCILIATION]),
         ("RemoveAtOnce", &[DEADLINES]),
         ("RemoveNever", &[DEADLINES]),
+        ("ShortenGrace", &[DEADLINES]),
+        ("IgnoreAttempts", &[DEADLINES]),
         ("IgnoreQuota", &[QUOTA]),
         ("IgnorePongs", &[HEALTH]),
         ("GiveUpUpdates", &[UPDATES]),
@@ -191,6 +193,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = match mutant.fault {
             "RepeatGangs" => Case::of_late_evictions(seed),
+            "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             _ => Case::of(seed),
         };
         if mutant.caught_by == [property::JOBS] && !may_expose(mutant.fault, &case) {

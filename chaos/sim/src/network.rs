@@ -225,10 +225,9 @@ impl World {
         let stalled = self.network.pipes.iter();
         let stalled = stalled.filter(|(_, pipe)| touched.contains(&(pipe.ends[0], pipe.ends[1])));
         let stalled: Vec<PipeId> = stalled.map(|(id, _)| *id).collect();
-        let keepalive = self.case.pace.keepalive();
         for pipe in stalled {
             for end in [End::Client, End::Server] {
-                let after = self.rngs.network.between(keepalive, 2 * keepalive);
+                let after = self.silence_timeout(pipe, end);
                 self.after(after, Event::Suspect { pipe, end });
             }
         }
@@ -236,11 +235,10 @@ impl World {
 
     /// Makes schedulers miss the heartbeats of a stalled member.
     pub fn miss_heartbeats(&mut self, member: usize) {
-        let keepalive = self.case.pace.keepalive();
         for (pipe, _) in self.network.pipes_of(Node::Member(member)) {
             let client = self.network.pipes[&pipe].node(End::Client);
             if matches!(client, Node::Scheduler(_)) {
-                let after = self.rngs.network.between(keepalive, 2 * keepalive);
+                let after = self.silence_timeout(pipe, End::Client);
                 let end = End::Client;
                 self.after(after, Event::Suspect { pipe, end });
             }

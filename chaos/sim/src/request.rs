@@ -72,6 +72,9 @@ impl World {
             request,
             what,
         } = call;
+        if self.members[member].process.alive && self.forward_late(member, request, &what) {
+            return;
+        }
         let Some(known) = self.requests.get_mut(&request) else {
             return;
         };

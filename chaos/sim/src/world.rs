@@ -133,6 +133,7 @@ impl World {
         }
         .with_lending()
         .with_gpus()
+        .with_default_schedulers()
     }
 
     /// Runs the fault phase, the quiet phase and the final checks.

@@ -63,6 +63,14 @@ fn seeds_of_block_3() {
     run_block(3);
 }
 
+#[test]
+fn default_schedulers_survive_long_outages_of_masters() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
+    caprock_sim::outages::seeds()
+        .take(seeds as usize)
+        .for_each(run);
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn regressions_reach_their_marks_and_pass() {

@@ -46,7 +46,11 @@ impl World {
 
     /// Returns the member that a scheduler believes to be the leader.
     fn guess_leader(&mut self) -> usize {
-        let wrong = !self.quiet && self.rngs.frameworks.chance(5);
+        let percent = match self.case.has_default_schedulers {
+            true => 25,
+            false => 5,
+        };
+        let wrong = !self.quiet && self.rngs.frameworks.chance(percent);
         match self.quorum.leader {
             Some(leader) if !wrong => leader,
             _ => self.rngs.frameworks.index(self.members.len()),
@@ -64,8 +68,10 @@ impl World {
         if let Some(previous) = framework.subscribing.replace(pipe) {
             self.close_pipe(previous, End::Client);
         }
+        let attempt = self.begin_attempt(number, pipe);
         let framework = &mut self.frameworks[number];
         let caller = Caller {
+            attempt,
             view: framework.transparent.as_mut().map(|it| it.resume()),
             ..Caller::default()
         };

@@ -72,6 +72,7 @@ impl World {
                 if text == "Framework has been removed" {
                     framework.restart_with_new_id();
                 }
+                self.judge_stream_error(number, text);
             }
             _ => {}
         }

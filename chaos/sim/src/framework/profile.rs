@@ -34,6 +34,15 @@ pub struct Profile {
 }
 
 impl Profile {
+    /// Returns the profile of a scheduler that launches tasks and never ends its stream.
+    pub fn steady() -> Self {
+        Self {
+            weights: vec![(Action::UseOffers, 9), (Action::Revive, 1)],
+            total: 10,
+            acknowledges: 100,
+        }
+    }
+
     pub fn draw(rng: &mut Rng) -> Self {
         let kinds: [&[(Action, u64)]; 5] = [
             // This scheduler mixes all actions.

@@ -57,9 +57,20 @@ impl World {
         let timeout = framework.info.failover_timeout();
         let timeout = DurationMs::from_seconds_f64(timeout).unwrap_or_default().0;
         let away = self.now - framework.left_at;
-        if away + SLACK_MS < timeout {
+        if self.case.has_default_schedulers {
+            let text = format!("{id} is removed, although only masters have failed");
+            self.fail(DEADLINES, text);
+        } else if away + SLACK_MS < timeout {
             let text =
                 format!("{id} is removed after {away} ms; it may stay away for {timeout} ms");
+            self.fail(DEADLINES, text);
+        }
+    }
+
+    /// Checks an ERROR event on a scheduler's current stream.
+    pub fn judge_stream_error(&mut self, number: usize, error: &str) {
+        if self.case.has_default_schedulers {
+            let text = format!("scheduler {number} has no rival, but is evicted: {error}");
             self.fail(DEADLINES, text);
         }
     }
@@ -73,6 +84,7 @@ impl World {
         let grace = self.case.pace.leader(leader).reconnect_grace.0;
         let due = |framework: &caprock_registry::Framework| {
             let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
+            let grace = if framework.has_left { 0 } else { grace };
             let timeout = timeout.unwrap_or_default().0.max(grace);
             // A framework that disconnected before the election gets its full timeout from the
             // election. Earlier deadlines belong to a previous leader and its clock.
