@@ -97,6 +97,7 @@ mod task_tokens;
 mod team_commands;
 mod teams;
 mod terminal;
+mod thawed_masters;
 mod third_party;
 mod tutorial;
 mod two_teams;
