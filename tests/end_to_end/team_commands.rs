@@ -71,6 +71,26 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
     Ok(())
 }
 
+#[tokio::test]
+async fn member_without_root_mounts_only_the_directory_that_an_agent_lists() -> Result<()> {
+    let mut cluster = cluster_with_admins(&["admin"], &[]).await?;
+    let flags = ["--host-path-volumes=/usr/share", "--switch-user=false"];
+    cluster.start_agent("node-a", &flags)?;
+    let team = "caprock team create shop --users nobody && caprock team add shop ann";
+    cluster.output(team).await?;
+    cluster.until("caprock agent list", "node-a").await;
+    for (path, expected) in [
+        ("/usr/share", "succeeded"),
+        ("/usr/share/misc", "mount '/usr/share' itself"),
+        ("/usr", "--host-path-volumes"),
+    ] {
+        let job = format!("{{name: a, command: ls d/, volumes: {{host_path: {path}, path: d}}}}");
+        let script = format!("echo '{job}' | caprock job submit $ANN --wait - 2>&1 || true");
+        cluster.prints(&script, expected).await?;
+    }
+    Ok(())
+}
+
 /// The agent has no ACLs here, so only the masters hide the other team.
 #[tokio::test]
 async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> {
