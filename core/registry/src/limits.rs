@@ -3,11 +3,12 @@
 use caprock_model::DurationMs;
 use caprock_proto::caprock::registry::HistoryLimits;
 
-/// The defaults of the flags that limit the history.
+/// The defaults of the flags that limit the history. Unreachable tasks may still be running, so
+/// they are not history. Only the entries of leaders up to 0.6.0 limit them.
 pub const DEFAULT_HISTORY: HistoryLimits = HistoryLimits {
     completed_frameworks: 50,
     completed_tasks_per_framework: 1_000,
-    unreachable_tasks_per_framework: 1_000,
+    unreachable_tasks_per_framework: u64::MAX,
     bytes: 64 << 20,
 };
 
@@ -19,7 +20,7 @@ pub struct Limits {
     pub completed_frameworks: usize,
     /// The maximum number of completed tasks (Mesos: `--max_completed_tasks_per_framework`).
     pub completed_tasks_per_framework: usize,
-    /// The maximum number of unreachable tasks (Mesos: `--max_unreachable_tasks_per_framework`).
+    /// The maximum number of unreachable tasks, until a leader lifts it: see [`DEFAULT_HISTORY`].
     pub unreachable_tasks_per_framework: usize,
     /// The maximum number of removed agents (Mesos: `--registry_max_agent_count`).
     pub removed_agents: usize,

@@ -1,6 +1,6 @@
 //! Gauges of the cluster, computed from the registry and the leader's view.
 
-use caprock_master_access::reads::{Snapshot, live_tasks, unreachable_tasks};
+use caprock_master_access::reads::{Snapshot, live_tasks};
 use caprock_model::Resources;
 use caprock_model::resources::usage;
 use caprock_process::metrics::Values;
@@ -75,7 +75,11 @@ fn tasks(snapshot: Option<&Snapshot>, values: &mut Values) {
         let in_state = |s: &Snapshot| live_tasks(s).filter(|t| t.latest_state == state).count();
         values.set(name, snapshot.map_or(0, in_state) as f64);
     }
-    let unreachable = snapshot.map_or(0, |s| unreachable_tasks(s).count());
+    let unreachable = snapshot.map_or(0, |s| {
+        s.frameworks()
+            .map(|it| it.unreachable_tasks.size())
+            .sum::<usize>()
+    });
     values.set("master/tasks_unreachable", unreachable as f64);
 }
 

@@ -4,6 +4,7 @@ use caprock_http::limits::size;
 use caprock_http::sizes::{RelayFlags, size_or_share, size_within};
 use caprock_model::sizes::SizeLimits;
 use caprock_proto::caprock::registry::HistoryLimits;
+use caprock_registry::DEFAULT_HISTORY;
 use clap::Args;
 
 /// The limits in bytes. The doc comment of each flag is its help text.
@@ -53,7 +54,7 @@ impl super::MasterConfig {
         HistoryLimits {
             completed_frameworks: self.max_completed_frameworks as u64,
             completed_tasks_per_framework: self.max_completed_tasks_per_framework as u64,
-            unreachable_tasks_per_framework: self.max_unreachable_tasks_per_framework as u64,
+            unreachable_tasks_per_framework: DEFAULT_HISTORY.unreachable_tasks_per_framework,
             bytes: self.sizes.max_history_size as u64,
         }
     }
@@ -68,6 +69,6 @@ mod tests {
     fn defaults_of_the_flags_are_those_of_the_state_machines() {
         let config = MasterConfig::default();
         assert_eq!(config.sizes.limits(), SizeLimits::default());
-        assert_eq!(config.history_limits(), caprock_registry::DEFAULT_HISTORY);
+        assert_eq!(config.history_limits(), DEFAULT_HISTORY);
     }
 }
