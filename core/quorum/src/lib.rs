@@ -6,7 +6,8 @@
 //!
 //! Reading order: `survey` (the definition, and every decision that uses it), `log_ends` (what
 //! "recently" requires), `digests` (when a state is known to differ). `epochs` decides between the
-//! masters of a recovery and the previous ones.
+//! masters of a recovery and the previous ones. `staleness` decides whether a master may answer
+//! from its own state. `directory` decides which masters a client tries.
 
 mod digests;
 pub mod directory;
@@ -15,6 +16,7 @@ pub mod faults;
 mod keys;
 mod log_ends;
 mod replication;
+pub mod staleness;
 mod survey;
 
 use std::collections::BTreeSet;

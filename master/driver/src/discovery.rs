@@ -16,7 +16,7 @@ use caprock_discovery::Catalog;
 use caprock_master_state::chores::restarting;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
-use caprock_master_state::published::Published;
+use caprock_master_state::published::{Published, Standing};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
@@ -25,6 +25,9 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// For how long a member that has just started, and may be far behind, sends clients to the other
 /// members. The period ends early once the member has caught up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a lookup waits for a member that is about to be current again.
+const RESUME_TIMEOUT: Duration = Duration::from_millis(1_500);
+const RESUME_POLL: Duration = Duration::from_millis(10);
 
 /// The catalog of a master. It is built on first use, so it costs nothing in clusters that do not
 /// use service discovery.
@@ -49,6 +52,21 @@ impl Discovery {
             updating: Arc::default(),
             started: Instant::now(),
             was_ready: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the standing of any catalog that is read afterwards. It waits briefly for a member
+    /// that has just resumed, or has just regained its leader.
+    pub async fn standing(&self) -> Standing {
+        let started = Instant::now();
+        loop {
+            let standing = self.published.standing();
+            let may_improve = standing == Standing::Resuming
+                || (standing.defers_to_others() && self.store.readiness().is_ok());
+            if !may_improve || started.elapsed() >= RESUME_TIMEOUT {
+                return standing;
+            }
+            tokio::time::sleep(RESUME_POLL).await;
         }
     }
 

@@ -12,7 +12,7 @@ use caprock_master_access::Caller;
 use caprock_master_driver::answer::mark_state;
 use caprock_master_driver::discovery::Discovery;
 use caprock_master_keys::secrets::identity::TaskCaller;
-use caprock_master_state::published::Published;
+use caprock_master_state::published::{Published, Standing};
 use caprock_model::team;
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
@@ -22,7 +22,8 @@ use serde_json::{Map, Value};
 use crate::api::{self, Answer, FromRef, Head, Input, LooseQuery, Operation, Output, Path};
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
-const CUT_OFF: &str = "This master is cut off and has outdated routes: ask another master\n";
+const CUT_OFF: &str = "This master is cut off or behind, so its instances may be outdated: ask \
+                       another master, or add ?local for its last known state\n";
 
 /// The forms of a response for Prometheus and for Traefik.
 type ForProxies = Either<Vec<TargetGroup>, Map<String, Value>>;
@@ -45,6 +46,25 @@ pub(super) struct Options<const IS_ONE: bool> {
     format: Option<String>,
     /// The name of the port to use instead of the first one.
     port: Option<String>,
+    /// Fails with 503 unless this master's state is current, even if no master's is.
+    #[schemars(with = "Option<bool>")]
+    current: Option<String>,
+    /// Answers from this master's last known state, even if another master has a newer one.
+    #[schemars(with = "Option<bool>")]
+    local: Option<String>,
+}
+
+impl<const IS_ONE: bool> Options<IS_ONE> {
+    fn accepts(&self, standing: Standing) -> bool {
+        match is_set(self.current.as_deref()) {
+            true => standing == Standing::Current,
+            false => is_set(self.local.as_deref()) || !standing.defers_to_others(),
+        }
+    }
+}
+
+fn is_set(parameter: Option<&str>) -> bool {
+    parameter.is_some_and(|it| it != "false")
 }
 
 fn formats(is_one: bool) -> Vec<&'static str> {
@@ -123,10 +143,20 @@ impl Reader {
     ) -> Answer<Shown<IS_ONE>> {
         // A member that has not caught up may not know the selected team either.
         let unavailable = |text| reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+        let standing = self.discovery.standing().await;
+        let age_ms = self.published.age_ms();
         let catalog = self.discovery.catalog().await;
         let catalog = catalog.ok_or_else(|| unavailable(NOT_READY))?;
+        let applied = catalog.registry().applied();
+        if options.as_ref().is_ok_and(|it| !it.0.accepts(standing)) {
+            let mut refusal = unavailable(CUT_OFF);
+            mark_state(&mut refusal, applied, age_ms);
+            return Err(refusal.into());
+        }
         let selection = self.caller.selection()?;
-        let LooseQuery(Options { all, format, port }) = options?;
+        let LooseQuery(Options {
+            all, format, port, ..
+        }) = options?;
         let task = self.head.extensions.get::<TaskCaller>();
         let team = match task {
             Some(task) if !selection.is_explicit() => task.team(),
@@ -135,20 +165,15 @@ impl Reader {
         let request = Request {
             target: Target::parse(name, team, selection.is_explicit()),
             task: task.cloned(),
-            all: all.is_some_and(|it| it != "false"),
+            all: is_set(all.as_deref()),
             format,
             port,
             headers: self.head.headers.clone(),
             caller: self.caller.clone(),
         };
-        // Traefik cannot check the age of a response, but after an error it keeps its routes.
-        if request.is_for_traefik() && self.discovery.is_superseded() {
-            return Err(unavailable(CUT_OFF).into());
-        }
-        let applied = catalog.registry().applied();
         let built = tokio::task::spawn_blocking(move || request.answer(&catalog));
         let mut answer = built.await.map_err(|error| reply::unfinished(&error))?;
-        mark_state(&mut answer, applied, self.published.age_ms());
+        mark_state(&mut answer, applied, age_ms);
         Ok(Shown(answer))
     }
 }

@@ -9,14 +9,17 @@ use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
+use caprock_quorum::staleness::Backlog;
 
 use crate::config::MasterConfig;
-use crate::machine::RegistryStore;
+use crate::machine::{Leading, RegistryStore};
 use crate::published::Published;
 
 /// The file in the data directory. It is not synced, because losing it only overstates the age.
 const FILE: &str = "last-current";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a sample waits for the leader. It is too short to look like a pause.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(400);
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state up to this index was current at this wall-clock time.
@@ -66,16 +69,31 @@ pub async fn run(freshness: Arc<Freshness>) {
 async fn sample(freshness: &Freshness, stored: Option<Mark>) {
     let stored_at = stored.and_then(|mark| Some(before_now(mark.age(clock::wall())?.0)));
     let mut leadership = freshness.store.leadership();
+    let Freshness {
+        store, published, ..
+    } = freshness;
+    let (mut backlog, mut previous) = (Backlog::default(), None);
     loop {
-        let published = &freshness.published;
+        let now = clock::now();
+        published.evidence().tick(now, published.age_ms());
         // After a restart, the member may have applied less than its previous process had.
         if let (Some(mark), Some(at)) = (stored, stored_at)
             && published.registry().applied() >= mark.index
         {
             published.note_current(at);
         }
-        if let Some(age_ms) = known_age_ms(freshness) {
-            published.note_current(before_now(age_ms));
+        if let Some(as_of) = store.current_as_of()
+            && previous.replace(as_of) < Some(as_of)
+        {
+            let has_lease = store.leads() && store.has_quorum_lease();
+            if backlog.trusts_message(now, store.readiness().is_ok()) || has_lease {
+                published.note_current(now - DurationMs(as_of.elapsed().as_millis() as i64));
+            } else if let Ok(Ok(_)) =
+                tokio::time::timeout(CONFIRM_TIMEOUT, store.ensure_current()).await
+            {
+                backlog.clear();
+                published.note_current(now);
+            }
         }
         // A new leader is current immediately.
         if let Ok(Err(_)) = tokio::time::timeout(SAMPLE_INTERVAL, leadership.changed()).await {
@@ -113,7 +131,9 @@ async fn store(freshness: &Freshness, path: PathBuf) {
 /// Returns the time since this process last knew that it was current.
 fn known_age_ms(freshness: &Freshness) -> Option<i64> {
     let age = freshness.store.current_as_of()?.elapsed();
-    age.as_millis().try_into().ok()
+    // The store also believes messages that have waited in a socket.
+    let age_ms = age.as_millis().max(freshness.published.age_ms().into());
+    age_ms.try_into().ok()
 }
 
 fn before_now(ms: i64) -> Millis {

@@ -2,7 +2,6 @@
 //! leader's view after each step of the driver. Readers never block the writers.
 
 pub mod change;
-mod superseded;
 pub(crate) mod timer;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -12,11 +11,12 @@ use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
 use caprock_model::Millis;
 use caprock_process::clock;
+use caprock_quorum::staleness::Evidence;
+pub use caprock_quorum::staleness::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_registry::{Limits, PkiState, Registry};
 use tokio::sync::{Notify, broadcast, watch};
 
 use change::Change;
-use superseded::Superseded;
 use timer::Timer;
 
 /// An operator stream that lags by more than this many changes is closed.
@@ -56,16 +56,17 @@ pub struct Open {
 pub struct Shown {
     pub completed_frameworks: usize,
     pub completed_tasks_per_framework: usize,
+    /// This limit always applies, because the registry keeps all unreachable tasks.
     pub unreachable_tasks_per_framework: usize,
 }
 
 impl Shown {
-    /// Shows everything if the registry applies the limits itself, so that all members agree.
+    /// Shows all history if the registry applies the limits itself, so that all members agree.
     pub fn of(self, registry: &Registry) -> Self {
         registry.history_limits().map_or(self, |_| Self {
             completed_frameworks: usize::MAX,
             completed_tasks_per_framework: usize::MAX,
-            unreachable_tasks_per_framework: usize::MAX,
+            ..self
         })
     }
 }
@@ -93,7 +94,7 @@ pub struct Published {
     timers: AtomicUsize,
     pub timings: Timings,
     pub state_refusals: Refusals,
-    pub superseded: Superseded,
+    evidence: Mutex<Evidence>,
 }
 
 /// The timers for the leader's work.
@@ -126,7 +127,7 @@ impl Published {
             timers: AtomicUsize::new(0),
             timings: Timings::default(),
             state_refusals: Refusals::default(),
-            superseded: Superseded::default(),
+            evidence: Mutex::default(),
         }
     }
 
@@ -182,6 +183,16 @@ impl Published {
             true => 0,
             false => age,
         }
+    }
+
+    /// Returns how the published registry compares with those of the other masters.
+    pub fn standing(&self) -> Standing {
+        self.evidence().standing(clock::now(), self.age_ms())
+    }
+
+    /// Locks the facts behind [`Self::standing`].
+    pub fn evidence(&self) -> MutexGuard<'_, Evidence> {
+        self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the published registry had all entries that were committed at this time.

@@ -105,6 +105,7 @@ struct Responder {
 impl Responder {
     async fn respond(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let discovery = &*self.discovery;
+        let defers = discovery.standing().await.defers_to_others();
         let catalog = discovery.catalog().await;
         let masters = discovery.store.member_addresses().borrow().clone();
         let leadership = discovery.store.current_leadership();
@@ -134,9 +135,9 @@ impl Responder {
             response = attempt().0;
         }
         match response {
+            Response::Send(_) if defers => stale::failure(&self.server, query, transport),
             Response::Send(bytes) if stale::is_stale(&discovery.published) => {
-                let is_superseded = discovery.is_superseded();
-                let Some(bytes) = stale::weaken(bytes).filter(|_| !is_superseded) else {
+                let Some(bytes) = stale::weaken(bytes) else {
                     return stale::failure(&self.server, query, transport);
                 };
                 tokio::time::sleep(stale::DELAY).await;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use caprock_discovery::dns::{Response, Server, Transport};
 use caprock_master_state::published::Published;
-use caprock_process::clock;
 
 /// The age from which the state counts as stale. It is longer than an election.
 const AGE_MAX_MS: u64 = 5_000;
@@ -17,13 +16,6 @@ const TRUNCATED: u8 = 0b10;
 
 /// Stale records are sent this late, so that a client which asks all masters takes current ones.
 pub(super) const DELAY: Duration = Duration::from_millis(250);
-
-impl super::Discovery {
-    /// Returns whether this master's state is stale while other masters have a current one.
-    pub fn is_superseded(&self) -> bool {
-        is_stale(&self.published) && self.published.superseded.holds_at(clock::now())
-    }
-}
 
 pub(super) fn is_stale(published: &Published) -> bool {
     published.age_ms() > AGE_MAX_MS

@@ -1,15 +1,14 @@
 //! A follower that has lost the other masters asks some agents whether they still have a leader.
 
 use caprock_leader::AgentSessionId;
+use caprock_master_state::published::WITNESS_AGE_MIN_MS;
 use caprock_model::{DurationMs, Millis};
 use caprock_process::{clock, pauses};
 use caprock_proto::caprock::session::{Ping, from_agent, from_master};
 
 use super::Driver;
 
-/// The age of the state from which agents are asked. DNS needs their answers a little later.
-const AGE_MIN_MS: u64 = 3_000;
-const INTERVAL: DurationMs = DurationMs(1_000);
+const INTERVAL: DurationMs = DurationMs(500);
 const AGENTS_PER_ROUND: usize = 32;
 
 /// When the next round is due, and the session with which it starts.
@@ -22,9 +21,17 @@ pub(super) struct Witnesses {
 impl Driver {
     pub(super) fn ask_witnesses(&mut self) {
         let now = pauses::running();
-        if now < self.witnesses.due_at || self.published.age_ms() < AGE_MIN_MS {
+        if now < self.witnesses.due_at || self.published.age_ms() < WITNESS_AGE_MIN_MS {
             return;
         }
+        // A Mesos agent connects only to the leader.
+        let registry = self.published.registry_to_keep();
+        let has_agents = registry
+            .agents()
+            .any(|it| it.is_reachable() && !it.is_mesos());
+        self.published
+            .evidence()
+            .note_question(clock::now(), has_agents);
         let sessions = self
             .agents
             .sessions_from(AgentSessionId(self.witnesses.next));
@@ -46,13 +53,10 @@ impl Driver {
     }
 
     pub(super) fn hear_witness(&self, message: &from_agent::Message) {
-        if let from_agent::Message::Pong(pong) = message
-            && let Some(silence_ms) = pong.leader_silence_ms
-        {
-            let (published, now) = (&self.published, clock::now());
-            published
-                .superseded
-                .note_leader(now, silence_ms, published.age_ms());
+        if let from_agent::Message::Pong(pong) = message {
+            let (now, age_ms) = (clock::now(), self.published.age_ms());
+            let mut evidence = self.published.evidence();
+            evidence.note_answer(now, pong.leader_silence_ms, age_ms);
         }
     }
 }
