@@ -106,6 +106,10 @@ pub struct Summary {
     /// The name in DNS, without the domain.
     pub dns_name: String,
     pub healthy: usize,
+    /// How many of the healthy instances are on agents without contact, if there are any. They stay
+    /// listed while the service has no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<usize>,
     /// The number of its tasks.
     pub total: usize,
     /// The number of instances that a job should have.
@@ -130,6 +134,7 @@ impl Summary {
             framework: crate::name::JOBS.to_owned(),
             dns_name: crate::name::text_of(&crate::name::job_key(name, team)),
             healthy: 0,
+            unreachable: None,
             total: 0,
             desired: None,
             last_failure: None,
@@ -155,11 +160,15 @@ impl Services {
                 framework: entry.instance.framework.clone(),
                 dns_name: crate::name::text_of(&entry.key),
                 healthy: 0,
+                unreachable: None,
                 total: 0,
                 desired: None,
                 last_failure: None,
             });
             summary.healthy += usize::from(entry.is_healthy());
+            if entry.is_healthy() && entry.instance.unready_reason.is_some() {
+                *summary.unreachable.get_or_insert(0) += 1;
+            }
             summary.total += 1;
         }
         let services = services.into_values().collect();

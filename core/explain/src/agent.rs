@@ -1,6 +1,6 @@
 //! Explains which frameworks are offered an agent, and why the others are not.
 
-use caprock_allocator::{AgentSupply, Grant, Verdict};
+use caprock_allocator::{AgentCondition, AgentSupply, Grant, Verdict};
 use caprock_model::{AgentId, FrameworkId, Role};
 
 use crate::answer::{AgentAnswer, Candidate};
@@ -109,7 +109,11 @@ fn summary(agent: &AgentView, candidates: &[Candidate], offers: usize) -> String
             text if text.is_empty() => text,
             text => format!(" ({text})"),
         };
-        let condition = agent.condition;
+        let condition = match agent.condition {
+            // The field `condition` keeps its released wording.
+            AgentCondition::NotAttached => "disconnected".to_owned(),
+            other => other.to_string(),
+        };
         return format!("The agent is not offered because it is {condition}{problems}.");
     }
     if agent.supply.available.is_empty() {

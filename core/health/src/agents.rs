@@ -66,11 +66,8 @@ impl Agents {
         let count = |state| self.states.get(&state).copied().unwrap_or(0);
         let mut parts = vec![format!("{} active", count(AgentState::Active))];
         for (state, count) in self.states.iter().filter(|it| *it.1 > 0) {
-            match state {
-                AgentState::Active => {}
-                // `caprock agent list` uses Mesos' word.
-                AgentState::Disconnected => parts.push(format!("{count} inactive")),
-                other => parts.push(format!("{count} {}", other.name())),
+            if *state != AgentState::Active {
+                parts.push(format!("{count} {}", state.name()));
             }
         }
         let mut check = Check::new("agents", Ok, parts.join(", "));

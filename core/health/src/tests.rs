@@ -94,6 +94,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
             ..Counts::default()
         },
         unhealthy: None,
+        unreachable: None,
         crashes: None,
         reason: String::new(),
         on_hold: false,

@@ -26,14 +26,16 @@ pub struct Work {
     pub disconnected_frameworks: usize,
 }
 
-/// Returns whether a job is a service whose instances are waiting, unhealthy or keep crashing.
+/// Returns whether a job is a service whose instances are waiting, unhealthy or unreachable, or
+/// keep crashing.
 pub fn is_degraded(job: &Summary) -> bool {
     lacks_instances(job) || job.crashes.is_some()
 }
 
 fn lacks_instances(job: &Summary) -> bool {
     let is_active = matches!(job.state, State::Running | State::Queued);
-    is_active && job.is_service() && (job.tasks.waiting > 0 || job.unhealthy.is_some())
+    let has_unready = job.unhealthy.is_some() || job.unreachable.is_some();
+    is_active && job.is_service() && (job.tasks.waiting > 0 || has_unready)
 }
 
 fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
@@ -119,6 +121,9 @@ impl Work {
                 let mut message = format!("{noun} {} {what}", name_of(job));
                 if let Some(count) = job.unhealthy {
                     message += &format!(" ({count} unhealthy)");
+                }
+                if let Some(count) = job.unreachable {
+                    message += &format!(" ({count} unreachable)");
                 }
                 if !job.reason.is_empty() {
                     message += &format!(": {}", job.reason);

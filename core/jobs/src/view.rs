@@ -84,6 +84,9 @@ pub struct Summary {
     /// The number of a service's instances that run but fail a health check, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<usize>,
+    /// How many of the tasks that count as running are on agents without contact, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<usize>,
     /// It is present while a service keeps failing, even if its instances run at the moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crashes: Option<Crashes>,
@@ -331,7 +334,10 @@ impl Jobs {
                 .jobs
                 .get(&job.started_by.unwrap_or(id))
                 .and_then(schedule),
-            volumes: self.volumes_of_service(id),
+            volumes: match self.mode.is_copy {
+                true => Vec::new(),
+                false => self.volumes_of_service(id),
+            },
             notes: match job.expired {
                 Some(_) => vec![EXPIRED.to_owned()],
                 None => {
@@ -414,6 +420,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         crashes,
         tasks,
         unhealthy: unhealthy(job),
+        unreachable: unreachable(job),
         on_hold: job.is_on_hold,
         position: None,
         expected_start: None,
@@ -494,13 +501,17 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     let mut runs = job.used_runs();
     if let Some((index, _)) = runs.find(|(_, run)| run.live.as_ref().is_some_and(waits_for_agent)) {
         parts.push(format!(
-            "instance {index} has its volumes on an unreachable agent and waits for it; if its \
-             data is lost, 'caprock job detach {} {index}' starts it elsewhere with empty volumes",
+            "instance {index} has its volumes on an agent without contact and waits for it; if \
+             its data is lost, 'caprock job detach {} {index}' starts it elsewhere with empty \
+             volumes",
             job.spec.name
         ));
     }
     parts.extend(eviction_reason(job, explainer));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
+    if parts.is_empty() && unreachable(job).is_some() {
+        parts.push("no contact with an agent: see 'caprock agent list'".to_owned());
+    }
     parts.join("; ")
 }
 
@@ -626,6 +637,14 @@ fn unhealthy(job: &Job) -> Option<usize> {
     let runs = job.used_runs().take_while(|_| job.is_service());
     let runs = runs.filter(|(_, run)| run.tasks().any(fails) && !run.tasks().any(Live::is_healthy));
     Some(runs.count()).filter(|count| *count > 0)
+}
+
+/// Counts the runs that have tasks, but contact with none of them.
+fn unreachable(job: &Job) -> Option<usize> {
+    let open = job.used_runs().filter(|(_, run)| run.outcome.is_none());
+    let placed = open.filter(|(_, run)| run.tasks().next().is_some());
+    let lost = placed.filter(|(_, run)| !run.tasks().any(Live::has_contact));
+    Some(lost.count()).filter(|count| *count > 0)
 }
 
 fn counts(job: &Job) -> Counts {

@@ -1,14 +1,21 @@
 //! The one path of requests to Caprock's own routes: origin, authentication,
 //! leadership, method, ACL, condition, admission, idempotency key, and then the handler.
 
+use std::time::Duration;
+
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, cutoff};
+use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_access::leadership::{Decision, Proof};
 use caprock_master_access::revocation::Grant;
+use caprock_master_api::NO_LEADER;
 use caprock_master_api::headers::FORWARDED_BY;
+use caprock_master_driver::answer::mark_state;
+use caprock_master_driver::jobs::LastKnown;
 use caprock_master_keys::secrets::identity;
 use caprock_master_own_api::api::{self, Answer, Confirmation, Declaration};
 use caprock_master_own_api::routes::{self, Accepted, Found};
+use caprock_master_state::machine::Leading;
+use caprock_master_state::published::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_master_state::requests::RequestBody;
 use futures::FutureExt;
 use http::StatusCode;
@@ -19,6 +26,7 @@ use super::server::{Server, has_parameter, wants_local_copy};
 
 /// The query parameter with which only the leader answers `/status`.
 const LEADER: &str = "leader";
+const LAST_KNOWN_POLL: Duration = Duration::from_millis(100);
 
 impl Server {
     /// Answers a request whose path is not that of a route of Mesos.
@@ -62,11 +70,38 @@ impl Server {
         }))
     }
 
+    /// Returns whether a request of the leader is answered from this member's last known state.
+    fn uses_last_known(&self, route: &Declaration, parts: &Parts) -> bool {
+        if route.row.leader_only && wants_local_copy(parts) {
+            return !(self.store.leads() && self.store.has_quorum_lease());
+        }
+        // A request during an election waits for the new leader.
+        route.confirmation == Confirmation::QuorumOrLastKnown
+            && !parts.headers.contains_key(FORWARDED_BY)
+            && self.published.age_ms() > WITNESS_AGE_MIN_MS
+            && self.store.readiness().is_err()
+            && self.published.registry().cluster_id().is_some()
+            && matches!(
+                self.published.standing(),
+                Standing::LastKnown | Standing::Isolated
+            )
+    }
+
+    /// Ends the wait for a silent leader that has no successor, if the route can do without one.
+    async fn until_last_known(&self, route: &Declaration, parts: &Parts) {
+        if route.confirmation != Confirmation::QuorumOrLastKnown {
+            return std::future::pending().await;
+        }
+        while !self.uses_last_known(route, parts) {
+            tokio::time::sleep(LAST_KNOWN_POLL).await;
+        }
+    }
+
     async fn forward_or_accept(
         &self,
         found: Found,
         principal: Option<String>,
-        parts: Parts,
+        mut parts: Parts,
         mut body: RequestBody,
     ) -> Answer<Reply> {
         let (route, limits) = (&found.route.declaration, &self.config.limits);
@@ -74,19 +109,31 @@ impl Server {
             && !parts.headers.contains_key(FORWARDED_BY)
             && !has_parameter(&parts, LEADER);
         let must_report = can_report && self.store.readiness().is_err();
-        if route.row.leader_only && !wants_local_copy(&parts) && !must_report {
+        let mut is_last_known = self.uses_last_known(route, &parts);
+        if route.row.leader_only && !wants_local_copy(&parts) && !must_report && !is_last_known {
             let proof = match route.confirmation {
                 Confirmation::Lease => Proof::Lease,
-                Confirmation::Quorum | Confirmation::QuorumIfAvailable => Proof::Quorum,
+                Confirmation::Quorum
+                | Confirmation::QuorumIfAvailable
+                | Confirmation::QuorumOrLastKnown => Proof::Quorum,
             };
             match self.confirm_leadership(&parts, proof).await {
                 Decision::Handle | Decision::HandleAsFollower => {}
                 Decision::Reply(answer) => return Ok(*answer),
                 Decision::Forward => {
                     let bytes = body::read(&parts.headers, body, limits).await?;
-                    let answer = self.gateway.forward(parts.clone(), bytes).boxed().await;
+                    let answer = tokio::select! {
+                        biased;
+                        answer = self.gateway.forward(parts.clone(), bytes).boxed() => answer,
+                        () = self.until_last_known(route, &parts) => {
+                            reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)
+                        }
+                    };
                     // The leader may have failed so recently that this member has not noticed.
-                    if !can_report || answer.status() != StatusCode::SERVICE_UNAVAILABLE {
+                    is_last_known = self.uses_last_known(route, &parts);
+                    if !(can_report || is_last_known)
+                        || answer.status() != StatusCode::SERVICE_UNAVAILABLE
+                    {
                         return Ok(answer);
                     }
                     body = Either::Right(Full::default());
@@ -101,6 +148,10 @@ impl Server {
         // The body is read before admission, so that a slow sender holds no slot.
         let body = body::read(&parts.headers, body, limits).await?;
         api::refuse_conditions(route, &parts)?;
+        let (age_ms, applied) = (self.published.age_ms(), self.published.registry().applied());
+        if is_last_known {
+            parts.extensions.insert(LastKnown { age_ms });
+        }
         let request = Accepted {
             route: found.route,
             principal,
@@ -108,6 +159,10 @@ impl Server {
             parameters: found.parameters,
             body,
         };
-        routes::serve(&self.own_routes, &self.acls, &request).await
+        let mut answer = routes::serve(&self.own_routes, &self.acls, &request).await?;
+        if is_last_known {
+            mark_state(&mut answer, applied, age_ms);
+        }
+        Ok(answer)
     }
 }

@@ -30,6 +30,7 @@ use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
 use caprock_master_state::requests::{RequestBody, Requests};
 use caprock_proto::mesos::v1::master::Call;
+use caprock_proto::mesos::v1::master::call::Type;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
@@ -165,6 +166,11 @@ impl Server {
             small_body = call.is_some().then_some(bytes);
         }
         let kind = call.as_ref().map(|call| SmallCall(call.r#type()));
+        if matches!(kind, Some(SmallCall(Type::GetState))) && has_parameter(&parts, LOCAL) {
+            return self
+                .dispatch(of_method?, principal, &parts, body, call)
+                .await;
+        }
         let proof = Proof::needed_for(route.endpoint, &parts.method, kind);
         match self.decide(route, &parts, proof).await {
             // The scheduler API keeps the request, to forward it if the leadership ends.

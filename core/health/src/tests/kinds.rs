@@ -174,7 +174,7 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "agents_unreachable",
-        "Some agents have been away for so long that their tasks are reported as unreachable.",
+        "Some agents have been disconnected for so long that their tasks are reported as unreachable.",
         "Start them again. Run `caprock agent gone` for agents that will not return.",
     ),
     kind(
@@ -205,7 +205,7 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "service_degraded",
-        "Some instances of a service are waiting or unhealthy, or \
+        "Some instances of a service are waiting, unhealthy or unreachable, or \
          [keep crashing](jobs-api.md#the-timeline).",
         "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
     ),

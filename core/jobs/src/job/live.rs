@@ -105,6 +105,11 @@ impl Live {
         times.min()
     }
 
+    /// Returns whether the task's agent answers the leader.
+    pub fn has_contact(&self) -> bool {
+        self.lost_since().is_none() && !self.is_withdrawn
+    }
+
     /// Returns whether the task has been killed, and its exit is still worth waiting for.
     pub fn is_exiting(&self) -> bool {
         self.killed.is_some() && !self.overdue
@@ -121,7 +126,7 @@ impl Live {
         let facts = Facts {
             state: self.state,
             is_killed: self.killed.is_some(),
-            has_contact: self.lost_since().is_none() && !self.is_withdrawn,
+            has_contact: self.has_contact(),
             check: self.checked.then_some(Check {
                 healthy: self.healthy,
                 cause: &self.check_cause,

@@ -62,6 +62,9 @@ impl<'a> Explainer<'a> {
 
     /// Returns what a job can expect, or `None` if it has no run that is ready to start.
     pub fn outlook(&self, job: &Job) -> Option<Outlook> {
+        if self.jobs.mode.is_copy {
+            return None;
+        }
         self.outlooks.of(job.id)
     }
 
@@ -90,6 +93,9 @@ impl<'a> Explainer<'a> {
 
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
+        if self.jobs.mode.is_copy {
+            return None;
+        }
         let (_, index) = self.jobs.queue.ready.range(runs_of(job.id)).next()?;
         if let Some(trouble) = self.trouble() {
             return Some(trouble);

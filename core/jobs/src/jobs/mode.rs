@@ -14,6 +14,8 @@ pub(crate) struct Mode {
     pub trouble: String,
     /// The highest log revision that all masters support; `None` if there is no limit.
     pub common_revision: Option<u32>,
+    /// Whether this is a copy for readers, which knows nothing of the agents' resources.
+    pub is_copy: bool,
     /// Set if jobs are only listed and cancelled. It has the jobs whose records cannot be read,
     /// each with the keys of those records.
     disabled: Option<BTreeMap<JobId, Vec<Key>>>,

@@ -79,7 +79,10 @@ impl Simulation {
         specs: Vec<Spec>,
     ) -> Result<Vec<Plan>, Refusal> {
         let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
-        for (plan, warnings) in plans.iter_mut().zip(self.runner.jobs.warnings(&specs)) {
+        for (plan, warnings) in plans
+            .iter_mut()
+            .zip(self.runner.jobs.warnings(&specs, &self.runner.teams))
+        {
             plan.notes.extend(warnings.iter().map(ToString::to_string));
         }
         let submission = Submission {

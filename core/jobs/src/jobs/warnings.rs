@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use caprock_model::team;
+use caprock_model::team::{self, Teams};
 
-use super::JobTable;
+use super::{JobTable, private_locks};
 use crate::check::{self, Problem};
 use crate::spec::{Awaited, Spec};
 
@@ -13,21 +13,23 @@ const WARNINGS_MAX: usize = 10;
 
 impl JobTable {
     /// Returns the warnings about each job of a submission that has not been applied yet.
-    pub(super) fn warnings(&self, specs: &[Spec]) -> Vec<Vec<Problem>> {
+    pub(super) fn warnings(&self, specs: &[Spec], teams: &Teams) -> Vec<Vec<Problem>> {
         let services = specs.iter().filter(|spec| spec.service.is_some());
         let services: BTreeSet<String> = services.map(Spec::qualified_name).collect();
         let of_job = |spec: &Spec| {
             let mut found = check::warnings(spec);
             found.extend(self.change_of_user(spec));
             found.extend(self.wait_for_cancellation(spec, &services));
+            let confinement = teams.confinement(spec.team());
+            found.extend(private_locks::warning(spec, confinement));
             found
         };
         specs.iter().map(of_job).collect()
     }
 
     /// Returns the first warnings about a submission as one text.
-    pub(super) fn warning(&self, specs: &[Spec]) -> Option<String> {
-        let all = specs.iter().zip(self.warnings(specs));
+    pub(super) fn warning(&self, specs: &[Spec], teams: &Teams) -> Option<String> {
+        let all = specs.iter().zip(self.warnings(specs, teams));
         let all = all.flat_map(|(spec, found)| found.into_iter().map(move |it| (&spec.name, it)));
         let texts = all.map(|(name, problem)| format!("job '{name}': {problem}"));
         let texts = Vec::from_iter(texts.take(WARNINGS_MAX));

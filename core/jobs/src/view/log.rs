@@ -78,6 +78,10 @@ pub struct LogPiece {
     pub more: bool,
     /// Whether the attempt has finished, and this piece is the end of its output.
     pub complete: bool,
+    /// If no leader was asked, the age of the state from which the attempt was chosen. The output
+    /// itself is current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_age_ms: Option<u64>,
 }
 
 impl LogPiece {
@@ -98,6 +102,7 @@ impl LogPiece {
             text: String::from_utf8_lossy(&bytes[..length]).into_owned(),
             more,
             complete,
+            state_age_ms: None,
         }
     }
 }

@@ -211,7 +211,7 @@ fn last_message(run: &Run, live: &Live) -> String {
 
 fn state_name(live: &Live) -> &'static str {
     match live.state {
-        _ if live.lost_since().is_some() => "unreachable",
+        _ if !live.has_contact() => "unreachable",
         _ if live.killed.is_some() => "stopping",
         TaskState::TaskStaging | TaskState::TaskStarting => "starting",
         TaskState::TaskRunning => "running",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_health::AgentState;
 use caprock_leader::{LeaderView, OfferView};
 use caprock_master_state::published::{Published, Shown};
-use caprock_model::{AgentId, FrameworkId, Millis, Resources};
+use caprock_model::{AgentId, FrameworkId, Millis, Resources, job_runner};
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource, TaskState};
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
@@ -73,12 +73,22 @@ impl Snapshot {
         match agent.drain {
             _ if !agent.is_reachable() => AgentState::Unreachable,
             Some(drain) if drain.finished => AgentState::Drained,
-            _ if !self.is_attached(agent) => AgentState::Disconnected,
+            _ if !self.is_attached(agent) || self.is_silent(agent) => AgentState::Disconnected,
             Some(_) => AgentState::Draining,
             None if agent.deactivated => AgentState::Deactivated,
             None if !self.view.conditions(&agent.id).is_empty() => AgentState::Unhealthy,
             None => AgentState::Active,
         }
+    }
+
+    /// Returns whether an agent has stopped answering. A machine that loses power closes no session.
+    fn is_silent(&self, agent: &Agent) -> bool {
+        self.view.silent_agents.contains_key(&agent.id)
+            || (self.view.unanswered.contains_key(&agent.id)
+                && self
+                    .registry
+                    .silent_agents()
+                    .any(|id| id == agent.id.as_str()))
     }
 
     /// Returns whether the reader sees a framework.
@@ -243,10 +253,15 @@ impl Snapshot {
         &'a self,
         framework: &'a Framework,
     ) -> impl Iterator<Item = &'a Arc<Task>> {
+        // All jobs share one framework, and must not hide each other's tasks.
+        let max = match job_runner::describes(&framework.info) {
+            true => usize::MAX,
+            false => self.shown.unreachable_tasks_per_framework,
+        };
         framework
             .unreachable_tasks
             .values()
-            .take(self.shown.unreachable_tasks_per_framework)
+            .take(max)
             .filter(|task| self.shows_task(framework, task))
     }
 

@@ -15,6 +15,7 @@ use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::ChangeTeam;
 use tokio::sync::{mpsc, oneshot};
 
+use super::last_known::{Cache, LastKnown};
 use super::waiters::Waiters;
 use super::{Answer, Load, Requests, Trace, Work};
 
@@ -27,6 +28,7 @@ pub struct JobsHandle {
     work: mpsc::Sender<Work>,
     published: Arc<Published>,
     root_submissions: bool,
+    last_known: Cache,
     pub(super) load: Arc<Load>,
     pub waiters: Arc<Waiters>,
 }
@@ -47,6 +49,7 @@ impl JobsHandle {
                 work,
                 published,
                 root_submissions,
+                last_known: Cache::default(),
                 load,
                 waiters,
             },
@@ -88,9 +91,36 @@ impl JobsHandle {
         work: impl FnOnce(&mut Guarded<'_>, Millis) -> T + Send + 'static,
         trace: impl FnOnce(&T) -> Option<Trace> + Send + 'static,
     ) -> Option<T> {
+        self.ask(self.guarded(caller, work), trace).await
+    }
+
+    /// Reads the jobs as a caller may see them: from the runner, or from the last known state.
+    pub async fn read_as<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        last_known: Option<LastKnown>,
+        read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
+    ) -> Option<T> {
+        let read = self.guarded(caller, |jobs, now| read(jobs, now));
+        if last_known.is_none() {
+            return self.ask(read, |_| None).await;
+        }
+        let registry = self.published.registry_to_keep();
+        // A member that has never had a state must not report that there are no jobs.
+        registry.cluster_id()?;
+        let result = self.last_known.read(registry, read).await;
+        let failed = |error: &_| tracing::error!(%error, "cannot read the last known jobs");
+        result.inspect_err(failed).ok()
+    }
+
+    fn guarded<T, W: FnOnce(&mut Guarded<'_>, Millis) -> T>(
+        &self,
+        caller: &Caller,
+        work: W,
+    ) -> impl FnOnce(&mut Jobs, Millis) -> T + use<T, W> {
         let (caller, published) = (caller.clone(), Arc::clone(&self.published));
         let root_submissions = self.root_submissions;
-        let guarded = move |jobs: &mut Jobs, now| {
+        move |jobs: &mut Jobs, now| {
             let (caller, registry) = (caller.current(), published.registry_to_keep());
             let judge = Judge {
                 rights: &caller,
@@ -98,8 +128,7 @@ impl JobsHandle {
                 root_submissions,
             };
             work(&mut Guarded::new(jobs, judge), now)
-        };
-        self.ask(guarded, trace).await
+        }
     }
 
     /// Returns an unfinished job that keeps a team from being deleted.

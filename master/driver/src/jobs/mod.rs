@@ -11,6 +11,7 @@
 //! ```
 
 mod handle;
+mod last_known;
 mod session;
 mod time_zones;
 mod waiters;
@@ -34,6 +35,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 pub use handle::JobsHandle;
+pub use last_known::LastKnown;
 use session::{Failure, Mode, Session};
 
 use crate::driver::DriverHandle;

@@ -50,6 +50,8 @@ pub enum Confirmation {
     Lease,
     /// Like `Quorum`, but any member answers if the leader does not, except with `?leader`.
     QuorumIfAvailable,
+    /// Like `Quorum`, but while there is no leader, any member answers from its last known state.
+    QuorumOrLastKnown,
 }
 
 /// Declares a route that every member answers itself.
@@ -128,6 +130,10 @@ impl Declaration {
     pub(crate) fn confirmed_by(mut self, confirmation: Confirmation) -> Self {
         self.confirmation = confirmation;
         self
+    }
+
+    pub(crate) fn or_last_known(self) -> Self {
+        self.confirmed_by(Confirmation::QuorumOrLastKnown)
     }
 
     pub(crate) fn waits(mut self) -> Self {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_leader::MigrationStep;
 use caprock_master_access::Caller;
+use caprock_master_access::reads::Snapshot;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Answer, DriverHandle};
@@ -41,6 +42,10 @@ pub(crate) struct AgentVersion {
     /// It is null while a Caprock agent is not connected.
     version: Option<String>,
     hostname: String,
+    /// The agent's `host:port`.
+    address: String,
+    /// `active`, `unhealthy`, `deactivated`, `draining`, `drained`, `disconnected` or `unreachable`.
+    state: &'static str,
     reachable: bool,
     /// Whether the agent limits the memory of tasks without an image, if it reports that.
     limits_memory: Option<bool>,
@@ -145,8 +150,10 @@ fn progress(migration: &Migration) -> Progress {
 /// Returns the kind and version of each agent. The log records only the Mesos API version of a
 /// Caprock agent, so its Caprock version is known only while it is connected.
 fn versions(migration: &Migration) -> BTreeMap<String, AgentVersion> {
-    let (registry, known) = (migration.published.registry(), &migration.agent_versions);
-    let rows = registry.agents().map(|agent| {
+    let (published, known) = (&migration.published, &migration.agent_versions);
+    let (registry, view) = (published.registry_to_keep(), published.view());
+    let snapshot = Snapshot::without_sums(registry, view, published.shown);
+    let rows = snapshot.registry.agents().map(|agent| {
         let (kind, version) = match agent.is_mesos() {
             true => ("mesos", Some(agent.version.to_string())),
             false => ("caprock", known.at(&agent.address).map(|it| it.to_string())),
@@ -155,6 +162,8 @@ fn versions(migration: &Migration) -> BTreeMap<String, AgentVersion> {
             kind,
             version,
             hostname: agent.info.hostname.clone(),
+            address: agent.address.to_string(),
+            state: snapshot.agent_state(agent),
             reachable: agent.is_reachable(),
             limits_memory: known.limits_memory(&agent.address),
             missing_protections: known.confinement(agent).map(|provided| {

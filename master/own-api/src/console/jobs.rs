@@ -150,8 +150,7 @@ pub(super) async fn ask<T: Send + 'static>(
     reader: &Reader,
     read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
 ) -> Result<T, Box<Reply>> {
-    let answer =
-        (reader.console.jobs).ask_as(&reader.caller, |jobs, now| read(jobs, now), |_| None);
+    let answer = (reader.console.jobs).read_as(&reader.caller, reader.last_known, read);
     answer.await.ok_or_else(|| {
         let text = "The job queue is not ready, because the leader has just changed";
         Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))

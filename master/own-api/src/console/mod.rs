@@ -41,7 +41,7 @@ use caprock_master_access::reads::Snapshot;
 use caprock_master_access::{Acls, Authenticator, Caller, Selection};
 use caprock_master_api::route;
 use caprock_master_driver::agent_versions::AgentVersions;
-use caprock_master_driver::jobs::JobsHandle;
+use caprock_master_driver::jobs::{JobsHandle, LastKnown};
 use caprock_master_monitoring::admin::AdminService;
 use caprock_master_monitoring::health_facts::HealthSources;
 use caprock_master_state::config::MasterConfig;
@@ -116,6 +116,7 @@ pub(crate) struct Reader {
     selection: Selection,
     may: Permissions,
     parameters: Parameters,
+    last_known: Option<LastKnown>,
 }
 
 impl<S> Input<S> for Reader
@@ -132,6 +133,7 @@ where
             caller: caller.clone(),
             may: Permissions::of(&console.authenticator, caller, parts),
             parameters: query::parse(parts.uri.query().unwrap_or_default()),
+            last_known: parts.extensions.get().copied(),
             console,
         })
     }

@@ -23,7 +23,7 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
     let task_states = (snapshot.frameworks().chain(snapshot.completed_frameworks()))
         .flat_map(|framework| tasks::all_of(snapshot, framework))
         .filter(|row| tasks::is_listed(reader, row.framework, row.task))
-        .map(|row| tasks::state(row.task));
+        .map(|row| row.shown_state());
     let task_states = tally(task_states);
     let listed = snapshot.frameworks();
     let listed = listed.filter(|it| frameworks::is_listed(reader, it));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use caprock_health::Verdict;
 use caprock_master_access::Caller;
+use serde::Serialize;
 use serde_json::Value;
 
 use super::allocation::Extent;
@@ -14,6 +15,15 @@ use crate::api::{Body, Head, Json, LooseQuery, State};
 use crate::cluster::allocation::Allocation;
 
 type Page<T = Value> = Built<Json<Timed<T>>>;
+
+/// A page that is also shown without a leader.
+#[derive(Serialize)]
+struct Aged<T> {
+    #[serde(flatten)]
+    page: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_age_ms: Option<u64>,
+}
 
 pub(crate) async fn status(reader: Reader) -> Page<Verdict> {
     Ok(respond(super::status::show(reader).await?))
@@ -57,7 +67,9 @@ pub(crate) async fn frameworks(reader: Reader) -> Page {
 }
 
 pub(crate) async fn tasks(reader: Reader) -> Page {
-    Ok(respond(reader.build(super::tasks::show).await?))
+    let state_age_ms = reader.last_known.map(|it| it.age_ms);
+    let page = reader.build(super::tasks::show).await?;
+    Ok(respond(Aged { page, state_age_ms }).described_as())
 }
 
 pub(crate) async fn roles(reader: Reader) -> Page {
@@ -69,7 +81,9 @@ pub(crate) async fn volumes(reader: Reader) -> Page {
 }
 
 pub(crate) async fn jobs(reader: Reader) -> Page {
-    Ok(respond(super::jobs::show(reader).await?).described_as())
+    let state_age_ms = reader.last_known.map(|it| it.age_ms);
+    let page = super::jobs::show(reader).await?;
+    Ok(respond(Aged { page, state_age_ms }).described_as())
 }
 
 pub(crate) async fn secrets(reader: Reader) -> Page {

@@ -1,5 +1,6 @@
 //! `/console/tasks`: the list, optionally of one `agent` or `framework`, and with `?id` one task.
 
+use caprock_health::AgentState;
 use caprock_jobs::job_of_task;
 use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::reads::{Snapshot, shown_state};
@@ -99,7 +100,7 @@ pub(super) struct TaskRow<'a> {
 }
 
 /// Returns the console's name of a state. Several of Mesos' states mean the same to an operator.
-pub(super) fn state(task: &Task) -> &'static str {
+fn state(task: &Task) -> &'static str {
     match shown_state(task) {
         TaskState::TaskStaging | TaskState::TaskStarting => "starting",
         TaskState::TaskRunning => "running",
@@ -125,6 +126,20 @@ fn time_ms(status: &PackedStatus) -> Option<i64> {
 }
 
 impl TaskRow<'_> {
+    /// Returns the state, which is `unreachable` as soon as the leader has lost the agent.
+    pub fn shown_state(&self) -> &'static str {
+        let snapshot = self.snapshot;
+        let is_lost = || {
+            let agent = snapshot.registry.agent(&self.task.agent_id);
+            agent.is_some_and(|it| snapshot.state_of(it) == AgentState::Disconnected)
+        };
+        match state(self.task) {
+            // Only a leader knows which agents are connected.
+            "running" if snapshot.view.term != 0 && is_lost() => "unreachable",
+            other => other,
+        }
+    }
+
     fn hostname(&self) -> Option<&str> {
         let agent = self.snapshot.registry.agent(&self.task.agent_id)?;
         Some(&agent.info.hostname)
@@ -220,7 +235,7 @@ impl Row for TaskRow<'_> {
     ];
 
     fn state(&self) -> &str {
-        state(self.task)
+        self.shown_state()
     }
 
     fn text(&self) -> String {

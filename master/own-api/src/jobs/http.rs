@@ -19,7 +19,7 @@ use caprock_jobs::view::Queue;
 use caprock_jobs::{JobId, Refusal, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_api::headers::idempotency_key;
-use caprock_master_driver::jobs::Trace;
+use caprock_master_driver::jobs::{LastKnown, Trace};
 use caprock_master_state::audit::{Kind, Requester};
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
@@ -121,12 +121,16 @@ impl Request {
         set.await
     }
 
+    fn last_known(&self) -> Option<LastKnown> {
+        self.parts.extensions.get().copied()
+    }
+
     /// Reads what the caller may see.
     async fn ask<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Guarded<'_>, Millis) -> Result<T, Rejection> + Send + 'static,
     ) -> Answer<T> {
-        let answer = (self.master.jobs).ask_as(&self.caller, |jobs, now| read(jobs, now), |_| None);
+        let answer = (self.master.jobs).read_as(&self.caller, self.last_known(), read);
         answer
             .await
             .ok_or_else(not_ready)?

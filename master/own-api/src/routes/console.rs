@@ -34,8 +34,9 @@ pub(super) fn routes() -> Vec<Route> {
         page("/console/frameworks", &[ViewFrameworks],
             "Console: a page of frameworks").to(pages::frameworks),
         page("/console/tasks", &[ViewFrameworks, ViewTasks],
-            "Console: a page of tasks").to(pages::tasks),
-        page("/console/jobs", &[ViewTasks], "Console: a page of jobs").to(pages::jobs),
+            "Console: a page of tasks").or_last_known().to(pages::tasks),
+        page("/console/jobs", &[ViewTasks], "Console: a page of jobs")
+            .or_last_known().to(pages::jobs),
         page("/console/roles", &[ViewRoles, GetQuotas],
             "Console: a page of roles").to(pages::roles),
         page("/console/secrets", &[UseSecrets, ManageSecrets, ViewTasks],

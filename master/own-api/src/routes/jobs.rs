@@ -53,7 +53,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("getJob").slot(Kind::JobRead).waits().to(Request::show),
         leader(GET, "/jobs/{job}/logs", Query, PerObject(&[ViewTasks, AccessSandboxes]),
             "Read the output of one of a job's tasks")
-            .named("readJobLog").without_slot().to(Request::read_log),
+            .named("readJobLog").without_slot().or_last_known().to(Request::read_log),
         change(DELETE, "/jobs/{job}", RUN, "Cancel a job")
             .named("cancelJob").slot(Kind::Urgent).to(Request::cancel),
         change(POST, "/jobs/{job}/cancel", RUN, "Cancel some tasks of a batch job")

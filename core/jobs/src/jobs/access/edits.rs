@@ -45,7 +45,7 @@ impl Guarded<'_> {
             .iter()
             .filter_map(|it| jobs.jobs.count_change(it))
             .collect();
-        let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs));
+        let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
         let submitter = principal.clone();
         let ids = jobs.submit(
             now,

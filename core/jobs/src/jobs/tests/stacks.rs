@@ -206,10 +206,20 @@ fn surprising_submissions_cause_warnings() {
     let mut world = World::new(&[8]);
     deploy(&mut world, stateful("ok 90000", 1));
     let mut update = stateful("ok 90000", 1);
-    assert_eq!(world.jobs.jobs.warning(std::slice::from_ref(&update)), None);
+    assert_eq!(
+        world
+            .jobs
+            .jobs
+            .warning(std::slice::from_ref(&update), &world.jobs.teams),
+        None
+    );
     update.user = "you".to_owned();
     let cleanup = named("cleanup", &["web:any"], spec("", "ok 1"));
-    let text = world.jobs.jobs.warning(&[update, cleanup]).unwrap();
+    let text = world
+        .jobs
+        .jobs
+        .warning(&[update, cleanup], &world.jobs.teams)
+        .unwrap();
     assert!(
         text.contains("job 'web': user: it changes from 'me' to 'you'"),
         "{text}"

@@ -62,7 +62,7 @@ impl Request {
             .ask(move |jobs, _| Ok(jobs.find(&job)?.log_source(&name)?))
             .await?;
         drop(permit);
-        let piece =
+        let mut piece =
             match source.map_err(|error| reply::text(StatusCode::NOT_FOUND, error.to_string()))? {
                 LogSource::None { is_finished } => LogPiece {
                     complete: is_finished,
@@ -70,6 +70,7 @@ impl Request {
                 },
                 LogSource::File(file) => self.read_piece(&file, query.offset).await?,
             };
+        piece.state_age_ms = self.last_known().map(|it| it.age_ms);
         Ok(Json::of(&piece))
     }
 
