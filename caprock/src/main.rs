@@ -135,7 +135,10 @@ fn failure(error: &anyhow::Error) -> ExitCode {
         "caprock: {}",
         output::visible_lines(format!("{error:#}").trim_end())
     );
-    ExitCode::FAILURE
+    match error.is::<cmd::outage::UnknownResult>() {
+        true => ExitCode::from(cmd::outage::EXIT_STATUS),
+        false => ExitCode::FAILURE,
+    }
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {

@@ -69,6 +69,7 @@ mod migration;
 mod missed_events;
 mod mpi;
 mod open_files;
+mod outages;
 mod output;
 mod overload;
 mod own_machines;

@@ -22,7 +22,7 @@ struct AgentRow {
     id: String,
     hostname: String,
     address: String,
-    state: &'static str,
+    state: StateName,
     /// Why the agent cannot start tasks.
     conditions: Vec<Condition>,
     version: String,
@@ -75,8 +75,8 @@ impl Row for AgentRow {
             .map_or_else(|| "-".to_owned(), |ns| ago(ns, now_ms()));
         let kinds: Vec<&str> = self.conditions.iter().map(|it| it.kind.as_str()).collect();
         let state = match kinds.is_empty() {
-            true => self.state.to_owned(),
-            false => format!("{} ({})", self.state, kinds.join(", ")),
+            true => self.state.shown.clone(),
+            false => format!("{} ({})", self.state.shown, kinds.join(", ")),
         };
         vec![
             self.id.clone(),
@@ -100,7 +100,13 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         let problems = Problems::fetch(&operator).await?;
         anyhow::Ok((agents, problems, software(&operator).await?))
     })??;
-    let rows = agents.iter().map(|agent| row(agent, &problems, &software));
+    let mut unreachable = unreachable_among(&software);
+    // An agent may have become unreachable between the requests.
+    unreachable.retain(|it| agents.iter().all(|listed| listed.id() != it.id()));
+    let rows = agents
+        .iter()
+        .chain(&unreachable)
+        .map(|agent| row(agent, &problems, &software));
     let rows: Vec<AgentRow> = rows.collect();
     output::print(flags.output, &rows, "agents")?;
     Ok(ExitCode::SUCCESS)
@@ -140,6 +146,9 @@ pub struct Software {
     pub version: Option<String>,
     #[serde(default)]
     pub hostname: String,
+    /// Masters up to 0.6.0 send neither the address nor the state.
+    pub address: Option<String>,
+    pub state: Option<String>,
     pub reachable: Option<bool>,
     /// Whether tasks without an image are killed when they exceed their memory.
     pub limits_memory: Option<bool>,
@@ -157,6 +166,18 @@ pub async fn software(operator: &Operator) -> anyhow::Result<BTreeMap<String, So
     }
 }
 
+/// Returns the unreachable agents, which the Mesos API omits, with only their IDs and host names.
+pub fn unreachable_among(all: &BTreeMap<String, Software>) -> Vec<response::get_agents::Agent> {
+    let agents = all.iter().filter(|(_, it)| it.reachable == Some(false));
+    let agents = agents.map(|(id, it)| {
+        let mut agent = response::get_agents::Agent::default();
+        agent.agent_info.id = Some(id.as_str().into());
+        agent.agent_info.hostname.clone_from(&it.hostname);
+        agent
+    });
+    agents.collect()
+}
+
 fn row(
     agent: &response::get_agents::Agent,
     problems: &Problems,
@@ -164,11 +185,7 @@ fn row(
 ) -> AgentRow {
     let software = software.get(agent.id());
     let info = &agent.agent_info;
-    let address = agent
-        .pid
-        .as_deref()
-        .and_then(|pid| pid.split_once('@'))
-        .map(|(_, a)| a);
+    let address = lookup::address_of(agent).or_else(|| software?.address.as_deref());
     AgentRow {
         id: info
             .id
@@ -177,7 +194,7 @@ fn row(
             .unwrap_or_default(),
         hostname: info.hostname.clone(),
         address: address.unwrap_or("-").to_owned(),
-        state: state(agent, problems),
+        state: StateName::of(agent, problems, software),
         conditions: problems.conditions(agent.id()).to_vec(),
         version: agent.version.clone(),
         kind: software.map_or("caprock", |it| &it.kind).to_owned(),
@@ -189,15 +206,43 @@ fn row(
     }
 }
 
-/// Returns the state of an agent in one word.
-pub fn state(agent: &response::get_agents::Agent, problems: &Problems) -> &'static str {
-    match state_of(agent, problems) {
-        AgentState::Disconnected => "inactive",
-        other => other.name(),
+/// The state of an agent in one word.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub struct StateName {
+    /// The leader's word, which `caprock status` and the console also use.
+    #[serde(skip)]
+    pub shown: String,
+    /// The released value. A disconnected agent is `inactive`, unless it has another state too.
+    json: &'static str,
+}
+
+impl StateName {
+    pub fn of(
+        agent: &response::get_agents::Agent,
+        problems: &Problems,
+        software: Option<&Software>,
+    ) -> Self {
+        let derived = match software.and_then(|it| it.reachable) {
+            Some(false) => AgentState::Unreachable,
+            _ => state_of(agent, problems),
+        };
+        let shown = software
+            .and_then(|it| it.state.as_deref())
+            .unwrap_or(derived.name());
+        let json = match derived {
+            AgentState::Disconnected => "inactive",
+            AgentState::Active if shown == AgentState::Disconnected.name() => "inactive",
+            other => other.name(),
+        };
+        Self {
+            shown: shown.to_owned(),
+            json,
+        }
     }
 }
 
-/// Returns the state behind that word.
+/// Derives the state of an agent from what the Mesos API shows.
 pub fn state_of(agent: &response::get_agents::Agent, problems: &Problems) -> AgentState {
     match &agent.drain_info {
         Some(drain) if drain.state() == DrainState::Drained => AgentState::Drained,

@@ -233,7 +233,11 @@ fn agent(answer: &AgentAnswer, out: &mut String) -> Told {
         "Agent {} ({}): {}\n{}\n  has  {}\n  free {}",
         answer.hostname,
         answer.agent_id,
-        answer.condition,
+        // JSON keeps the released wording of this state.
+        match answer.condition.as_str() {
+            "not attached to the leader (yet)" => "disconnected",
+            other => other,
+        },
         answer.summary,
         answer.total,
         answer.free

@@ -35,6 +35,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::OnceCell;
 
+use super::outage;
 use crate::cli::job::{ActionTarget, Condition, Wait};
 use crate::cli::{JobCommand, JobFlags, Target};
 use crate::teams::Selection;
@@ -46,6 +47,25 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const BLOCK_SECONDS: u32 = 9;
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
+    let waits = match &flags.command {
+        JobCommand::Wait { .. } => true,
+        JobCommand::Submit(flags) => flags.wait.all.wait,
+        JobCommand::Retry { wait, .. }
+        | JobCommand::Scale { wait, .. }
+        | JobCommand::Move { wait, .. }
+        | JobCommand::Restart { wait, .. }
+        | JobCommand::Rollback { wait, .. }
+        | JobCommand::Promote { wait, .. }
+        | JobCommand::Run { wait, .. } => wait.all.wait,
+        _ => false,
+    };
+    match waits {
+        true => dispatch(flags).map_err(outage::classify),
+        false => dispatch(flags),
+    }
+}
+
+fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     let key = match &flags.command {
         JobCommand::Run {
             idempotency_key, ..
@@ -188,8 +208,12 @@ impl Client {
     }
 
     fn with_timeout(target: &Target, timeout: Duration) -> Self {
+        Self::with_operator(target, Operator::new(target.masters.clone(), timeout))
+    }
+
+    fn with_operator(target: &Target, operator: Operator) -> Self {
         Self {
-            operator: Operator::new(target.masters.clone(), timeout),
+            operator,
             masters: target.masters.clone(),
             selection: OnceCell::new(),
         }

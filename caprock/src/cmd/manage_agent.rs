@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::Task;
 use caprock_proto::mesos::v1::master::{Call, call};
 use serde::Serialize;
 
-use super::agents::{Attributes, software, state, summary};
+use super::agents::{Attributes, StateName, software, summary, unreachable_among};
 use super::interaction::{confirm_effects, report};
 use super::lookup::{self, AgentState, Intent, Named, NoMatch, State};
 use super::reservation::reserved_by_role;
@@ -21,7 +21,10 @@ use crate::output::{self, Fact, Format, Row};
 pub fn run(command: &AgentCommand) -> anyhow::Result<ExitCode> {
     match command {
         AgentCommand::Status(flags) => block_on(status(flags))?,
-        AgentCommand::Drain(flags) => block_on(Box::pin(drain::run(flags)))?,
+        AgentCommand::Drain(flags) => match block_on(Box::pin(drain::run(flags)))? {
+            Err(error) if flags.wait => Err(super::outage::classify(error)),
+            result => result,
+        },
         AgentCommand::Deactivate(flags) => block_on(set_active(flags, false))?,
         AgentCommand::Reactivate(flags) => block_on(set_active(flags, true))?,
         AgentCommand::Gone {
@@ -65,17 +68,8 @@ pub async fn reachable<'a>(
     Ok(found?)
 }
 
-/// Returns the unreachable agents, with only their IDs and host names.
 async fn unreachable(operator: &Operator) -> anyhow::Result<Vec<AgentState>> {
-    let all = software(operator).await?.into_iter();
-    let agents = all.filter(|(_, it)| it.reachable == Some(false));
-    let agents = agents.map(|(id, it)| {
-        let mut agent = AgentState::default();
-        agent.agent_info.id = Some(id.as_str().into());
-        agent.agent_info.hostname = it.hostname;
-        agent
-    });
-    Ok(agents.collect())
+    Ok(unreachable_among(&software(operator).await?))
 }
 
 async fn set_active(flags: &OneAgent, is_active: bool) -> anyhow::Result<ExitCode> {
@@ -174,11 +168,12 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         })
         .collect();
     let (reserved, attributes) = (reserved_by_role(agent), Attributes::of(agent));
+    let state = StateName::of(agent, &problems, software.as_ref());
     let facts = [
         ("id", agent.id()),
         ("hostname", agent.name()),
         ("address", lookup::address_of(agent).unwrap_or("-")),
-        ("state", state(agent, &problems)),
+        ("state", &state.shown),
         ("kind", kind),
         ("version", version.unwrap_or("-")),
         ("total", &summary(&agent.total_resources)),
@@ -193,6 +188,7 @@ async fn status(flags: &OneAgent) -> anyhow::Result<ExitCode> {
         }
         // As in `caprock agent list`, `version` is that of the Mesos API.
         document["version"] = agent.version.as_str().into();
+        document["state"] = serde_json::json!(state);
         document["software_version"] = version.into();
         document["limits_memory"] = limits_memory.into();
         document["missing_protections"] = serde_json::json!(missing);

@@ -10,6 +10,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::last_known::{impatient, prefer, with_age};
+use super::outage::is_outage;
 use crate::block_on;
 use crate::cli::{QueryFlags, ServiceCommand, ServiceFlags};
 use crate::output::{self, Format, Row};
@@ -58,7 +60,11 @@ fn resolve(name: &str, port: Option<&str>, query: &QueryFlags) -> anyhow::Result
 
 fn check_team(query: &QueryFlags) -> anyhow::Result<Selection> {
     let operator = super::lookup::operator(&query.target);
-    block_on(Selection::if_named(&operator))?
+    let local = impatient(&query.target).last_known();
+    block_on(prefer(
+        Selection::if_named(&operator),
+        Selection::if_named(&local),
+    ))?
 }
 
 /// Fetches one service. The team is part of its name, because checking the selection first would
@@ -78,9 +84,23 @@ fn service(name: &str, parameter: &str, query: &QueryFlags) -> anyhow::Result<Se
     found.or_else(|error| check_team(query).and(Err(error)))
 }
 
+/// Prefers a current master, then one that knows of no current one, and then any that responds.
 fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T> {
-    let operator = Operator::new(query.target.masters.clone(), query.target.timeout);
-    let body = block_on(operator.get_path(path))?.map_err(|error| match error {
+    let target = &query.target;
+    let separator = if path.contains('?') { '&' } else { '?' };
+    let current_path = format!("{path}{separator}current");
+    block_on(async {
+        let current = fetch(super::lookup::operator(target), &current_path);
+        match prefer(current, fetch(impatient(target), path)).await {
+            Err(error) if is_outage(&error) => fetch(impatient(target).last_known(), path).await,
+            answer => answer,
+        }
+    })?
+}
+
+async fn fetch<T: DeserializeOwned>(operator: Operator, path: &str) -> anyhow::Result<T> {
+    let body = with_age(&operator, Box::pin(operator.get_path(path))).await;
+    let body = body.map_err(|error| match error {
         ClientError::Status {
             status: 404, text, ..
         } if text.contains("service") => anyhow!(text.trim().to_owned()),
@@ -108,7 +128,13 @@ impl Row for ServiceRow {
         vec![
             service.name.clone(),
             service.framework.clone(),
-            format!("{}/{total}", service.healthy),
+            match service.unreachable {
+                Some(lost) => {
+                    let healthy = service.healthy.saturating_sub(lost);
+                    format!("{healthy}/{total} ({lost} unreachable)")
+                }
+                None => format!("{}/{total}", service.healthy),
+            },
             service.dns_name.clone(),
             service.last_failure.clone().unwrap_or_default(),
         ]
@@ -131,7 +157,10 @@ impl Row for InstanceRow {
         let ports: Vec<String> = instance.ports.iter().map(port).collect();
         vec![
             instance.task_id.clone(),
-            instance.state.as_str().to_owned(),
+            match instance.unready_reason.as_deref() {
+                Some("no_contact") => "unreachable".to_owned(),
+                _ => instance.state.as_str().to_owned(),
+            },
             instance.address.clone(),
             ports.join(" "),
             instance.hostname.clone(),

@@ -49,9 +49,8 @@ pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The task that a command names, with clients of its cluster and its agent.
+/// The task that a command names, with its cluster and a client of its agent.
 struct Found {
-    operator: Operator,
     cluster: State,
     task: Task,
     agent: Agent,
@@ -59,9 +58,22 @@ struct Found {
 
 impl Found {
     async fn new(named: &OneTask, target: &Target) -> anyhow::Result<Box<Self>> {
-        let operator = lookup::operator(target);
-        let selection = Selection::fetch(&operator).await?;
-        let cluster = State::fetch(&operator).await?;
+        Self::through(&lookup::operator(target), named, target).await
+    }
+
+    /// Finds a task for reading its sandbox, which any master serves without a leader.
+    async fn even_without_leader(named: &OneTask, target: &Target) -> anyhow::Result<Box<Self>> {
+        let find = async |operator: &Operator| Self::through(operator, named, target).await;
+        super::last_known::read(target, &lookup::operator(target), find).await
+    }
+
+    async fn through(
+        operator: &Operator,
+        named: &OneTask,
+        target: &Target,
+    ) -> anyhow::Result<Box<Self>> {
+        let selection = Selection::fetch(operator).await?;
+        let cluster = State::fetch(operator).await?;
         let framework = named.framework.as_deref();
         let task = cluster.task(
             Intent::Read,
@@ -74,7 +86,6 @@ impl Found {
         Ok(Box::new(Self {
             agent: cluster.agent_of(task, target),
             task: task.clone(),
-            operator,
             cluster,
         }))
     }
@@ -105,11 +116,6 @@ impl Found {
             ),
             false => anyhow::Error::new(error).context(format!("cannot read {file} of task {id}")),
         }
-    }
-
-    /// Returns whether the task is terminal by now.
-    async fn has_ended(&self) -> anyhow::Result<bool> {
-        Ok(!is_among(&self.task, &live_tasks(&self.operator).await?))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::{Counts, State, Summary};
+use caprock_jobs::view::{State, Summary};
 use caprock_model::Millis;
 use serde::Serialize;
 
@@ -33,7 +33,7 @@ impl Row for JobRow {
             job.name.clone(),
             job.kind.clone(),
             word(job.state).to_owned(),
-            tasks(&job.tasks),
+            tasks(job),
             job.user.clone(),
             output::ago(
                 job.submitted_at.0.saturating_mul(1_000_000),
@@ -116,9 +116,11 @@ pub fn word(state: State) -> &'static str {
 }
 
 /// Formats task counts, such as `3 running, 7 waiting`.
-pub fn tasks(counts: &Counts) -> String {
+pub fn tasks(job: &Summary) -> String {
+    let (counts, unreachable) = (job.tasks, job.unreachable.unwrap_or(0));
     let parts = [
-        (counts.running, "running"),
+        (counts.running.saturating_sub(unreachable), "running"),
+        (unreachable, "unreachable"),
         (counts.waiting, "waiting"),
         (counts.succeeded, "succeeded"),
         (counts.failed, "failed"),

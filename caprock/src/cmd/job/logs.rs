@@ -5,18 +5,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use caprock_client::Agent;
 use caprock_client::http::Http;
+use caprock_client::{Agent, Operator};
 use caprock_jobs::Index;
 use caprock_jobs::view::{Detail, NoLog, Task};
 
 use super::Client;
 use crate::block_on;
 use crate::cli::LogsFlags;
+use crate::cmd::last_known;
+use crate::cmd::outage::is_outage;
 use crate::cmd::run::output::{Output, is_not_found};
 use crate::output::{Format, exit_when_closed};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_WAIT: Duration = Duration::from_millis(500);
 
 pub fn run(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     if flags.follow {
@@ -39,12 +42,16 @@ struct Log {
 async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let client = Client::with_failover_timeout(&flags.target);
     let http = Http::default();
-    let mut job = flags.job.clone();
+    let find = async |operator: &Operator| {
+        let client = Client::with_operator(&flags.target, operator.clone());
+        client.detail(&flags.job).await
+    };
+    let mut detail = last_known::read(&flags.target, &client.operator, find).await?;
+    let job = detail.summary.id.to_string();
+    let (mut refresh, mut is_refreshing) = (Box::pin(client.detail(&job)), false);
     let mut logs: BTreeMap<String, Log> = BTreeMap::new();
     let mut tail = flags.tail;
     loop {
-        let detail = client.detail(&job).await?;
-        job = detail.summary.id.to_string();
         let tasks = selected(&detail, flags)?;
         // A task may have been replaced by a new attempt since the last poll. Print its remaining
         // output.
@@ -98,7 +105,23 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         if !flags.follow || detail.summary.state.is_finished() {
             break;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // The output of the known tasks must not wait for a leader.
+        if !is_refreshing {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let answer = tokio::time::timeout(REFRESH_WAIT, &mut refresh).await;
+        is_refreshing = answer.is_err();
+        let is_readable = logs.values().any(|log| !log.is_done && !log.has_failed);
+        match answer {
+            Ok(Ok(new)) => detail = new,
+            Ok(Err(error)) if is_readable && is_outage(&error) => {
+                let text = format!("cannot look for new tasks: {error:#}");
+                eprintln!("warning: {}", crate::output::visible(&text));
+            }
+            Ok(Err(error)) => return Err(error),
+            Err(_) => continue,
+        }
+        refresh.set(client.detail(&job));
     }
     for log in logs.values_mut() {
         for piece in log.output.rest() {

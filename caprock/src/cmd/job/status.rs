@@ -215,7 +215,7 @@ fn progress_facts(detail: &Detail) -> Vec<Fact> {
         }
         facts.push(Fact::new("ready", &ready));
     }
-    let tasks = list::tasks(&detail.summary.tasks);
+    let tasks = list::tasks(&detail.summary);
     facts.extend((!tasks.is_empty()).then(|| Fact::new("tasks", &tasks)));
     facts
 }

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use caprock_jobs::JobId;
 use caprock_jobs::view::Summary;
 
-use super::{Client, last_output, name_of};
+use super::{Client, WAIT_TIMEOUT, last_output, name_of};
 use crate::block_on;
 use crate::cli::{QueryFlags, Target};
+use crate::cmd::outage::{OUTAGE_MAX, Outage, UnknownResult};
 use crate::output::{self, Format, first_paragraph};
 
 /// Up to this many jobs are awaited with blocking queries, each of which needs a connection. More
@@ -85,10 +86,23 @@ pub fn until_finished(
     deadline: Option<Duration>,
     target: &Target,
 ) -> anyhow::Result<ExitCode> {
-    let client = Client::with_failover_timeout(target);
+    let (client, mut outage) = (Client::new(target), Outage::default());
     block_on(async {
         let following = async {
-            let following = follow(&client, jobs);
+            let following = async {
+                while let Err(error) = follow(&client, jobs, &mut outage).await {
+                    // If no master has ever answered, the address may be wrong.
+                    let is_known = |it: &Awaited| it.summary.is_some() || it.deployment.is_some();
+                    let limit = match jobs.iter().any(is_known) {
+                        true => OUTAGE_MAX,
+                        false => WAIT_TIMEOUT,
+                    };
+                    outage
+                        .tolerate(error, deadline.is_none().then_some(limit))
+                        .await?;
+                }
+                anyhow::Ok(())
+            };
             match deadline {
                 Some(deadline) => tokio::time::timeout(deadline, following).await.ok(),
                 None => Some(following.await),
@@ -111,6 +125,14 @@ pub fn until_finished(
                 return anyhow::Ok(ExitCode::SUCCESS);
             }
             Some(()) => ExitCode::FAILURE,
+            None if outage.is_ongoing() => {
+                eprintln!(
+                    "caprock: the --deadline has passed; {UnknownResult}. To wait again, run \
+                     'caprock job wait {}'",
+                    output::visible(&unfinished(jobs).join(" "))
+                );
+                return Ok(ExitCode::from(TIMED_OUT));
+            }
             None => {
                 eprintln!(
                     "caprock: the --deadline has passed; the jobs keep running: {}",
@@ -145,8 +167,9 @@ async fn report_versions(client: &Client, jobs: &[Awaited]) -> anyhow::Result<()
     Ok(())
 }
 
-async fn follow(client: &Client, jobs: &mut [Awaited]) -> anyhow::Result<()> {
-    let mut open: BTreeMap<usize, &mut Awaited> = jobs.iter_mut().enumerate().collect();
+async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> anyhow::Result<()> {
+    let open = jobs.iter_mut().filter(|it| it.has_succeeded.is_none());
+    let mut open: BTreeMap<usize, &mut Awaited> = open.enumerate().collect();
     let started = Instant::now();
     while !open.is_empty() {
         let mut changes = Vec::new();
@@ -155,6 +178,7 @@ async fn follow(client: &Client, jobs: &mut [Awaited]) -> anyhow::Result<()> {
             let known = awaited.summary.as_ref().map(|it| it.id.to_string());
             let (detail, tag) =
                 (client.tagged_detail(known.as_ref().unwrap_or(&awaited.job))).await?;
+            outage.end();
             if known.is_none() && awaited.deployment.is_none() {
                 let newest = detail.deployments.last().filter(|it| it.state.is_open());
                 awaited.deployment = newest.map(|it| it.number);

@@ -15,6 +15,7 @@ use super::{reachable, tasks_on};
 use crate::cli::operate::DrainFlags;
 use crate::cmd::interaction::{confirm_effects, report};
 use crate::cmd::lookup::{self, AgentState, Intent, Named, State};
+use crate::cmd::outage::{OUTAGE_MAX, Outage};
 use crate::output::{self, Fact, Format};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -167,9 +168,25 @@ impl Watch<'_> {
     async fn until_drained(&mut self, flags: &DrainFlags) -> anyhow::Result<Option<&'static str>> {
         let (started, agent) = (Instant::now(), self.agent);
         let name = output::visible(agent.name());
-        let mut reported = None;
+        let (mut reported, mut outage) = (None, Outage::default());
+        let is_late = || {
+            flags
+                .deadline
+                .is_some_and(|limit| started.elapsed() >= limit)
+        };
         loop {
-            let cluster = State::fetch(self.operator).await?;
+            let cluster = match State::fetch(self.operator).await {
+                Ok(cluster) => cluster,
+                Err(error) => {
+                    let limit = flags.deadline.is_none().then_some(OUTAGE_MAX);
+                    outage.tolerate(error.into(), limit).await?;
+                    if is_late() {
+                        return Ok(None);
+                    }
+                    continue;
+                }
+            };
+            outage.end();
             let remaining = tasks_on(&cluster, agent).count();
             let now = cluster.agents.iter().find(|now| now.id() == agent.id());
             match now.map(|now| now.drain_info.as_ref()) {
@@ -185,8 +202,7 @@ impl Watch<'_> {
                 self.print(&format!("{remaining} task(s) remaining"));
             }
             self.update().await;
-            let deadline = flags.deadline;
-            if deadline.is_some_and(|limit| started.elapsed() >= limit) {
+            if is_late() {
                 return Ok(None);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -48,7 +48,7 @@ pub async fn list(
     directory: Option<&str>,
     query: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
-    let mut found = Found::new(named, &query.target).await?;
+    let mut found = Found::even_without_leader(named, &query.target).await?;
     let path = found.path_of(directory.unwrap_or_default());
     let listed = found.agent.browse::<Vec<FileRow>>(&path).await;
     let mut rows = listed.map_err(|error| found.unreadable(directory.unwrap_or("."), error))?;
@@ -70,7 +70,7 @@ pub async fn copy(
         format == Format::Table || destination != Path::new("-"),
         "the file and -o json cannot share standard output: name a local file"
     );
-    let mut found = Found::new(named, target).await?;
+    let mut found = Found::even_without_leader(named, target).await?;
     let path = found.path_of(file);
     let download = found.agent.download(&path).await;
     let mut download = download.map_err(|error| found.unreadable(file, error))?;

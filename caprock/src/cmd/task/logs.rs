@@ -3,13 +3,15 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use caprock_client::Operator;
 use caprock_client::sandbox::LogChunk;
 use caprock_model::task::is_terminal;
-use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::{Task, TaskState};
 
-use super::Found;
+use super::{Found, is_among, live_tasks};
 use crate::cli::operate::TaskLogsFlags;
-use crate::cmd::lookup::Named;
+use crate::cmd::lookup::{self, Named};
+use crate::cmd::outage::Outage;
 use crate::cmd::run::output::{is_not_found, start_of_tail, warn_if_skipped};
 use crate::json_lines::JsonLines;
 use crate::output::{self, Format};
@@ -18,17 +20,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between polls of the task's state. It is long, because listing all tasks costs the
 /// leader more than reading a file costs the agent.
 const STATE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long `--follow` waits for an agent that restarts, or for a new leader.
+/// How long `--follow` waits for an agent that restarts, or for any master.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
     if flags.follow {
         output::exit_when_closed();
     }
-    let mut found = Found::new(&flags.task, &flags.target).await?;
-    let mut target = flags.target.clone();
-    target.timeout = target.timeout.max(OUTAGE_MAX);
-    found.operator = crate::cmd::lookup::operator(&target);
+    let mut found = Found::even_without_leader(&flags.task, &flags.target).await?;
+    let mut end = Box::pin(until_terminal(
+        lookup::operator(&flags.target),
+        found.task.clone(),
+    ));
     let file = if flags.stderr { "stderr" } else { "stdout" };
     let path = found.path_of(file);
     // The agent may not have created the sandbox yet, and then there is nothing to skip.
@@ -43,7 +46,6 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
         None => 0,
     };
     let mut is_last_pass = !flags.follow || is_terminal(found.task.state());
-    let mut state_checked = Instant::now();
     let mut failing_since = None;
     let mut lines = (flags.output == Format::Json).then(|| JsonLines::new(found.task.id(), file));
     while !output::is_closed() {
@@ -79,14 +81,26 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
                 }
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        if state_checked.elapsed() >= STATE_INTERVAL {
-            is_last_pass = found.has_ended().await?;
-            state_checked = Instant::now();
+        // The output must not wait for a leader.
+        if let Ok(ended) = tokio::time::timeout(POLL_INTERVAL, &mut end).await {
+            ended?;
+            is_last_pass = true;
         }
     }
     if let Some(lines) = lines {
         output::write_out(lines.finish().as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn until_terminal(operator: Operator, task: Task) -> anyhow::Result<()> {
+    let mut outage = Outage::default();
+    loop {
+        tokio::time::sleep(STATE_INTERVAL).await;
+        match live_tasks(&operator).await {
+            Ok(live) if is_among(&task, &live) => outage.end(),
+            Ok(_) => return Ok(()),
+            Err(error) => outage.tolerate(error.into(), None).await?,
+        }
+    }
 }
