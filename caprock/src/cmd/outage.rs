@@ -1,4 +1,4 @@
-//! Commands that wait outlast an outage of the masters, and never report it as a failure of the work.
+//! Commands that wait outlast an outage of the masters, and never report it as failed work.
 
 use std::time::{Duration, Instant};
 

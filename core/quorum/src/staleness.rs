@@ -72,7 +72,7 @@ impl Evidence {
     }
 
     /// Records that an agent has heard from another leader `silence_ms` ago, or has none. Agents
-    /// keep waiting for a dead leader, so only a recent message that is newer than the state counts.
+    /// keep waiting for a dead leader, so only a recent message newer than the state counts.
     pub fn note_answer(&mut self, now: Millis, silence_ms: Option<u32>, age_ms: u64) {
         self.unanswered_since = None;
         let recent = silence_ms.filter(|ms| *ms <= LEADER_SILENCE_MAX_MS);

@@ -209,8 +209,8 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub job_runner: bool,
 
-    /// Minimum time that frameworks have to resubscribe if they lose their stream to a leader change
-    /// or to the failure of their master or gateway, regardless of their failover_timeout
+    /// Minimum time that frameworks have to resubscribe if they lose their stream to a leader
+    /// change or to the failure of their master or gateway, regardless of their failover_timeout
     #[arg(long = "framework-reconnect-grace", default_value = "10mins")]
     #[arg(value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]

@@ -174,7 +174,8 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "agents_unreachable",
-        "Some agents have been disconnected for so long that their tasks are reported as unreachable.",
+        "Some agents have been disconnected for so long that their tasks are reported as \
+         unreachable.",
         "Start them again. Run `caprock agent gone` for agents that will not return.",
     ),
     kind(

@@ -81,7 +81,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether an agent has stopped answering. A machine that loses power closes no session.
+    /// Returns whether an agent has stopped answering. A machine without power closes no session.
     fn is_silent(&self, agent: &Agent) -> bool {
         self.view.silent_agents.contains_key(&agent.id)
             || (self.view.unanswered.contains_key(&agent.id)

@@ -44,7 +44,8 @@ pub(crate) struct AgentVersion {
     hostname: String,
     /// The agent's `host:port`.
     address: String,
-    /// `active`, `unhealthy`, `deactivated`, `draining`, `drained`, `disconnected` or `unreachable`.
+    /// `active`, `unhealthy`, `deactivated`, `draining`, `drained`, `disconnected` or
+    /// `unreachable`.
     state: &'static str,
     reachable: bool,
     /// Whether the agent limits the memory of tasks without an image, if it reports that.
