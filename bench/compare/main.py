@@ -51,8 +51,8 @@ def main() -> None:
     )
     parser.add_argument(
         "--only",
-        choices=["mesos", "overload", "preemption", "quorum", "secured"],
-        help="Print only one table; the one for overload is printed only on request",
+        choices=["confinement", "mesos", "overload", "preemption", "quorum", "secured"],
+        help="Print only one table; those for confinement and overload need this flag",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
     parser.add_argument("--baseline", metavar="FILE", help="Also measure this other caprock binary")
@@ -63,7 +63,7 @@ def main() -> None:
         parser.error("--rounds and --scale must be positive")
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
-    if flags.svg and flags.only in ("overload", "preemption", "secured"):
+    if flags.svg and flags.only in ("confinement", "overload", "preemption", "secured"):
         parser.error(f"the chart does not include {flags.only}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
@@ -94,6 +94,13 @@ def main() -> None:
             },
             flags.rounds,
         )
+    if flags.only == "confinement":
+
+        def team_job(binary: str, is_confined: bool = True) -> dict[Row, float]:
+            return secured.job_rate(SecuredCaprock(binary), flags.scale, is_confined=is_confined)
+
+        unconfined = partial(team_job, flags.caprock, is_confined=False)
+        alternate({**of_each(team_job), "Unconfined": unconfined}, flags.rounds)
     if flags.only in (None, "preemption"):
         results |= alternate(
             {

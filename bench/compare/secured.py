@@ -17,6 +17,7 @@ from report import Row
 from systems import Caprock
 
 ADMINISTRATOR, MEMBER, TEAM, USER = "ops", "ann", "shop", "nobody"
+PROTECTIONS = ["privileges", "processes", "tmp", "files", "limits", "network"]
 
 
 class LimitedCaprock(Caprock):
@@ -87,6 +88,15 @@ class SecuredCaprock(LimitedCaprock):
         settings = json.dumps({"users": [USER], "relaxed": ["processes", "tmp", "files"]})
         request(address, f"/teams/{TEAM}", settings, "PUT", login=self.login)
         return True
+
+
+def job_rate(cluster: SecuredCaprock, scale: float, *, is_confined: bool) -> dict[Row, float]:
+    with running(cluster, 1):
+        if not is_confined:
+            settings = json.dumps({"users": [USER], "relaxed": PROTECTIONS})
+            request(cluster.leader(), f"/teams/{TEAM}", settings, "PUT", login=cluster.login)
+        cluster.run_job("warm", 20)
+        return {quorum.JOB: quorum.job_rate(cluster, "measured", max(10, round(1000 * scale)))}
 
 
 def measure(create: Callable[[], LimitedCaprock], scale: float) -> dict[Row, float]:
