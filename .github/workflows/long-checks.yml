@@ -36,6 +36,7 @@ jobs:
           - script/test-systemd b59d11f5
           - script/test-power-failure
           - script/test-spark
+          - script/test-matrix
           - script/test-examples
           - script/test-packages cargo
     steps:
