@@ -139,7 +139,8 @@ async fn master_that_is_behind_leaves_lookups_to_the_others() -> Result<()> {
 
 #[tokio::test]
 async fn logs_and_the_list_of_the_console_outlast_the_quorum() -> Result<()> {
-    let mut cluster = Cluster::start(3, 1).await?;
+    // The longer hold of other tests would outlast the time that a client waits for a response.
+    let mut cluster = Cluster::start_with(3, 1, &["--hold=5secs"]).await?;
     let (dir, masters) = (cluster.dir.path().to_owned(), cluster.addresses());
     let wait = format!("until [ -e {}/go ]; do sleep 0.2; done", dir.display());
     deploy(
