@@ -114,7 +114,7 @@ impl Operator {
             let operator = operator.clone();
             Box::pin(async move { operator.open_stream().await })
         });
-        Ok(EventStream::movable(opened, handover, |_| false))
+        Ok(EventStream::movable(opened, handover, None))
     }
 
     async fn open_stream(&self) -> Result<Opened, ClientError> {

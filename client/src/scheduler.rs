@@ -1,5 +1,6 @@
 //! The scheduler's side of the v1 API: one event stream, and calls on separate requests.
 
+mod offers;
 mod subscribe;
 
 use std::collections::BTreeMap;
@@ -7,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use caprock_model::scheduler_view::MOVED;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, OfferConstraints, call};
@@ -26,6 +26,7 @@ use crate::http::{
 use crate::retry_after::{self, RetryAfter};
 use crate::stream::MASTER_SILENCE_MAX;
 use crate::{ClientError, EventStream, Failover, Masters};
+use offers::OpenOffers;
 use subscribe::{Counters, Subscriber};
 
 const PATH: &str = "/api/v1/scheduler";
@@ -34,7 +35,7 @@ const PATH: &str = "/api/v1/scheduler";
 /// first SUBSCRIBED event to continue as the same framework.
 ///
 /// If its master falls silent, the stream moves to another one, and so do the calls in flight. It
-/// then continues with another SUBSCRIBED event: forget earlier offers, and reconcile.
+/// then rescinds the unused offers, and continues with another SUBSCRIBED event: reconcile then.
 ///
 /// A call that gets 429 or 503 fails, and the next call of the same type first waits for the time
 /// in `Retry-After`. Other types do not wait, so that a rejected REVIVE does not delay a KILL.
@@ -60,19 +61,11 @@ struct Stream {
     position: watch::Receiver<Position>,
     /// The content of the SUBSCRIBE that would move this stream.
     settings: Arc<Mutex<call::Subscribe>>,
+    offers: Arc<OpenOffers>,
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns whether an event ends the stream. An application that replaces its own stream receives
-/// the same message as from Mesos.
-fn inspect(event: &mut Event) -> bool {
-    if let Some(error) = event.error.as_mut().filter(|it| it.message == MOVED) {
-        "Framework failed over".clone_into(&mut error.message);
-    }
-    event.error.is_some()
 }
 
 /// The idempotency key that all attempts of one call share.
@@ -183,8 +176,13 @@ impl Scheduler {
             })
         });
         let position = handover.position.clone();
-        self.stream = Some(Stream { position, settings });
-        Ok(EventStream::movable(opened, handover, inspect))
+        let offers = Arc::new(OpenOffers::default());
+        self.stream = Some(Stream {
+            position,
+            settings,
+            offers: Arc::clone(&offers),
+        });
+        Ok(EventStream::movable(opened, handover, Some(offers)))
     }
 
     /// Subscribes for a library that hides reconnects from its scheduler. The leader sends the
@@ -219,6 +217,7 @@ impl Scheduler {
         self.stream = Some(Stream {
             position: watch::channel(Position::of(&opened)).1,
             settings: Arc::default(),
+            offers: Arc::default(),
         });
         let (address, body) = (opened.0, opened.1.into_body());
         Ok(EventStream::new(address, body, MASTER_SILENCE_MAX))
@@ -270,6 +269,7 @@ impl Scheduler {
         if call.accept.is_some() {
             headers.entry(IDEMPOTENCY_KEY).or_insert_with(new_key);
         }
+        stream.offers.note_call(&call);
         let mut position = stream.position.clone();
         loop {
             let at = position.borrow().clone();

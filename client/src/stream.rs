@@ -1,5 +1,7 @@
 //! An open event stream: RecordIO over a chunked HTTP response.
 
+use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +21,14 @@ const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 /// because a machine that loses power closes no connections.
 pub(crate) const MASTER_SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// The meaning of the events of a stream that can move.
+pub(crate) trait Observer<E>: Debug + Send + Sync {
+    /// Adjusts an event for the application, and returns whether it ends the stream.
+    fn inspect(&self, event: &mut E) -> bool;
+    /// Returns the next event that the application receives before those of a successor.
+    fn before_successor(&self) -> Option<E>;
+}
+
 /// Events of type `E`, in order, until the server ends the stream.
 #[derive(Debug)]
 pub struct EventStream<E> {
@@ -28,8 +38,9 @@ pub struct EventStream<E> {
     heard_at: Instant,
     silence_max: Duration,
     handover: Option<Handover>,
-    /// Adjusts an event for the application, and returns whether it ends the stream.
-    inspect: fn(&mut E) -> bool,
+    observer: Option<Arc<dyn Observer<E>>>,
+    /// Whether the stream has moved, and nothing of the successor has been read yet.
+    has_moved: bool,
     /// How the current response has ended, until it is known whether a successor continues it.
     end: Option<Result<Option<Bytes>, ClientError>>,
 }
@@ -45,7 +56,8 @@ impl<E: Message + Default> EventStream<E> {
             heard_at: Instant::now(),
             silence_max,
             handover: None,
-            inspect: |_| false,
+            observer: None,
+            has_moved: false,
             end: None,
         }
     }
@@ -54,11 +66,11 @@ impl<E: Message + Default> EventStream<E> {
     pub(crate) fn movable(
         (address, response): Opened,
         handover: Handover,
-        inspect: fn(&mut E) -> bool,
+        observer: Option<Arc<dyn Observer<E>>>,
     ) -> Self {
         Self {
             handover: Some(handover),
-            inspect,
+            observer,
             ..Self::new(address, response.into_body(), MASTER_SILENCE_MAX)
         }
     }
@@ -101,12 +113,20 @@ impl<E: Message + Default> EventStream<E> {
     /// Returns an event, and whether it ends the stream.
     fn decode(&self, record: Bytes) -> Result<(E, bool), ClientError> {
         let mut event = E::decode(record).map_err(|e| self.bad(&e.to_string()))?;
-        let is_last = (self.inspect)(&mut event);
+        let is_last = self
+            .observer
+            .as_ref()
+            .is_some_and(|it| it.inspect(&mut event));
         Ok((event, is_last))
     }
 
     async fn next_record(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
+            let observer = self.observer.as_ref().filter(|_| self.has_moved);
+            if let Some(event) = observer.and_then(|it| it.before_successor()) {
+                return Ok(Some(event.encode_to_vec().into()));
+            }
+            self.has_moved = false;
             if let Some(record) = self.decoder.next().map_err(|e| self.bad(&e.to_string()))? {
                 return Ok(Some(record));
             }
@@ -135,6 +155,7 @@ impl<E: Message + Default> EventStream<E> {
         self.decoder = Decoder::new(MAX_RECORD_BYTES);
         self.heard_at = Instant::now();
         self.end = None;
+        self.has_moved = true;
     }
 
     fn bad(&self, reason: &str) -> ClientError {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_model::scheduler_view::MOVED;
-use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
+use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, StreamBody};
@@ -176,9 +176,16 @@ async fn repeated_change_has_the_same_key_and_its_first_attempt_can_still_win() 
     soon(result).await.unwrap();
 }
 
+/// Sends an error, or else an offer.
 fn emit(body: &UnboundedSender<Piece>, error: Option<&str>) {
+    let offer = Offer {
+        id: "o".into(),
+        ..Offer::default()
+    };
     let event = Event {
-        r#type: Some(event::Type::Subscribed.into()),
+        offers: error.is_none().then_some(event::Offers {
+            offers: vec![offer],
+        }),
         error: error.map(|it| event::Error { message: it.into() }),
         ..Event::default()
     };
@@ -202,6 +209,8 @@ async fn stream_moves_with_its_settings_and_calls_before_the_old_one_closes() {
     let subscribed = subscribe(masters);
     let old = a.next().await.answer(200);
     let (scheduler, mut stream) = soon(subscribed).await.unwrap();
+    emit(&old, None);
+    assert!(soon(stream.next()).await.unwrap().unwrap().offers.is_some());
     let calls = tokio::spawn(async move {
         let r#type = Some(call::Type::Suppress.into());
         scheduler
@@ -230,7 +239,9 @@ async fn stream_moves_with_its_settings_and_calls_before_the_old_one_closes() {
     emit(&old, Some(MOVED));
     let new = moving.answer(200);
     emit(&new, None);
-    assert_eq!(soon(stream.next()).await.unwrap().unwrap().error, None);
+    let rescind = soon(stream.next()).await.unwrap().unwrap().rescind;
+    assert_eq!(rescind.unwrap().offer_id.value, "o");
+    assert!(soon(stream.next()).await.unwrap().unwrap().offers.is_some());
     assert_eq!(stream.address(), b.address);
 
     let repeated = b.next().await;
