@@ -9,6 +9,7 @@
 mod failures;
 pub(crate) mod handover;
 mod probe;
+pub(crate) mod source;
 #[cfg(test)]
 mod tests;
 

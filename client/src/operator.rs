@@ -110,11 +110,11 @@ impl Operator {
     /// its master falls silent, the stream continues at another one with a new SUBSCRIBED.
     pub async fn subscribe(&self) -> Result<EventStream<Event>, ClientError> {
         let (opened, operator) = (self.open_stream().await?, self.clone());
-        let handover = Handover::start(self.failover.clone(), &opened, move || {
+        let (source, handover) = Handover::start(self.failover.clone(), opened, move || {
             let operator = operator.clone();
             Box::pin(async move { operator.open_stream().await })
         });
-        Ok(EventStream::movable(opened, handover, None))
+        Ok(EventStream::movable(source, handover, None))
     }
 
     async fn open_stream(&self) -> Result<Opened, ClientError> {

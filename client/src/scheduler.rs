@@ -164,7 +164,7 @@ impl Scheduler {
         let opened = subscriber.open(body, false).await?;
         let settings = Arc::new(Mutex::new(self.settings.clone()));
         let current = Arc::clone(&settings);
-        let handover = Handover::start(self.failover.clone(), &opened, move || {
+        let (source, handover) = Handover::start(self.failover.clone(), opened, move || {
             let (subscriber, body) = (subscriber.clone(), subscribe::encode(&locked(&current)));
             // A stream that the application has replaced must not evict its replacement.
             let is_newest = subscriber.counters.streams.load(Ordering::Relaxed) == number;
@@ -182,7 +182,7 @@ impl Scheduler {
             settings,
             offers: Arc::clone(&offers),
         });
-        Ok(EventStream::movable(opened, handover, Some(offers)))
+        Ok(EventStream::movable(source, handover, Some(offers)))
     }
 
     /// Subscribes for a library that hides reconnects from its scheduler. The leader sends the

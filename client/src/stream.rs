@@ -11,8 +11,9 @@ use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ClientError;
-use crate::failover::handover::{Handover, Opened};
-use crate::http::{next_piece, silent};
+use crate::failover::handover::Handover;
+use crate::failover::source::Source;
+use crate::http::silent;
 
 /// The maximum size of a record. A larger one means that the stream is not RecordIO.
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
@@ -32,8 +33,7 @@ pub(crate) trait Observer<E>: Debug + Send + Sync {
 /// Events of type `E`, in order, until the server ends the stream.
 #[derive(Debug)]
 pub struct EventStream<E> {
-    address: String,
-    body: Incoming,
+    source: Source,
     decoder: Decoder,
     heard_at: Instant,
     silence_max: Duration,
@@ -48,10 +48,13 @@ pub struct EventStream<E> {
 impl<E: Message + Default> EventStream<E> {
     /// Creates a stream that fails if it is idle for longer than `silence_max`.
     pub(crate) fn new(address: String, body: Incoming, silence_max: Duration) -> Self {
+        Self::of(Source::new(address, body), silence_max)
+    }
+
+    fn of(source: Source, silence_max: Duration) -> Self {
         let decoder = Decoder::new(MAX_RECORD_BYTES);
         EventStream {
-            address,
-            body,
+            source,
             decoder,
             heard_at: Instant::now(),
             silence_max,
@@ -64,20 +67,20 @@ impl<E: Message + Default> EventStream<E> {
 
     /// Creates a stream of a master that continues with the successors from `handover`.
     pub(crate) fn movable(
-        (address, response): Opened,
+        source: Source,
         handover: Handover,
         observer: Option<Arc<dyn Observer<E>>>,
     ) -> Self {
         Self {
             handover: Some(handover),
             observer,
-            ..Self::new(address, response.into_body(), MASTER_SILENCE_MAX)
+            ..Self::of(source, MASTER_SILENCE_MAX)
         }
     }
 
     /// Returns the address of the server.
     pub fn address(&self) -> &str {
-        &self.address
+        &self.source.address
     }
 
     /// Returns the next event, or `None` when the server has ended the stream.
@@ -132,11 +135,11 @@ impl<E: Message + Default> EventStream<E> {
             }
             // Callers may cancel and repeat this call, so measure from the last received data.
             let left = self.silence_max.saturating_sub(self.heard_at.elapsed());
-            let piece = tokio::time::timeout(left, next_piece(&self.address, &mut self.body));
+            let piece = tokio::time::timeout(left, self.source.next());
             let successor = async { self.handover.as_mut()?.successors.recv().await };
             let piece = tokio::select! {
                 biased;
-                piece = piece => piece.map_err(|_| silent(&self.address, self.silence_max))?,
+                piece = piece => piece.map_err(|_| silent(&self.source.address, self.silence_max))?,
                 Some(successor) = successor => {
                     self.continue_with(successor);
                     continue;
@@ -150,8 +153,8 @@ impl<E: Message + Default> EventStream<E> {
         }
     }
 
-    fn continue_with(&mut self, (address, response): Opened) {
-        (self.address, self.body) = (address, response.into_body());
+    fn continue_with(&mut self, source: Source) {
+        self.source = source;
         self.decoder = Decoder::new(MAX_RECORD_BYTES);
         self.heard_at = Instant::now();
         self.end = None;
@@ -160,7 +163,7 @@ impl<E: Message + Default> EventStream<E> {
 
     fn bad(&self, reason: &str) -> ClientError {
         ClientError::BadAnswer {
-            address: self.address.clone(),
+            address: self.source.address.clone(),
             reason: reason.to_owned(),
         }
     }

@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
+use super::source::Source;
 use super::{Failover, PAUSE};
 use crate::ClientError;
 
@@ -43,7 +44,7 @@ impl Position {
 #[derive(Debug)]
 pub(crate) struct Handover {
     pub position: watch::Receiver<Position>,
-    pub successors: mpsc::UnboundedReceiver<Opened>,
+    pub successors: mpsc::UnboundedReceiver<Source>,
     task: AbortHandle,
 }
 
@@ -51,15 +52,20 @@ impl Handover {
     /// Starts to watch the master of `first`. `reopen` subscribes at any master.
     pub fn start(
         failover: Failover,
-        first: &Opened,
+        first: Opened,
         reopen: impl Fn() -> BoxFuture<'static, Result<Opened, ClientError>> + Send + 'static,
-    ) -> Self {
-        let (published, position) = watch::channel(Position::of(first));
+    ) -> (Source, Self) {
+        let (published, position) = watch::channel(Position::of(&first));
+        let first = Source::new(first.0, first.1.into_body());
+        let mut current = first.clone();
         let (opened, successors) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
             loop {
-                let address = published.borrow().address.clone();
-                failover.lost(&address).await;
+                failover.lost(&current.address).await;
+                // A closed stream ends, and the application decides whether to subscribe again.
+                if current.has_ended().await {
+                    return;
+                }
                 published.send_modify(|it| it.is_moving = true);
                 let mut result = reopen().await;
                 while result.as_ref().is_err_and(is_temporary) {
@@ -73,24 +79,26 @@ impl Handover {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                     continue;
                 };
+                let next = Position::of(&successor);
+                current = Source::new(successor.0, successor.1.into_body());
                 // The reader must see the successor and its position together.
                 published.send_modify(|position| {
-                    let next = Position::of(&successor);
-                    if opened.send(successor).is_ok() {
+                    if opened.send(current.clone()).is_ok() {
                         *position = next;
                     }
                 });
             }
         });
-        Self {
+        let handover = Self {
             position,
             successors,
             task: task.abort_handle(),
-        }
+        };
+        (first, handover)
     }
 
     /// Waits for a move that is in progress, and returns the stream's successor if it has one.
-    pub async fn outcome(&mut self) -> Option<Opened> {
+    pub async fn outcome(&mut self) -> Option<Source> {
         self.position.wait_for(|it| !it.is_moving).await.ok()?;
         self.successors.try_recv().ok()
     }

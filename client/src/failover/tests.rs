@@ -268,3 +268,21 @@ async fn subscription_never_settles_for_an_attempt_that_a_later_one_replaces() {
     let _new = second.answer(200);
     assert_eq!(soon(subscribed).await.unwrap().1.address(), b.address);
 }
+
+#[tokio::test]
+async fn closed_stream_ends_instead_of_moving_even_if_it_is_not_being_read() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    let subscribed = subscribe(masters.clone());
+    emit(&a.next().await.answer(200), None);
+    let (_scheduler, mut stream) = soon(subscribed).await.unwrap();
+    a.readiness.send_replace(None);
+    soon(async {
+        while masters.known()[0] != b.address {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    assert!(soon(stream.next()).await.unwrap().is_some());
+    assert_eq!(soon(stream.next()).await.unwrap(), None);
+    assert!(!b.has_request().await);
+}
