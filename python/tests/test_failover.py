@@ -126,6 +126,7 @@ def test_async_clients_that_were_given_only_the_frozen_leader_continue(quorum: C
     asyncio.run(scenario())
 
 
+@pytest.mark.usefixtures("no_timeouts")
 def test_logs_and_lookups_need_no_quorum(quorum: Cluster) -> None:
     masters = quorum.leader_first()
     with Jobs(masters) as jobs, Services(masters) as services, Services(masters[2]) as last:
