@@ -11,6 +11,8 @@ use crate::output;
 
 /// How long only a current answer is accepted. It is longer than an election.
 const HEAD_START: Duration = Duration::from_secs(2);
+/// How long the leader then has to find an object that the stale state lacks.
+const SECOND_OPINION: Duration = Duration::from_secs(5);
 /// A younger state is as good as a current one.
 const REPORTED_AGE_MIN: Duration = Duration::from_secs(1);
 
@@ -59,8 +61,11 @@ pub async fn prefer<T>(
         result = &mut current => (result, None),
         stale = delayed => match stale {
             Ok(value) => return Ok(value),
-            // The leader may know an object that the stale state lacks.
-            Err(refusal) => (current.await, Some(refusal)),
+            Err(error) if is_outage(&error) => (current.await, Some(error)),
+            Err(refusal) => match tokio::time::timeout(SECOND_OPINION, current).await {
+                Ok(result) => (result, Some(refusal)),
+                Err(_elapsed) => return Err(refusal),
+            },
         },
     };
     if !result.as_ref().is_err_and(is_outage) {
@@ -73,5 +78,19 @@ pub async fn prefer<T>(
     match stale.as_ref().is_err_and(is_outage) {
         true => result,
         false => stale,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn mistyped_name_is_reported_although_no_leader_ever_answers() {
+        let read = prefer::<()>(std::future::pending(), async {
+            anyhow::bail!("unknown job")
+        });
+        let result = tokio::time::timeout(Duration::from_secs(60), read).await;
+        assert_eq!(result.unwrap().unwrap_err().to_string(), "unknown job");
     }
 }
