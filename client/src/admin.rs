@@ -184,9 +184,12 @@ impl Admin {
         let attempt = |address: String| async move {
             Ok(unless_denied(self.status(&address).await)?.map(|_| address))
         };
-        // The user has chosen whose copy to save, so no other member stands in.
+        // The user has chosen whose copy to save, so another member is the last resort.
         let given = Failover::new(self.masters.pinned(), Http::default());
-        given.ask(&Retries::default(), attempt).await?
+        match given.ask(&Retries::default(), attempt).await {
+            Ok(found) => found,
+            Err(_) => self.failover().ask(&Retries::default(), attempt).await?,
+        }
     }
 
     /// Returns the leader's `host:port`, from the first responding member that knows it. A leader
@@ -222,6 +225,11 @@ pub struct SnapshotPieces {
 }
 
 impl SnapshotPieces {
+    /// Returns the address of the master whose state this is.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Returns the next bytes, or `None` at the end of the file.
     ///
     /// # Errors

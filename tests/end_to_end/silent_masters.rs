@@ -47,6 +47,11 @@ async fn commands_continue_when_their_only_given_master_is_frozen_or_dead() -> R
         expect(&cluster, given, command, expected).await;
     }
     cluster.masters[leader].kill();
+    let backup = format!(
+        "snapshot save --stale --no-key {}/backup",
+        cluster.dir.path().display()
+    );
+    expect(&cluster, given, &backup, "saving the state of 127.0.0.1").await;
     expect(&cluster, given, "status", "2 of 3 voters up").await;
     Ok(())
 }

@@ -149,6 +149,10 @@ fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
             admin.save_snapshot(flags.stale).await
         });
         let mut pieces = opened.await?;
+        let (given, source) = (flags.target.masters.addresses(), pieces.address());
+        if flags.stale && given.iter().all(|it| it != source) {
+            eprintln!("warning: no given master responds; saving the state of {source}");
+        }
         while let Some(piece) = pieces.next().await? {
             file.write_all(&piece).with_context(cannot)?;
         }
