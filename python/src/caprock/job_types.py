@@ -367,6 +367,8 @@ class JobStatus(_JobStatus, total=False):
     """Up to 100 finished attempts of all runs, oldest first. If there are more, the successes and then the oldest are left out."""
     unhealthy: int
     """The number of a service's instances that run but fail a health check, if there are any."""
+    unreachable: int
+    """How many of the tasks that count as running are on agents without contact, if there are any."""
     volumes: list[VolumeSummary]
     """The persistent volumes that belong to the name of a service."""
 
@@ -413,6 +415,8 @@ class JobSummary(_JobSummary, total=False):
     """Absent for the default team."""
     unhealthy: int
     """The number of a service's instances that run but fail a health check, if there are any."""
+    unreachable: int
+    """How many of the tasks that count as running are on agents without contact, if there are any."""
 
 
 class JobTasks(TypedDict):
@@ -439,6 +443,8 @@ class _LogPiece(TypedDict):
 class LogPiece(_LogPiece, total=False):
     """A part of the output of one attempt."""
 
+    state_age_ms: int
+    """If no leader was asked, the age of the state from which the attempt was chosen. The output itself is current."""
     task: str
     """The task ID of the attempt. It is absent until the first attempt has been launched."""
 
@@ -664,6 +670,8 @@ class ServiceSummary(_ServiceSummary, total=False):
     """How an instance of a job has last failed, while too few of them are healthy."""
     team: str
     """`None` is the default team."""
+    unreachable: int
+    """How many of the healthy instances are on agents without contact, if there are any. They stay listed while the service has no others."""
 
 
 class _Sidecar(TypedDict):
