@@ -60,7 +60,8 @@ async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
             }
             () = tokio::time::sleep(CHECK_INTERVAL) => {
                 let answers: Vec<_> = answers.iter().map(|(_, answer)| answer).collect();
-                match started.elapsed() >= limit || is_complete(&admin, &answers, answered_at).await {
+                let is_late = started.elapsed() >= limit;
+                match is_late || is_complete(&admin, &answers, answered_at).await {
                     true => break,
                     false => continue,
                 }
