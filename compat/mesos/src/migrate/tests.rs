@@ -201,7 +201,7 @@ fn framework_outlasts_its_failover_timeout_while_an_old_master_leads() {
     let mut rig = Rig::new();
     let scheduler = rig.leader.subscribe(framework());
     rig.leader.step(Input::SessionClosed(scheduler.session));
-    for _ in 0..10 {
+    for _ in 0..30 {
         rig.leader.pass(30_000);
         let request = RequestId(rig.leader.fresh());
         rig.leader.step(Input::Migrate {
@@ -210,7 +210,8 @@ fn framework_outlasts_its_failover_timeout_while_an_old_master_leads() {
             step: MigrationStep::MesosLeads,
         });
     }
-    rig.leader.pass(59_000);
+    // The reconnect grace applies, because it is longer than the failover timeout.
+    rig.leader.pass(599_000);
     assert_eq!(rig.leader.registry.frameworks().count(), 1);
     rig.leader.pass(2_000);
     assert_eq!(rig.leader.registry.frameworks().count(), 0);
