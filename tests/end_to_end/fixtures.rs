@@ -72,7 +72,11 @@ fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
             let fields = job.as_object_mut().context("no job")?;
             fields.remove("expected_ms");
         }
+        forget_later_ends(job.get_mut("timeline"));
         let runs = job["runs"].as_array_mut().context("no runs")?;
+        for run in runs.iter_mut() {
+            forget_later_ends(run.get_mut("attempts"));
+        }
         // The state of a live task depends on whether its agent is connected.
         let live = runs.iter_mut().filter(|run| run["state"] == "running");
         for run in live.filter_map(Value::as_object_mut) {
@@ -80,6 +84,16 @@ fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The agent was connected until the data was saved. A task that ended as unreachable was therefore
+/// ended by the master that opened the data, at that master's time.
+fn forget_later_ends(attempts: Option<&mut Value>) {
+    let attempts = attempts.and_then(Value::as_array_mut).into_iter().flatten();
+    let later = attempts.filter(|it| it["state"] == "TASK_UNREACHABLE");
+    for attempt in later.filter_map(Value::as_object_mut) {
+        attempt.remove("ended_at");
+    }
 }
 
 #[tokio::test]
