@@ -188,7 +188,7 @@ groups:
           description: >-
             `caprock agent list` lists them. Restart them with the same command line to recover
             their tasks. Mark agents that will not return as gone.
-          runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
+          runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20disconnected
 
       - alert: CaprockAgentUnhealthy
         expr: sum by (cluster) (caprock_health_problems{kind="agents_unhealthy"})
