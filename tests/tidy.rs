@@ -272,7 +272,7 @@ fn only_the_raft_store_uses_openraft() {
 #[test]
 fn only_the_verifier_of_tokens_creates_a_bearer() {
     let allowed = [
-        "master/access/src/access/authenticator.rs",
+        "master/access/src/authenticator.rs",
         "master/keys/src/bearer.rs",
     ];
     let creates = |(path, text): &(String, String)| {

@@ -10,7 +10,7 @@ use caprock_master_state::published::Published;
 use caprock_model::FrameworkId;
 use http::HeaderMap;
 
-use crate::access::{Acls, Authenticator};
+use crate::{Acls, Authenticator};
 
 /// The access with which an operator's request began.
 #[derive(Debug, Clone)]

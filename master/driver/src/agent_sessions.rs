@@ -26,8 +26,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::DriverHandle;
 use crate::agent_versions::AgentVersions;
-use crate::driver::DriverHandle;
 use crate::takeover::Takeover;
 
 /// The metadata key of a Mesos agent's CRAM-MD5 proof, which the leader verifies again.
@@ -171,7 +171,7 @@ impl AgentService {
             ..origin
         };
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
-        let mut expander = crate::driver::Expander::new(&hello);
+        let mut expander = crate::Expander::new(&hello);
         let opened = self.driver.agent_opened(hello, orders, last_read).await;
         let Some((session, ended)) = opened else {
             return Err(Status::unavailable("this master is stopping"));

@@ -7,7 +7,7 @@ use caprock_process::supervise;
 use tokio::task::JoinSet;
 
 use crate::backups::{self, BackupTask};
-use crate::keys;
+use crate::keyring;
 use crate::pki::{self, Pki};
 use crate::secrets::environments::InUse;
 use crate::secrets::{self, SecretStore};
@@ -21,7 +21,7 @@ pub fn start(
     backup_task: &Arc<BackupTask>,
 ) {
     chores.spawn(restarting("scheduled snapshots", backup_task, backups::run));
-    chores.spawn(restarting("keys", &pki.keys, keys::keep));
+    chores.spawn(restarting("keys", &pki.keys, keyring::keep));
     chores.spawn(restarting("certificates", pki, pki::keep));
     let secrets = Arc::clone(secrets);
     let keep = move || secrets::keep(Arc::clone(&secrets), Arc::clone(&in_use));

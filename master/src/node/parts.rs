@@ -18,7 +18,7 @@ use caprock_master_driver::jobs::{self, JobsHandle, RunnerContext};
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Driver, DriverHandle};
 use caprock_master_keys::backups::{BackupTask, Backups};
-use caprock_master_keys::keys::{Keys, Needs};
+use caprock_master_keys::keyring::{Keys, Needs};
 use caprock_master_keys::pki::{Keystore, Pki};
 use caprock_master_keys::secrets::SecretStore;
 use caprock_master_keys::secrets::identity::KeyCache;

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Admission, lock};
-use crate::access::Caller;
+use crate::Caller;
 
 /// The number of clients that have metrics of their own.
 const CLIENTS_WITH_METRICS: usize = 20;

@@ -10,7 +10,7 @@ use caprock_model::{AgentId, FrameworkId, Millis, Resources, job_runner};
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, InverseOffer, Resource, TaskState};
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
-use crate::access::Viewer;
+use crate::Viewer;
 
 /// The state as readers see it.
 #[derive(Debug)]

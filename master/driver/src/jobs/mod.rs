@@ -38,7 +38,7 @@ pub use handle::JobsHandle;
 pub use last_known::LastKnown;
 use session::{Failure, Mode, Session};
 
-use crate::driver::DriverHandle;
+use crate::DriverHandle;
 use crate::framework_metrics::FrameworkMetrics;
 
 /// The delay before the runner restarts after a failed write.

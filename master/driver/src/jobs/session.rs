@@ -20,7 +20,7 @@ use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
 use super::{Answer, RunnerContext, Work, time_zones};
-use crate::driver::{Answer as CallAnswer, EventStream};
+use crate::{Answer as CallAnswer, EventStream};
 
 /// The maximum number of requests in one step.
 const BATCH: usize = 512;

@@ -20,7 +20,7 @@ use tonic::Status;
 use super::issue::{propose, refused};
 use super::unlock::status_of;
 use super::{Keystore, Pki};
-use crate::keys::Holders;
+use crate::keyring::Holders;
 
 impl Keystore {
     /// Returns the signing CA, with its private key.

@@ -97,7 +97,7 @@ impl Keystore {
         let mut renewed = Ok(());
         if self.needs_renewal(pki, registry.pki(), &signing) {
             // An older leader takes the renewal as proof that this master has the unlock key. A
-            // master that cannot get it must still renew, and `keys::keep` reports that.
+            // master that cannot get it must still renew, and `keyring::keep` reports that.
             drop(self.signing(pki).await);
             renewed = self.renew(pki, &signing).await;
         }

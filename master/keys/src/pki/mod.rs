@@ -42,7 +42,7 @@ use caprock_tls::{Material, Mode, Role, Tls};
 use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
-use crate::keys::{Keyring, Keys};
+use crate::keyring::{Keyring, Keys};
 pub(crate) use keep::keep;
 
 /// How long a single-member cluster may take to create its CA.

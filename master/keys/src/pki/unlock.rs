@@ -1,4 +1,4 @@
-//! Opens and seals the CA's private key with the unlock key. `crate::keys` stores and shares that.
+//! Opens and seals the CA's private key with the unlock key. `keyring` stores and shares that.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use caprock_raft_store::Purpose;
 use tonic::Status;
 
 use super::{Keystore, Pki};
-use crate::keys::{Holders, KeyError, Wanted};
+use crate::keyring::{Holders, KeyError, Wanted};
 
 impl Keystore {
     /// Returns the key that decrypts this sealed CA key, for a backup. Returns `Ok(None)` if that

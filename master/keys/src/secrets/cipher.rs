@@ -7,7 +7,7 @@ use caprock_raft_store::Purpose;
 use futures::future::BoxFuture;
 
 use super::{SecretError, SecretStore};
-use crate::keys::{Holders, KeyError, Wanted, key_id};
+use crate::keyring::{Holders, KeyError, Wanted, key_id};
 
 /// The current key, in a form that can encrypt but not decrypt. Other crates get only this.
 pub struct Sealer(UnlockKey);

@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::{SecretStore, cipher, identity};
-use crate::keys::{KeyError, Wanted};
+use crate::keyring::{KeyError, Wanted};
 use crate::pki::names::member_hosts;
 
 /// Serves `caprock.secrets.Secrets`.

@@ -4,7 +4,7 @@
 //! ```text
 //!   PUT /secrets/NAME ──► API ───► encrypt ──► the log
 //!                                     ▲           │
-//!                          crate::keys ──► decrypt ──► grpc ──► the agent of the task
+//!                          crate::keyring ──► decrypt ──► grpc ──► the agent of the task
 //! ```
 //!
 //! `cipher` chooses the key, `rotation` re-encrypts secrets, and [`restore`] gives a restored
@@ -34,9 +34,9 @@ use caprock_registry::Registry;
 use caprock_tls::Tls;
 use http::StatusCode;
 
-use crate::keys::{KeyError, Keys};
+use crate::keyring::{KeyError, Keys};
 
-pub use crate::keys::key_id;
+pub use crate::keyring::key_id;
 pub(crate) use cipher::keys_for_backup;
 pub(crate) use rotation::{keep, rotate_key};
 

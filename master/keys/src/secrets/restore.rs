@@ -5,7 +5,7 @@ use std::path::Path;
 use caprock_pki::{IdentityError, UnlockKey};
 use caprock_registry::Registry;
 
-use crate::keys::{SECRETS_FILE, key_id};
+use crate::keyring::{SECRETS_FILE, key_id};
 use crate::pki::restore::Keys;
 
 /// A snapshot has secrets that none of the given keys decrypts. Nothing has been written.

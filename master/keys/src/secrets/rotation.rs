@@ -11,7 +11,7 @@ use caprock_proto::caprock::registry::{ResealSecrets, SecretRecord};
 
 use super::environments::{InUse, delete_unused};
 use super::{SecretError, SecretStore, cipher, identity, key_id, propose};
-use crate::keys::Holders;
+use crate::keyring::Holders;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

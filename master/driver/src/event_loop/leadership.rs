@@ -10,7 +10,7 @@ use caprock_proto::caprock::session;
 use caprock_raft_store::Leadership;
 
 use super::Driver;
-use crate::driver::agents::Stamp;
+use crate::agents::Stamp;
 
 impl Driver {
     pub(super) fn follow_leadership(&mut self, leadership: &Leadership) {

@@ -5,8 +5,8 @@ use caprock_model::team;
 use caprock_proto::mesos::v1::{FrameworkInfo, Resource};
 use caprock_registry::{Executor, Framework, Task};
 
-use super::Caller;
-use super::owners::{self, TaskOwner};
+use crate::Caller;
+use crate::owners::{self, TaskOwner};
 
 /// A reader from whom the ACLs may hide something.
 #[derive(Debug, Clone)]

@@ -1,20 +1,4 @@
-//! The loop that owns the leader's state machine: feeds it inputs and carries out its effects.
-//!
-//! ```text
-//!   http ──► DriverHandle ──┐                        ┌──► proposer ──► raft-store
-//!   grpc ──► (commands) ────┼──► event_loop ─ step ──┼──► scheduler_streams ──► schedulers
-//!   timers, applied ────────┘        │               └──► agents ────► agent streams
-//!                                    └──► published view (before the effects)
-//! ```
-
-mod agent_queues;
-mod agents;
-mod announcements;
-mod event_loop;
-mod proposer;
-mod scheduler_streams;
-mod spool;
-mod timers;
+//! The commands that handlers send to the event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,11 +18,9 @@ use caprock_proto::mesos::v1::scheduler;
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use agent_queues::AgentBudgets;
-pub use agent_queues::{Expander, Queued};
-use agents::AgentStream;
-pub use event_loop::{Driver, DriverSettings};
-pub use scheduler_streams::{Answer, EventStream};
+use crate::agent_queues::{AgentBudgets, Queued};
+use crate::agents::AgentStream;
+use crate::scheduler_streams::Answer;
 
 /// The number of commands that can be queued. Senders wait when the queue is full.
 const COMMAND_QUEUE: usize = 4_096;
@@ -109,7 +91,7 @@ pub(crate) enum Command {
 
 /// The other end of the handle.
 #[derive(Debug)]
-pub struct Commands(mpsc::Receiver<Command>);
+pub struct Commands(pub(crate) mpsc::Receiver<Command>);
 
 /// The handle through which HTTP and gRPC handlers send commands to the driver.
 #[derive(Debug, Clone)]

@@ -22,7 +22,7 @@ use http::Request;
 use http::request::Parts;
 use tonic::Status;
 
-use crate::access::{Acls, Authenticator, Caller};
+use crate::{Acls, Authenticator, Caller};
 
 /// Headers that only masters and gateways add, to the requests that they forward.
 const BETWEEN_MEMBERS: [http::HeaderName; 5] =

@@ -8,7 +8,7 @@ use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, TaskInfo, Volume, container_info};
 
 /// Returns the tasks of an ACCEPT that this principal may not run, and why.
-pub(super) fn denied_tasks(
+pub(crate) fn denied_tasks(
     rights: &Rights,
     framework: Owner<'_>,
     operations: &[Operation],
@@ -94,7 +94,7 @@ mod tests {
     use caprock_proto::MesosMessage;
 
     use super::*;
-    use crate::access::Acls;
+    use crate::Acls;
 
     fn acls(json: &str) -> Acls {
         serde_json::from_str(json).unwrap()

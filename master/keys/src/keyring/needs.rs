@@ -13,7 +13,7 @@ use caprock_proto::caprock::registry::IdentityRole;
 use caprock_raft_store::{HeldKeys, Key, KeyId, KeySource, Purpose};
 use caprock_tls::{Mode, Tls};
 
-use super::keyring::{id_of, short_hash};
+use super::local::{id_of, short_hash};
 use super::{Keyring, Wanted};
 
 /// Compares the registry with the keyring.

@@ -57,7 +57,7 @@ impl Acls {
     }
 
     /// Returns how often the file or the groups have changed, which outdates cached responses.
-    pub(super) fn reloads(&self) -> u64 {
+    pub(crate) fn reloads(&self) -> u64 {
         self.reloads.load(Ordering::SeqCst) + self.callers.changes()
     }
 
@@ -73,14 +73,14 @@ impl Acls {
     }
 
     /// Returns the current rights of a principal.
-    pub(super) fn rights(&self, principal: Option<&str>) -> Rights {
+    pub(crate) fn rights(&self, principal: Option<&str>) -> Rights {
         Rights::new(self.common(), principal)
     }
 
     /// Returns whether this principal may run an agent. If the ACL file has no list for this
     /// action, every agent may register, even if `permissive` is false, so that older ACL files do
     /// not lock agents out.
-    pub(super) fn may_register_agent(&self, principal: Option<&str>) -> bool {
+    pub(crate) fn may_register_agent(&self, principal: Option<&str>) -> bool {
         let (rules, action) = (self.common(), Action::RegisterAgents);
         !rules.has_list(action) || rules.allows(action, principal, None)
     }
@@ -92,7 +92,7 @@ mod tests {
     use caprock_proto::mesos::v1::FrameworkInfo;
 
     use super::*;
-    use crate::access::frameworks::may_teardown;
+    use crate::frameworks::may_teardown;
 
     impl Acls {
         fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {

@@ -14,10 +14,10 @@ use caprock_proto::caprock::registry::{ChangeTeam, RequestKill};
 use caprock_registry::{Framework, Registry, Task};
 use http::StatusCode;
 
-use super::frameworks::may_teardown;
-use super::operations::Operations;
-use super::owners::TaskOwner;
-use super::{Caller, check_exists};
+use crate::frameworks::may_teardown;
+use crate::operations::Operations;
+use crate::owners::TaskOwner;
+use crate::{Caller, check_exists};
 
 /// A change that its caller may make.
 #[derive(Debug)]
@@ -205,7 +205,7 @@ mod tests {
     use caprock_registry::Limits;
 
     use super::*;
-    use crate::access::Acls;
+    use crate::Acls;
 
     #[test]
     fn drain_with_mark_gone_needs_both_actions() {

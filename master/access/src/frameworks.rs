@@ -6,8 +6,8 @@ use caprock_proto::mesos::v1::scheduler::Call;
 use caprock_proto::mesos::v1::{FrameworkId, FrameworkInfo};
 use caprock_registry::Registry;
 
-use super::operations::Operations;
-use super::{Acls, owners, secrets, users};
+use crate::operations::Operations;
+use crate::{Acls, owners, secrets, users};
 
 impl Acls {
     /// Records in `sender` which parts of a call the ACLs deny, and binds the call to the

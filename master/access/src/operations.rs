@@ -6,11 +6,11 @@ use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::Type;
 
-use super::owners::{role_of, team_of_resource};
+use crate::owners::{role_of, team_of_resource};
 
 /// The permissions of one principal for operations on resources.
 #[derive(Debug)]
-pub(super) struct Operations<'a>(pub &'a Rights);
+pub(crate) struct Operations<'a>(pub &'a Rights);
 
 fn reserver_of(resource: &Resource) -> Option<&str> {
     let last = resource
@@ -133,7 +133,7 @@ mod tests {
     use caprock_proto::mesos::v1::resource::ReservationInfo;
 
     use super::*;
-    use crate::access::Acls;
+    use crate::Acls;
 
     fn reserved(role: &str, principal: &str) -> Vec<Resource> {
         let mut resources = Resources::parse("cpus:1", "*").unwrap().to_protos();

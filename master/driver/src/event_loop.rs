@@ -21,12 +21,12 @@ use caprock_raft_store::Leadership;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::agents::Agents;
-use super::announcements::Announcements;
-use super::proposer::{Ended, Proposer};
-use super::scheduler_streams::Sessions;
-use super::timers::Timers;
-use super::{Command, Commands};
+use crate::agents::Agents;
+use crate::announcements::Announcements;
+use crate::handle::{Command, Commands};
+use crate::proposer::{Ended, Proposer};
+use crate::scheduler_streams::Sessions;
+use crate::timers::Timers;
 
 /// The maximum number of inputs of one kind per turn.
 const BATCH: usize = 512;

@@ -5,7 +5,7 @@ use caprock_model::team::{self, Team};
 use caprock_proto::caprock::registry::SecretRecord;
 use caprock_registry::{Framework, Registry};
 
-use super::{Caller, owners};
+use crate::{Caller, owners};
 
 impl Caller {
     /// Returns the secrets that the caller may use or manage. The environments of scripts are not

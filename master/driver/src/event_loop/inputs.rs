@@ -12,8 +12,10 @@ use caprock_proto::mesos::v1::scheduler;
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::driver::proposer::Ended;
-use crate::driver::{AgentStream, Answer, Command};
+use crate::Answer;
+use crate::agents::AgentStream;
+use crate::handle::Command;
+use crate::proposer::Ended;
 
 impl Driver {
     /// Handles a command. Any resulting proposals are attributed to its sender.

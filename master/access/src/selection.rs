@@ -5,7 +5,7 @@ use caprock_http::{Reply, reply};
 use caprock_model::team::{self, Teams};
 use http::StatusCode;
 
-use super::Caller;
+use crate::Caller;
 
 /// The team in which names are resolved and objects are created.
 #[derive(Debug, Clone, Default)]

@@ -11,7 +11,7 @@ use caprock_leader::{Reply, RequestId, SessionId, SubscribeError};
 use caprock_proto::mesos::v1::scheduler::Event;
 use tokio::sync::{mpsc, oneshot};
 
-use super::spool::Spool;
+use crate::spool::Spool;
 
 /// The response to a waiting HTTP request.
 #[derive(Debug)]

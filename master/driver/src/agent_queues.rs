@@ -13,7 +13,7 @@ use caprock_proto::caprock::session::{FromMaster, Hello, Order, from_agent, from
 use caprock_proto::mesos::v1::FrameworkInfo;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::agents::Stamp;
+use crate::agents::Stamp;
 
 /// A number of bytes that queued messages share.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ impl Budget {
 
 /// The budgets that all agents share.
 #[derive(Debug, Clone)]
-pub(super) struct AgentBudgets {
+pub(crate) struct AgentBudgets {
     incoming: Budget,
     outgoing: Budget,
     dropped: Arc<AtomicU64>,
@@ -88,7 +88,7 @@ pub struct StreamBudget {
 
 impl StreamBudget {
     /// Prepares a message for the queue, or returns `None` if it must be dropped.
-    pub(super) fn charge(&self, stamp: Stamp, content: Content) -> Option<Box<Queued>> {
+    pub(crate) fn charge(&self, stamp: Stamp, content: Content) -> Option<Box<Queued>> {
         let permits = match content.relayed_bytes() {
             None => None,
             Some(size) => {
@@ -111,7 +111,7 @@ impl StreamBudget {
 
 /// What the driver sends to an agent.
 #[derive(Debug)]
-pub(super) enum Content {
+pub(crate) enum Content {
     Message(Box<from_master::Message>),
     Order(Box<SharedOrder>),
 }

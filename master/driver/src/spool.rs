@@ -19,7 +19,7 @@ const BLOCK_BYTES: usize = 32 << 10;
 
 /// The events that follow those in the channel.
 #[derive(Debug)]
-pub(super) struct Spool {
+pub(crate) struct Spool {
     account: Account,
     /// The size of the events that were left to the channel since it was last empty.
     channel_bytes: usize,

@@ -2,7 +2,7 @@
 //! snapshot is useless without them.
 //!
 //! ```text
-//!   other masters ◄──► sharing ──► keyring ──► pki, secrets
+//!   other masters ◄──► sharing ───► local ───► pki, secrets
 //!                        ▲            │
 //!   registry ──► needs ──► keep       └──► needs ──► heartbeats ──► caprock-quorum: usable?
 //! ```
@@ -12,7 +12,7 @@
 //! is not usable.
 
 mod keep;
-mod keyring;
+mod local;
 mod needs;
 mod sharing;
 
@@ -24,8 +24,8 @@ use caprock_pki::IdentityError;
 use caprock_tls::Tls;
 
 pub(crate) use keep::keep;
-pub use keyring::key_id;
-pub(crate) use keyring::{Keyring, SECRETS_FILE, Wanted};
+pub use local::key_id;
+pub(crate) use local::{Keyring, SECRETS_FILE, Wanted};
 pub use needs::Needs;
 pub(crate) use sharing::Holders;
 

@@ -9,9 +9,9 @@ use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler::Event;
 
 use super::Driver;
-use crate::driver::agent_queues::Content;
-use crate::driver::proposer::LeadershipId;
-use crate::driver::scheduler_streams::Undelivered;
+use crate::agent_queues::Content;
+use crate::proposer::LeadershipId;
+use crate::scheduler_streams::Undelivered;
 
 impl Driver {
     pub(super) fn carry_out(&mut self, effect: Effect) {

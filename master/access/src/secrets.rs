@@ -12,7 +12,7 @@ use caprock_registry::Registry;
 
 /// Makes the secrets of an ACCEPT refer to those of the framework's team. Returns the tasks
 /// with a secret that this principal may not use there, and why.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     rights: &Rights,
     team: Option<&str>,
     operations: &mut [Operation],

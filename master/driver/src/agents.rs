@@ -11,7 +11,7 @@ use caprock_master_state::audit::Requester;
 use caprock_proto::caprock::session::{Hello, Members, from_master};
 use tokio::sync::{mpsc, oneshot};
 
-use super::agent_queues::{Content, Queued, StreamBudget};
+use crate::agent_queues::{Content, Queued, StreamBudget};
 
 /// One stream as the driver holds it. Dropping it ends the stream in both directions.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Agents {
 
     /// Queues a message without waiting. Returns false if the agent has disconnected or is not
     /// reading.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         session: AgentSessionId,
         stamp: Stamp,
@@ -169,7 +169,7 @@ impl Agents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::agent_queues::AgentBudgets;
+    use crate::agent_queues::AgentBudgets;
 
     const STAMP: Stamp = Stamp {
         epoch: 1,

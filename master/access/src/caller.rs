@@ -8,7 +8,7 @@ use caprock_auth::policy::{Denied, Rule};
 use caprock_http::query;
 use http::request::Parts;
 
-use super::Acls;
+use crate::Acls;
 
 /// The sender of one request. Its rights are those from when it was created, so all decisions about
 /// the request agree. A clone is cheap.
@@ -16,7 +16,7 @@ use super::Acls;
 pub struct Caller {
     rights: Rights,
     /// The query parameter `team`.
-    pub(super) named_team: Option<Arc<str>>,
+    pub(crate) named_team: Option<Arc<str>>,
     acls: Arc<Acls>,
 }
 
@@ -73,7 +73,7 @@ impl Caller {
         self.denial(action, team).into()
     }
 
-    pub(super) fn require(&self, action: Action, object: Option<&str>) -> Result<(), Denied> {
+    pub(crate) fn require(&self, action: Action, object: Option<&str>) -> Result<(), Denied> {
         match self.allows(action, object) {
             true => Ok(()),
             false => Err(self.denied(action, None)),

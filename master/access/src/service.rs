@@ -17,7 +17,7 @@ use caprock_tls::{Identity, Peer, Role};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use crate::access::{self, Access};
+use crate::{Access, check_agent, check_registration};
 
 #[derive(Debug)]
 pub struct AccessService {
@@ -40,7 +40,7 @@ impl access_server::Access for AccessService {
         &self,
         request: Request<TeamsRequest>,
     ) -> Result<Response<TeamsResponse>, Status> {
-        access::check_registration(&self.access, request.extensions().get())?;
+        check_registration(&self.access, request.extensions().get())?;
         let is_leader = self.store.current_leadership().leading_term().is_some();
         let leads = is_leader && self.store.has_quorum_lease();
         let (epoch, registry) = (self.store.epoch(), self.published.registry_to_keep());
@@ -88,8 +88,8 @@ impl access_server::Access for AccessService {
         let (peer, session) = (request.extensions().get::<Peer>(), request.get_ref());
         // A master reports the sessions that it proxies to Mesos agents and to older ones.
         if peer.and_then(Peer::identity).map(Identity::role) != Some(Role::Master) {
-            access::check_registration(&self.access, peer)?;
-            access::check_agent(&self.access, peer, &session.agent_id)?;
+            check_registration(&self.access, peer)?;
+            check_agent(&self.access, peer, &session.agent_id)?;
         }
         if session.id.is_empty() || session.agent_id.is_empty() {
             return Err(Status::invalid_argument(

@@ -5,7 +5,7 @@ use caprock_model::team::{self, Team, Teams};
 use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::{ChangeTeam, IdentityRole, TeamMember};
 
-use super::Access;
+use crate::Access;
 
 /// Writes the member of a change as its team lists it, or would list it.
 pub fn respell(teams: &Teams, call: &mut ChangeTeam) {

@@ -33,7 +33,7 @@ pub(super) fn short_hash(bytes: &[u8]) -> KeyId {
     std::array::from_fn(|index| hash[index])
 }
 
-/// Describes a key that is looked for.
+/// Identifies a key by what it decrypts, or by its ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// The key that opens this sealed private key. The record of a CA does not name its key.

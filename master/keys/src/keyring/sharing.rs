@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use super::keyring::id_of;
+use super::local::id_of;
 use super::{KeyError, Keys, Wanted, key_id};
 
 /// The timeout for fetching a key. A request that asks a member to store a key may take twice as
