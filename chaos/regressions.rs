@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Cargo runs a test in the directory of its crate.
 const FILE: &str = "regressions.txt";
-/// What `script/explore-seeds` writes in the place of a mark.
+/// What `script/chaos/explore-seeds` writes in the place of a mark.
 const UNNAMED: &str = "?";
 /// The search starts after the fixed seeds, so that it repeats none of them.
 const FIRST_SEARCHED: u64 = 1_000;
@@ -78,8 +78,9 @@ pub fn check(searched: u64, run: impl Fn(u64, &[&str]) -> Marks) {
         let mut candidates = listed.chain(FIRST_SEARCHED..FIRST_SEARCHED + searched);
         let Some(found) = candidates.find(reaches) else {
             problems.push(format!(
-                "neither seed {seed} nor {searched} others reach {mark}: run `script/explore-seeds \
-                 --renew`, or replace the line with a test of that state"
+                "neither seed {seed} nor {searched} others reach {mark}: run \
+                 `script/chaos/explore-seeds --renew`, or replace the line with a test of that \
+                 state"
             ));
             continue;
         };

@@ -303,7 +303,7 @@ fn specification() -> (Vec<String>, Vec<String>) {
     (rows(promises), rows(failures))
 }
 
-/// `script/broken-promises` runs the deliberate faults that the second table lists.
+/// `script/chaos/broken-promises` runs the deliberate faults that the second table lists.
 #[test]
 fn every_promise_can_be_broken_on_purpose() {
     let (promises, failures) = specification();

@@ -26,19 +26,19 @@ jobs:
       matrix:
         command:
           - script/demo && script/test --quick
-          - script/soak 60
-          - script/broken-promises
+          - script/chaos/soak 60
+          - script/chaos/broken-promises
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade adfa61a7
           - script/rolling-upgrade b59d11f5
-          - script/test-cgroup2
+          - script/suites/cgroup2
           - script/test-systemd b59d11f5
-          - script/test-power-failure
-          - script/test-spark
-          - script/test-matrix
-          - script/test-examples
-          - script/test-packages cargo
+          - script/suites/power-failure
+          - script/suites/spark
+          - script/suites/matrix
+          - script/suites/examples
+          - script/suites/packages cargo
     steps:
       - uses: actions/checkout@v4
         with:

@@ -33,10 +33,10 @@ jobs:
       - name: Check that the Debian package installs and runs
         run: apt-get install --yes ./packages/*.deb && caprock version
       - name: Run the demo and open the data of earlier releases with each package
-        run: script/test-release packages/*
+        run: script/suites/release packages/*
       - name: Publish the profile, with which the binary can be built again
         run: |
-          . script/env
+          . script/lib/env
           cp "$CARGO_TARGET_DIR"/*/release/caprock.profdata "packages/caprock-${{ matrix.architecture }}.profdata"
         shell: bash
       - uses: actions/upload-artifact@v4

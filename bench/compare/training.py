@@ -1,4 +1,4 @@
-"""Runs the workloads from which `script/build-program --profile-guided` records its profile.
+"""Runs the workloads that `script/release/build-program --profile-guided` profiles.
 
 They are short versions of the benchmarks: writes, reads, launches, jobs, snapshots and failovers,
 with and without TLS. Their figures mean nothing, because the binary is instrumented.

@@ -3,7 +3,7 @@
 pub(crate) use caprock_model::faults::is;
 
 caprock_model::declare_faults! {
-    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
+    // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 
     /// A leader stops immediately, without transferring leadership.
     StopAtOnce,

@@ -1,6 +1,6 @@
 """Runs the Dask, Ray and Snakemake examples while the leader is killed.
 
-Only `script/test-examples` runs this file, because it needs large packages and a network namespace.
+Only `script/suites/examples` runs this file: it needs large packages and a network namespace.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def only_loopback() -> None:
     """Ray queries the metadata addresses of cloud providers, so it must not have a network."""
     interfaces = [name for _, name in socket.if_nameindex()]
     if interfaces != ["lo"]:
-        pytest.exit(f"found the interfaces {interfaces}: use script/test-examples", returncode=1)
+        pytest.exit(f"found the interfaces {interfaces}: use script/suites/examples", returncode=1)
 
 
 @pytest.fixture

@@ -48,7 +48,7 @@ caprock_model::declare_faults! {
     /// A damaged snapshot is not replaced.
     DamagedSnapshotKept,
 
-    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
+    // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 
     /// The log is kept in memory only.
     LogInMemory,

@@ -24,7 +24,7 @@ fn every_example_has_a_test() -> Result<()> {
     for entry in std::fs::read_dir(repository("examples"))? {
         let name = entry?.file_name().to_string_lossy().replace('-', "_");
         let is_run = include_str!("main.rs").contains(&format!("mod {name};"));
-        // script/test-examples runs those whose programs take long to install.
+        // script/suites/examples runs those whose programs take long to install.
         let long_tests = include_str!("../../python/tests/batch_examples.py");
         let is_run = is_run || long_tests.contains(&format!("def test_{name}"));
         // PyTorch is too large to install for each run, and examples/mpi covers gangs.

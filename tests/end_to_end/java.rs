@@ -253,9 +253,9 @@ async fn framework_updates_and_suppressed_roles_survive_a_reconnect() -> Result<
     Ok(())
 }
 
-/// This test is run by `script/test-spark`.
+/// This test is run by `script/suites/spark`.
 #[tokio::test]
-#[ignore = "script/test-spark installs Spark and runs it"]
+#[ignore = "script/suites/spark installs Spark and runs it"]
 async fn a_spark_job_outlives_the_leader() -> Result<()> {
     let Some(python) = given("CAPROCK_TEST_SPARK") else {
         return Ok(());

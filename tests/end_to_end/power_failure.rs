@@ -33,13 +33,13 @@ const QUIET: Duration = Duration::from_secs(5);
 const DEADLINE: Duration = Duration::from_secs(900);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "script/test-power-failure runs it, because it needs loop devices and takes minutes"]
+#[ignore = "script/suites/power-failure runs it, because it needs loop devices and takes minutes"]
 async fn acknowledged_writes_survive_a_power_failure_at_each_step_of_a_snapshot() -> Result<()> {
     fail_at_each_step("signal=SIGSTOP").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "script/test-power-failure runs it, because it needs loop devices"]
+#[ignore = "script/suites/power-failure runs it, because it needs loop devices"]
 async fn power_failure_is_detected_if_syncs_have_no_effect() -> Result<()> {
     // With a return value, `strace` skips the call.
     match fail_at_each_step("signal=SIGSTOP:retval=0").await {

@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use caprock_tests::eventually;
 
-/// Returns a path that `script/test` or `script/test-spark` provides. Tests that need it are
+/// Returns a path that `script/test` or `script/suites/spark` provides. Tests that need it are
 /// skipped without it.
 pub fn given(variable: &str) -> Option<PathBuf> {
     let path = std::env::var_os(variable).map(PathBuf::from);
     if path.is_none() {
         caprock_process::prerequisites::skip(&format!(
-            "{variable} is not set (see script/test and script/test-spark)"
+            "{variable} is not set (see script/test and script/suites/spark)"
         ));
     }
     path

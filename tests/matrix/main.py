@@ -68,7 +68,7 @@ def run(directory: Path, rows: list[Row]) -> dict[str, Cell]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="script/test-matrix", description=__doc__)
+    parser = argparse.ArgumentParser(prog="script/suites/matrix", description=__doc__)
     add = parser.add_argument
     for flag, names in ("--rows", [row.name for row in ROWS]), ("--columns", COLUMNS):
         add(flag, default="", metavar="REGEX", help=f"select among {', '.join(names)}")

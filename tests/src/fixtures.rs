@@ -7,7 +7,7 @@
 //! | `snapshot` | a snapshot file |
 //! | `expected.json` | what that release read from these files, and its API responses |
 //!
-//! `script/make-fixtures` makes them; `end_to_end/fixtures.rs` opens them with today's program.
+//! `script/release/make-fixtures` makes them; `end_to_end/fixtures.rs` opens them.
 //! Releases that have jobs and certificates also have the files of [`secure`].
 
 pub mod secure;

@@ -26,7 +26,7 @@ caprock_model::declare_faults! {
     /// An agent that gets a new ID leaves its reservations and volumes behind.
     ForgetVolumes,
 
-    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
+    // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 
     /// Agents compare terms but ignore epochs.
     IgnoreEpochs,

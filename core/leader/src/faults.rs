@@ -40,7 +40,7 @@ caprock_model::declare_faults! {
     /// An agent is offered although it has reported a condition.
     OfferUnhealthy,
 
-    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
+    // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 
     /// Reconciliation waits for the agents.
     ReconcileWhenAgentsAreBack,

@@ -2,7 +2,7 @@
 //! states as possible, kills everything, and saves the disks. See `caprock_tests::fixtures`.
 //!
 //! ```text
-//!   caprock-make-fixtures DIRECTORY   called by script/make-fixtures
+//!   caprock-make-fixtures DIRECTORY   called by script/release/make-fixtures
 //!   caprock-make-fixtures executor    what the agents run
 //! ```
 //!

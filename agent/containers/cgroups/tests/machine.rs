@@ -1,5 +1,5 @@
 //! Tests with real processes in this host's hierarchies. They are skipped, with the reason, if
-//! cgroups are unavailable. `script/test-cgroup2` runs them with v2.
+//! cgroups are unavailable. `script/suites/cgroup2` runs them with v2.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
