@@ -14,16 +14,15 @@
 pub mod cluster;
 pub mod disk_image;
 pub mod fixtures;
-pub mod framework;
 pub mod misbehave;
 pub mod operations;
 pub mod process;
-pub mod scheduler;
 pub mod slow_disk;
 pub mod steady;
 pub mod wait;
 pub mod wire;
 
+pub use caprock_local_cluster::{framework, scheduler};
 pub use cluster::Cluster;
 pub use framework::Framework;
 pub use process::Process;

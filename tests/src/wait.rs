@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// How long anything may take on a busy machine before a test gives up.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub use caprock_local_cluster::WAIT_TIMEOUT;
+
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 

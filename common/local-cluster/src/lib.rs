@@ -1,14 +1,17 @@
 //! Building blocks for a cluster on one machine: command lines, processes that can be killed and
-//! restarted, certificates, port allocation, a proxied network, and disks that can be filled.
+//! restarted, certificates, port allocation, a proxied network, disks that can be filled, and a
+//! framework that launches tasks.
 //!
 //! `caprock dev`, `caprock bench`, the end-to-end tests and the chaos runs are built on it.
 
 mod certificates;
+pub mod framework;
 mod launcher;
 mod net;
 mod ports;
 mod process;
 pub mod raw_http;
+pub mod scheduler;
 mod small_disk;
 mod wait;
 
@@ -19,4 +22,4 @@ pub use ports::{free_addresses, free_ports, loopback};
 pub use process::{Process, Spec, signal_process};
 pub use rustix::process::Signal;
 pub use small_disk::SmallDisk;
-pub use wait::{retry, wait_for};
+pub use wait::{WAIT_TIMEOUT, retry, wait_for};
