@@ -45,7 +45,11 @@ impl Tls {
             return Ok((Stream::plain(tcp), peer));
         }
         let mut first = [0; 1];
-        if tcp.peek(&mut first).await? > 0 && first[0] == HANDSHAKE {
+        // A TCP health check or a cancelled probe sends nothing, so it has not used plaintext.
+        if tcp.peek(&mut first).await? == 0 {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
+        if first[0] == HANDSHAKE {
             let handshake =
                 caprock_process::pauses::timeout(handshake_timeout, self.handshake(tcp, &peer));
             let accepted = handshake.await.unwrap_or_else(|_| {

@@ -160,6 +160,16 @@ async fn links_without_certificates_are_encrypted_but_anonymous() {
 }
 
 #[tokio::test]
+async fn connection_without_data_is_not_reported_as_plaintext() {
+    let server = Server::new(bare(Mode::Require)).await;
+    let address = server.listener.local_addr().unwrap();
+    drop(tokio::net::TcpStream::connect(address).await.unwrap());
+    let (tcp, _) = server.listener.accept().await.unwrap();
+    let result = server.tls.accept(tcp, WAIT_TIMEOUT).await;
+    assert!(matches!(result, Err(crate::accept::NotAccepted::Broken(_))));
+}
+
+#[tokio::test]
 async fn both_sides_authenticate_each_other() {
     let authority = Authority::new();
     for mode in [Mode::Allow, Mode::Require] {
