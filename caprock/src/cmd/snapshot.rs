@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use caprock_client::Admin;
 use caprock_master::offline::{self, Contents, SnapshotFile};
 use caprock_master::pki::restore::{key_file_of, save_key as add_key};
@@ -148,7 +148,14 @@ fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
         let opened = with_retries(&flags.target, async || {
             admin.save_snapshot(flags.stale).await
         });
-        let mut pieces = opened.await?;
+        let mut pieces = match opened.await {
+            Err(error)
+                if !flags.stale && error.is_retryable() && error.access_problem().is_none() =>
+            {
+                bail!("{error}. Without a leader, --stale saves the last state of one master")
+            }
+            opened => opened?,
+        };
         let (given, source) = (flags.target.masters.addresses(), pieces.address());
         if flags.stale && given.iter().all(|it| it != source) {
             eprintln!("warning: no given master responds; saving the state of {source}");
