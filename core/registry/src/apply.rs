@@ -33,6 +33,7 @@ pub(crate) struct Moment {
     pub now: Millis,
     /// The wall-clock time for events of failed tasks, or 0 if none may be recorded.
     pub failure_time_ms: i64,
+    pub audit_by_team: bool,
 }
 
 /// Applies one command.

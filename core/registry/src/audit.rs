@@ -2,24 +2,24 @@
 //! survives failovers and log compaction. The event timeline is stored in it too, under kinds that
 //! start with `event/`.
 
+mod history;
+
 use caprock_proto::caprock::registry::{AuditRecord, Entry};
 
-use crate::{History, LogIndex, Map, Outcome, Registry};
+use crate::{LogIndex, Map, Outcome, Registry};
+pub use history::{AUDIT_RECORDS_MAX, AuditHistory, team_of_record};
 
-/// The number of records kept per kind, so that launches cannot evict quota changes.
-pub const AUDIT_RECORDS_MAX: usize = 5_000;
-
-/// The records by kind.
-pub(crate) type AuditTrail = Map<String, History<AuditRecord>>;
+/// The records by kind, so that launches cannot evict quota changes.
+pub(crate) type AuditTrail = Map<String, AuditHistory>;
 
 impl Registry {
     /// Iterates over all records by kind, oldest first within each kind.
     pub fn audit_records(&self) -> impl Iterator<Item = &AuditRecord> {
-        self.audit.values().flat_map(History::iter)
+        self.audit.values().flat_map(AuditHistory::iter)
     }
 
     /// Iterates over the kinds of records. Each has its own history, in the order of the log.
-    pub fn audit_kinds(&self) -> impl Iterator<Item = (&str, &History<AuditRecord>)> {
+    pub fn audit_kinds(&self) -> impl Iterator<Item = (&str, &AuditHistory)> {
         self.audit.iter().map(|(kind, kept)| (kind.as_str(), kept))
     }
 
@@ -29,25 +29,32 @@ impl Registry {
             return;
         }
         for record in &entry.audit {
-            self.put_audit_record(AuditRecord {
+            let record = AuditRecord {
                 index,
                 time_ms: match record.time_ms {
                     0 => entry.time_ms,
                     wall_clock => wall_clock,
                 },
                 ..record.clone()
-            });
+            };
+            self.put_audit_record(record, entry.audit_by_team);
         }
     }
 
-    pub(crate) fn put_audit_record(&mut self, record: AuditRecord) {
-        if !self.audit.contains_key(&record.kind) {
+    pub(crate) fn put_audit_record(&mut self, record: AuditRecord, by_team: bool) {
+        self.audit_history(&record.kind).push(record, by_team);
+    }
+
+    pub(crate) fn restore_audit_record(&mut self, record: AuditRecord) {
+        self.audit_history(&record.kind).append(record);
+    }
+
+    fn audit_history(&mut self, kind: &str) -> &mut AuditHistory {
+        if !self.audit.contains_key(kind) {
             self.audit
-                .insert_mut(record.kind.clone(), History::default());
+                .insert_mut(kind.to_owned(), AuditHistory::default());
         }
-        if let Some(records) = self.audit.get_mut(&record.kind) {
-            records.push(record, AUDIT_RECORDS_MAX);
-        }
+        self.audit.get_mut(kind).expect("the kind was just added")
     }
 }
 
@@ -99,6 +106,37 @@ mod tests {
             let mut registry = Registry::new(Limits::default());
             registry.apply(1, &entry).unwrap();
             assert_eq!(registry.audit_records().next().unwrap().time_ms, expected);
+        }
+    }
+
+    #[test]
+    fn busy_team_spares_the_records_of_another_once_all_members_support_it() {
+        for (revision, expected) in [(8, 0), (9, 1)] {
+            let [quiet, busy] = ["shop", "data"].map(|team| {
+                let mut entry = audited("job");
+                (entry.audit_by_team, entry.audit[0].team) = (true, team.to_owned());
+                to_revision(&mut entry, revision);
+                entry
+            });
+            let flood = |registry: &mut Registry| {
+                for _ in 0..AUDIT_RECORDS_MAX + 3 {
+                    registry.apply(registry.applied() + 1, &busy).unwrap();
+                }
+            };
+            let mut registry = Registry::new(Limits::default());
+            registry.apply(1, &quiet).unwrap();
+            flood(&mut registry);
+            let mut restored = Registry::restore(registry.chunks()).unwrap();
+            flood(&mut registry);
+            flood(&mut restored);
+            assert!(registry.audit_records().eq(restored.audit_records()));
+            let count = |team| {
+                restored
+                    .audit_records()
+                    .filter(|it| it.team == team)
+                    .count()
+            };
+            assert_eq!(["shop", "data"].map(count), [expected, AUDIT_RECORDS_MAX]);
         }
     }
 

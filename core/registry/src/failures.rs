@@ -57,6 +57,10 @@ impl Registry {
         // Older members record no team. No team exists until they are upgraded.
         let team = team::of_task(&framework.info, labels.as_ref());
         let team = team.filter(|_| !self.teams.is_empty());
+        let job = self.job_of_task(task).filter(|_| moment.audit_by_team);
+        let (job_id, job) = job
+            .map(|(id, name)| (id.to_string(), name))
+            .unwrap_or_default();
         let facts = [
             ("task_id", task.id.as_str()),
             ("task", &name),
@@ -71,13 +75,15 @@ impl Registry {
             ("user", user.as_ref().unwrap_or(&framework.info.user)),
             ("framework_user", &framework.info.user),
             ("team", team.unwrap_or_default()),
+            ("job_id", &job_id),
+            ("job", job),
         ];
         let mut attributes = BTreeMap::new();
         for (name, value) in facts.into_iter().filter(|(_, value)| !value.is_empty()) {
             let value = &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
             attributes.insert(name.to_owned(), value.to_owned());
         }
-        self.put_audit_record(AuditRecord {
+        let record = AuditRecord {
             index: moment.index,
             time_ms: moment.failure_time_ms,
             kind: FAILURES_KIND.to_owned(),
@@ -88,7 +94,8 @@ impl Registry {
                 ..EventDetails::default()
             }),
             ..AuditRecord::default()
-        });
+        };
+        self.put_audit_record(record, moment.audit_by_team);
     }
 
     /// Records an event for a task that was lost with its agent, unless it had already terminated.

@@ -75,7 +75,7 @@ mod testing;
 
 pub use agent::{Agent, Reachability};
 pub use attempts::{Attempts, Outdated};
-pub use audit::AUDIT_RECORDS_MAX;
+pub use audit::{AUDIT_RECORDS_MAX, AuditHistory, team_of_record};
 pub use digest::{Digest, Hasher};
 pub use drain::{Drain, DrainDeadline};
 pub use executor::Executor;
@@ -114,6 +114,9 @@ pub const REVISION: u32 = 9;
 
 /// The first revision that records the SUBSCRIBE attempts and the departure of a scheduler.
 pub const ATTEMPTS_REVISION: u32 = 9;
+
+/// The first revision that keeps audit records for each team, and names the job of a failed task.
+pub const AUDIT_BY_TEAM_REVISION: u32 = 9;
 
 /// The first revision that supports the hold after a restore or a recovery.
 pub const HOLD_REVISION: u32 = 8;

@@ -12,7 +12,7 @@ use caprock_model::job_runner::is_reserved_id;
 use caprock_model::{FrameworkId, TaskId};
 use serde::Deserialize;
 
-use crate::{Map, Registry};
+use crate::{Map, Registry, Task};
 
 /// The bytes that each owner holds. It is cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -102,6 +102,7 @@ struct JobOutline {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 struct SpecOutline {
+    name: String,
     team: Option<String>,
     user: String,
     role: Option<String>,
@@ -210,6 +211,14 @@ impl Registry {
     pub fn owner_of_task(&self, framework: &FrameworkId, task: &TaskId) -> &str {
         let holder = Holder::of_process(framework, task.as_str());
         self.ledger.owners.owner_of(&holder)
+    }
+
+    /// Returns the ID and the name of the job that a task belongs to.
+    pub fn job_of_task(&self, task: &Task) -> Option<(u64, &str)> {
+        match Holder::of_process(&task.framework_id, task.id.as_str()) {
+            Holder::Job(id) => Some((id, &self.ledger.owners.jobs.get(&id)?.spec.name)),
+            Holder::Framework(_) => None,
+        }
     }
 
     /// Returns the usage of every owner, by descending bytes. This visits all jobs and secrets.

@@ -105,6 +105,7 @@ impl Registry {
             index: at,
             now: Millis(entry.time_ms),
             failure_time_ms: entry.failure_time_ms,
+            audit_by_team: entry.audit_by_team,
         };
         self.applied = at;
         self.review_hold(at);

@@ -56,6 +56,7 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 8 | the team and the run in audit records; the policy of a team is not proposed before |
 /// | 8 | who has requested a kill |
 /// | 9 | `attempt` of a subscription, and `has_left` of a disconnection |
+/// | 9 | `audit_by_team` |
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
@@ -66,6 +67,9 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
             Some(Command::DisconnectFramework(disconnect)) => disconnect.has_left = false,
             _ => {}
         }
+    }
+    if revision < crate::AUDIT_BY_TEAM_REVISION {
+        entry.audit_by_team = false;
     }
     if revision < crate::OWNERS_REVISION {
         for record in &mut entry.audit {

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{
-    ATTEMPTS_REVISION, DRAINS_REVISION, HOLD_REVISION, LOGIN_REVISION, OWNERS_REVISION,
-    needed_revision, to_revision,
+    ATTEMPTS_REVISION, AUDIT_BY_TEAM_REVISION, DRAINS_REVISION, HOLD_REVISION, LOGIN_REVISION,
+    OWNERS_REVISION, needed_revision, to_revision,
 };
 use caprock_registry::{
     CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
@@ -120,6 +120,7 @@ const ADDED: &[(u32, &str)] = &[
     (HOLD_REVISION, "HeldDestroy.volume = 2"),
     (HOLD_REVISION, "FoundVolume.agent_id = 1"),
     (HOLD_REVISION, "FoundVolume.id = 2"),
+    (AUDIT_BY_TEAM_REVISION, "Entry.audit_by_team = 8"),
     (ATTEMPTS_REVISION, "SubscribeFramework.attempt = 102"),
     (ATTEMPTS_REVISION, "SubscribeAttempt.scheduler = 1"),
     (ATTEMPTS_REVISION, "SubscribeAttempt.number = 2"),

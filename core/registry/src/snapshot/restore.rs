@@ -133,7 +133,7 @@ impl Restorer {
             }
             Chunk::Quota(config) => self.registry.put_quota(config),
             Chunk::Weight(info) => self.registry.put_weight(info),
-            Chunk::Audit(record) => self.registry.put_audit_record(record.clone()),
+            Chunk::Audit(record) => self.registry.restore_audit_record(record.clone()),
             Chunk::Secret(record) => self.registry.put_secret(record),
             Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
             Chunk::RevokedUser(record) => self.registry.put_revoked_user(record),

@@ -4,7 +4,7 @@ use caprock_master_state::audit::KIND_PREFIX;
 use caprock_master_state::events::page::Stored;
 use caprock_master_state::events::{self, Incomplete, Page, Severity};
 use caprock_model::{Millis, parse_duration};
-use caprock_registry::{AUDIT_RECORDS_MAX, Registry};
+use caprock_registry::Registry;
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -181,6 +181,7 @@ impl Query {
             let id = event.attribute(id);
             id.is_some_and(|id| id == wanted || by_prefix && id.starts_with(wanted))
                 || event.attribute(name) == Some(wanted.as_str())
+                || *name == "job" && event.is_of_job(wanted)
         };
         let mentions = |word: &String| {
             let contains = |text: &str| text.to_lowercase().contains(word);
@@ -210,8 +211,7 @@ impl Query {
             let visible = newer.map(Stored).filter(|event| reader.sees(*event));
             found.extend(visible.filter(|event| self.matches(*event)));
             found[start..].reverse();
-            if let Some(oldest) = records.iter().next()
-                && records.len() >= AUDIT_RECORDS_MAX
+            if let Some(oldest) = records.complete_from()
                 && oldest.index > after
                 && self.since_ms.is_none_or(|since| oldest.time_ms >= since)
                 && self.wants_kind(Stored(oldest))
@@ -266,7 +266,7 @@ mod tests {
     use caprock_auth::acl::{self, Common, Rights};
     use caprock_proto::caprock::registry::entry::Command;
     use caprock_proto::caprock::registry::{AuditRecord, RecordUpdates};
-    use caprock_registry::Limits;
+    use caprock_registry::{AUDIT_RECORDS_MAX, Limits};
 
     use super::*;
     use crate::api::LooseQuery;

@@ -40,7 +40,11 @@ impl<'a> Reader<'a> {
         let sees_framework = || allows(Action::ViewFrameworks, "framework_user");
         match kind {
             "framework" => sees_framework(),
-            "task" => sees_framework() && allows(Action::ViewTasks, "user"),
+            "task" => {
+                // The owner of a job needs no right to see the framework that all jobs share.
+                let is_of_job = event.attribute("job_id").is_some();
+                (is_of_job || sees_framework()) && allows(Action::ViewTasks, "user")
+            }
             "job" | "deployment" => allows(Action::ViewTasks, "user"),
             "maintenance" => self.rights.allows_all(Action::GetMaintenanceSchedules),
             _ => false,

@@ -220,6 +220,7 @@ pub(crate) fn encode_annotated(
         }
     }
     annotate(&mut entry);
+    entry.audit_by_team = true;
     caprock_registry::to_revision(&mut entry, store.common_revision());
     entry.encode_to_vec().into()
 }

@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use caprock_model::team;
 use caprock_proto::caprock::registry::{AuditRecord, event_details};
-use caprock_registry::FAILURES_KIND;
+use caprock_registry::{FAILURES_KIND, team_of_record};
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,13 @@ impl<'a> Stored<'a> {
 
     pub fn attribute(self, name: &str) -> Option<&'a str> {
         Some(self.0.event.as_ref()?.attributes.get(name)?)
+    }
+
+    /// Returns whether it is about the job with this ID, name or `NAME@TEAM`.
+    pub fn is_of_job(self, job: &str) -> bool {
+        let is_named =
+            |name: &str| job == name || job == team::qualify(name, team_of_record(self.0));
+        self.attribute("job_id") == Some(job) || self.attribute("job").is_some_and(is_named)
     }
 
     pub fn values(self) -> impl Iterator<Item = &'a String> {
