@@ -1,6 +1,8 @@
 //! Compiles the `.proto` files of this crate to Rust, without a system `protoc`: structs and
 //! gRPC services for all of them; field tables and JSON writers for what Mesos clients see.
 
+#[path = "build/lists.rs"]
+mod lists;
 #[path = "build/schema.rs"]
 mod schema;
 #[path = "build/tables.rs"]
@@ -34,6 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out_dir = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR")?);
     fs::write(out_dir.join("tables.rs"), tables::generate(&schema)?)?;
     fs::write(out_dir.join("writers.rs"), writers::generate(&schema)?)?;
+    fs::write(out_dir.join("messages.rs"), lists::messages(&descriptors))?;
+    fs::write(out_dir.join("grpc.rs"), lists::grpc_messages(&descriptors))?;
 
     forget_deprecations(&mut descriptors);
     tonic_prost_build::configure()

@@ -11,11 +11,10 @@ use caprock_http::outbox::Outbox;
 use caprock_http::{Body, Reply, accept, reply, stream};
 use caprock_libprocess::{Letter, Link, Pid, Records, executor, is_gone};
 use caprock_model::{AgentId, validate};
-use caprock_proto::MediaType;
 use caprock_proto::caprock::drivers::ExecutorRecord;
 use caprock_proto::mesos::v1::executor::{Call, Event, call, event};
+use caprock_proto::{MediaType, Protobuf};
 use http_body_util::BodyExt;
-use prost::Message;
 
 use crate::http::Context;
 use crate::inbox::EventStream;
@@ -102,7 +101,7 @@ async fn pass_events(
             error = link.closed() => return Err(error),
         };
         let Some(chunk) = chunk else { return Ok(()) };
-        let event = Event::decode(stream::unframe(&chunk))?;
+        let event = Event::from_protobuf(&stream::unframe(&chunk))?;
         if let Some(first) = &event.subscribed {
             subscribed = first.clone();
             record.agent_id = first.agent_info.id.clone().unwrap_or_default().value;

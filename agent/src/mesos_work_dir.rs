@@ -9,9 +9,9 @@ use bytes::Buf;
 use caprock_agent_core::checkpoint::{Key, Write, encode};
 use caprock_model::{ContainerId, ResourceError, Resources};
 use caprock_process::clock;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::checkpoint::{Converted, record::Record};
 use caprock_proto::mesos::v1::Resource;
-use prost::Message;
 
 use crate::checkpoint_store::{BESIDE_MESOS, CheckpointStore, StoreError};
 use crate::container::run_dir::RunDir;
@@ -160,7 +160,7 @@ fn decode(mut bytes: &[u8]) -> io::Result<Vec<Resource>> {
         let length = bytes.try_get_u32_ne()? as usize;
         let parts = bytes.split_at_checked(length);
         let (message, rest) = parts.ok_or(io::ErrorKind::UnexpectedEof)?;
-        resources.push(Resource::decode(message).map_err(io::Error::other)?);
+        resources.push(Resource::from_protobuf(message).map_err(io::Error::other)?);
         bytes = rest;
     }
     Ok(resources)
@@ -183,7 +183,7 @@ mod tests {
             fs::create_dir_all(work.path().join(dir)).unwrap();
         }
         let volume = Resource::from_json(VOLUME.as_bytes()).unwrap();
-        let message = volume.encode_to_vec();
+        let message = volume.to_protobuf();
         let length = (message.len() as u32).to_ne_bytes();
         let record = [&length[..], &message[..message.len() - cut]].concat();
         fs::write(work.path().join("meta/resources/resources.info"), record).unwrap();

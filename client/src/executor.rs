@@ -4,10 +4,10 @@ use std::env::VarError;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::executor::{Call, Event, call};
 use caprock_proto::mesos::v1::{ExecutorId, FrameworkId, TaskInfo, TaskStatus, task_status};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use prost::Message;
 
 use crate::http::{Http, body_of, expect_status};
 use crate::{ClientError, EventStream};
@@ -128,7 +128,7 @@ impl Executor {
         call: &Call,
         expected: StatusCode,
     ) -> Result<http::Response<hyper::body::Incoming>, ClientError> {
-        let body = Bytes::from(call.encode_to_vec());
+        let body = Bytes::from(call.to_protobuf());
         let authorization = self.authorization.clone();
         let headers = authorization.map(|value| (header::AUTHORIZATION, value));
         let headers = HeaderMap::from_iter(headers);

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::master::{Call, Event, Response, call};
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use prost::Message;
 
 use crate::failover::handover::{Handover, Opened};
 use crate::failover::{Kind, Request, Retries, unless_retryable};
@@ -43,7 +43,7 @@ fn request_of(call: &Call) -> Request<'static> {
         method: Method::POST,
         path: PATH,
         headers,
-        body: Bytes::from(call.encode_to_vec()),
+        body: Bytes::from(call.to_protobuf()),
     }
 }
 
@@ -100,7 +100,7 @@ impl Operator {
         let kind = if is_read { Kind::Read } else { Kind::Change };
         let (address, response) = self.fetch(kind, &request_of(&call)).await?;
         let body = response.into_body();
-        Response::decode(body).map_err(|e| ClientError::BadAnswer {
+        Response::from_protobuf(&body).map_err(|e| ClientError::BadAnswer {
             address,
             reason: e.to_string(),
         })
@@ -191,7 +191,7 @@ impl Operator {
     pub async fn post_protobuf(
         &self,
         path: &str,
-        body: &impl Message,
+        body: &impl prost::Message,
     ) -> Result<Bytes, ClientError> {
         let body = Bytes::from(body.encode_to_vec());
         self.send_bytes(Method::POST, path, PROTOBUF, body).await

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, OfferConstraints, call};
@@ -16,7 +17,6 @@ use caprock_proto::mesos::v1::{
 };
 use futures::FutureExt;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use prost::Message;
 use tokio::sync::watch;
 
 use crate::failover::handover::{Handover, Position, STREAM_ID};
@@ -212,7 +212,7 @@ impl Scheduler {
         };
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
         let subscriber = self.subscriber(key, TRACKED_SUBSCRIBE);
-        let body = tracked.encode_to_vec().into();
+        let body = tracked.to_protobuf().into();
         let opened = subscriber.open(body, resumes).await?;
         self.stream = Some(Stream {
             position: watch::channel(Position::of(&opened)).1,
@@ -307,7 +307,7 @@ impl Scheduler {
     ) -> Result<(), ClientError> {
         let id = at.stream_id.clone().ok_or(ClientError::NotSubscribed)?;
         headers.insert(STREAM_ID, id);
-        let body = Bytes::from(call.encode_to_vec());
+        let body = Bytes::from(call.to_protobuf());
         let retry_after = self.retry_after(call.r#type());
         retry_after::wait(retry_after.remaining(&at.address)).await;
         let answer = self.failover.http.post(&at.address, PATH, &headers, body);

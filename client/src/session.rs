@@ -11,12 +11,11 @@ use caprock_proto::mesos::v1::agent::call::{
 use caprock_proto::mesos::v1::agent::process_io::{Control, Data, control, data};
 use caprock_proto::mesos::v1::agent::{Call, ProcessIo, Response, call, process_io};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, ContainerInfo, TtyInfo};
-use caprock_proto::recordio;
+use caprock_proto::{Protobuf, recordio};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use hyper::body::{Body, Frame};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use prost::Message;
 use tokio::sync::mpsc;
 
 use crate::http::{Http, PROTOBUF, body_of, expect_status};
@@ -162,7 +161,7 @@ impl Session {
         };
         let response = post(&self.http, &self.agent, &call, PROTOBUF).await?;
         let body = body_of(&self.agent, response).await?;
-        let answer = Response::decode(body).map_err(|error| ClientError::BadAnswer {
+        let answer = Response::from_protobuf(&body).map_err(|error| ClientError::BadAnswer {
             address: self.agent.clone(),
             reason: error.to_string(),
         })?;
@@ -225,7 +224,7 @@ fn record_of(input: AttachContainerInput) -> Bytes {
         ..Call::default()
     };
     let mut record = Vec::new();
-    recordio::encode(&call.encode_to_vec(), &mut record);
+    recordio::encode(&call.to_protobuf(), &mut record);
     record.into()
 }
 
@@ -240,7 +239,7 @@ async fn post(
         // This header sets the record type. The agent rejects it on non-streaming calls.
         headers.insert("message-accept", HeaderValue::from_static(PROTOBUF));
     }
-    let body = call.encode_to_vec().into();
+    let body = call.to_protobuf().into();
     let (address, response) = http.post(agent, PATH, &headers, body).await?;
     expect_status(&address, response, &[StatusCode::OK]).await
 }

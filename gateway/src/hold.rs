@@ -12,13 +12,13 @@ use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_master_api::headers::{STREAM_ID, TERM, VOUCHED_ACCEPT};
 use caprock_model::scheduler_view;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
 use caprock_proto::mesos::v1::Offer;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
-use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -217,7 +217,7 @@ impl Held<'_> {
                 call: Some(self.call.clone()),
                 offers: vouched,
             };
-            Bytes::from(accept.encode_to_vec())
+            Bytes::from(accept.to_protobuf())
         } else {
             self.body.clone()
         };

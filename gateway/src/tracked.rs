@@ -6,14 +6,13 @@ use std::sync::Arc;
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::{self, IDEMPOTENCY_KEY, RESUMES};
-use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::{MediaType, Protobuf};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use prost::Message;
 use tokio::time::Instant;
 
 use super::forward::{self, ForwardError, Responded, RetryPolicy};
@@ -67,7 +66,8 @@ pub fn decode(body: &[u8], limits: &Limits) -> Result<Subscribe, Box<Reply>> {
     let invalid = |why: &str| Box::new(reply::bad_request(format!("Invalid subscription: {why}")));
     let mut memory = limits.memory();
     memory.grow(body.len().saturating_mul(DECODED_BYTES_PER_BYTE))?;
-    let tracked = TrackedSubscribe::decode(body).map_err(|error| invalid(&error.to_string()))?;
+    let tracked =
+        TrackedSubscribe::from_protobuf(body).map_err(|error| invalid(&error.to_string()))?;
     let call: Call = caprock_http::call::decode(MediaType::Protobuf, &tracked.call, limits)?;
     if call.r#type() != call::Type::Subscribe {
         return Err(invalid("the call is not a SUBSCRIBE"));
@@ -101,7 +101,7 @@ pub async fn open(
     };
     let (forwarder, leader) = (&gateway.forwarder, &gateway.leader);
     let tracked = TrackedSubscribe {
-        call: subscribe.call.encode_to_vec().into(),
+        call: subscribe.call.to_protobuf().into(),
         view: subscribe.view.clone(),
         resumes: subscribe.resumes,
     };
@@ -113,7 +113,7 @@ pub async fn open(
         false => TRACKED_SUBSCRIBE,
     });
     parts.headers.insert(CONTENT_TYPE, media);
-    let body = tracked.encode_to_vec().into();
+    let body = tracked.to_protobuf().into();
     let mut answer = forward::send_with_retries(forwarder, leader, retry, &parts, body).await?;
     let is_tracked = !matches!(
         answer.response.status(),
@@ -136,7 +136,7 @@ pub fn reconcile(gateway: &Gateway, session: &Arc<SharedSession>, mut parts: Par
     parts.headers.insert(CONTENT_TYPE, media);
     tokio::spawn(async move {
         for call in calls {
-            let body = call.encode_to_vec().into();
+            let body = call.to_protobuf().into();
             let answer = hold::deliver(&gateway, &session, parts.clone(), body, &call).await;
             let status = answer.status();
             if !status.is_success() {

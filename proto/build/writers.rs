@@ -20,6 +20,13 @@ const SIGNATURE: &str =
         let mut object = serializer.serialize_map(None)?;
 ";
 
+const PRINT: &str = "{
+    #[inline(never)]
+    fn print_json(&self, out: &mut Vec<u8>) {
+        write::message(self, out);
+    }
+}";
+
 pub fn generate(schema: &Schema) -> Result<String, Unsupported> {
     let mut out = String::from(IMPORTS);
     let with_struct = |message: &&Message| !message.is_map_entry;
@@ -35,6 +42,11 @@ pub fn generate(schema: &Schema) -> Result<String, Unsupported> {
             );
         }
         let _ = writeln!(out, "        object.end()\n    }}\n}}");
+        let _ = writeln!(
+            out,
+            "impl write::Print for {} {PRINT}",
+            rust_path(&message.name)
+        );
     }
     Ok(out)
 }

@@ -20,7 +20,7 @@ pub fn decode<T: MesosMessage>(media: MediaType, body: impl Into<Bytes>) -> Resu
 pub fn encode<T: MesosMessage>(media: MediaType, message: &T, out: &mut Vec<u8>) {
     match media {
         MediaType::Json => message.write_json(out),
-        MediaType::Protobuf => message.encode(out).expect("a vector grows as needed"),
+        MediaType::Protobuf => message.write_protobuf(out),
     }
 }
 

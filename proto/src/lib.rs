@@ -21,7 +21,7 @@
 //!
 //! Reading order: [`message`] (the trait for all messages), [`body`] and [`media`] (for HTTP
 //! servers), [`json`], [`table`] and [`required`] (the implementation), [`footprint`],
-//! [`recordio`], [`id`], [`call`].
+//! [`protobuf`], [`recordio`], [`id`], [`call`].
 
 pub mod body;
 pub mod call;
@@ -31,6 +31,7 @@ pub mod id;
 pub mod json;
 pub mod media;
 pub mod message;
+pub mod protobuf;
 pub mod recordio;
 pub mod required;
 pub mod table;
@@ -40,6 +41,7 @@ pub use body::{BadBody, decode, encode};
 pub use json::JsonError;
 pub use media::MediaType;
 pub use message::{DecodeError, MesosMessage};
+pub use protobuf::Protobuf;
 
 mod generated {
     #![allow(warnings, clippy::all)]

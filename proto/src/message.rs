@@ -6,26 +6,28 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::json::write::Print;
 use crate::json::{self, JsonError};
+use crate::protobuf::Protobuf;
 use crate::required::{Malformed, missing_fields};
 use crate::table::Described;
 use crate::text::with_utf8;
 
 /// A message of the Mesos API. Implemented for all of them.
 pub trait MesosMessage:
-    prost::Message + Default + Clone + PartialEq + Debug + Serialize + Described + 'static
+    prost::Message + Protobuf + Print + Clone + PartialEq + Debug + Serialize + Described + 'static
 {
     /// Decodes a protobuf body. Unlike prost's `decode`, it checks that all required fields of the
     /// message and its submessages are present, and it repairs strings that are not valid UTF-8.
     fn decode_checked(bytes: impl Into<Bytes>) -> Result<Self, DecodeError> {
-        let mut bytes = bytes.into();
+        let mut bytes: Bytes = bytes.into();
         // Decode first, because decoding limits the nesting depth, which the check for required
         // fields does not.
-        let message = match Self::decode(bytes.clone()) {
+        let message = match Self::from_protobuf(&bytes) {
             Ok(message) => message,
             Err(error) => {
                 bytes = with_utf8(Self::TABLE, &bytes).map_err(|_| error)?.into();
-                Self::decode(bytes.clone())?
+                Self::from_protobuf(&bytes)?
             }
         };
         let missing = missing_fields(Self::TABLE, &bytes)?;
@@ -57,7 +59,7 @@ pub trait MesosMessage:
 
     /// Appends the JSON form of this message.
     fn write_json(&self, out: &mut Vec<u8>) {
-        json::write::message(self, out);
+        self.print_json(out);
     }
 
     /// Returns the JSON form of this message.
@@ -69,7 +71,15 @@ pub trait MesosMessage:
 }
 
 impl<T> MesosMessage for T where
-    T: prost::Message + Default + Clone + PartialEq + Debug + Serialize + Described + 'static
+    T: prost::Message
+        + Protobuf
+        + Print
+        + Clone
+        + PartialEq
+        + Debug
+        + Serialize
+        + Described
+        + 'static
 {
 }
 

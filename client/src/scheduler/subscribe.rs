@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use caprock_model::roles_of;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use prost::Message;
 
 use super::PATH;
 use crate::ClientError;
@@ -93,7 +93,7 @@ pub(super) fn encode(settings: &call::Subscribe) -> Bytes {
         subscribe: Some(settings.clone()),
         ..Default::default()
     };
-    call.encode_to_vec().into()
+    call.to_protobuf().into()
 }
 
 /// Applies an accepted call to the settings, so that moving the stream does not undo it. Returns

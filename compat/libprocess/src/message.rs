@@ -6,7 +6,7 @@ use caprock_auth::policy::Call;
 use caprock_http::cors::{ReadOnlyOrigin, foreign_origin};
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, body, call, reply};
-use caprock_proto::{MediaType, MesosMessage};
+use caprock_proto::{MediaType, MesosMessage, Protobuf};
 use http::header::{HeaderName, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -25,10 +25,10 @@ pub struct Message {
 
 impl Message {
     /// Creates a message in the `mesos.internal` package.
-    pub fn new(name: &str, body: &impl prost::Message) -> Self {
+    pub fn new(name: &str, body: &impl Protobuf) -> Self {
         Self {
             name: format!("mesos.internal.{name}"),
-            body: body.encode_to_vec().into(),
+            body: body.to_protobuf().into(),
         }
     }
 

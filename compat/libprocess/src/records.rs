@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
-use prost::Message;
+use caprock_proto::Protobuf;
 use tempfile::NamedTempFile;
 
 use crate::Pid;
@@ -23,7 +23,7 @@ impl Records {
     }
 
     /// Loads all records, logging and skipping those that cannot be decoded.
-    pub fn load<M: Message + Default>(&self) -> io::Result<Vec<M>> {
+    pub fn load<M: Protobuf>(&self) -> io::Result<Vec<M>> {
         let entries = match fs::read_dir(&self.0) {
             // This also covers a working directory that this user cannot enter.
             Err(_) if !self.0.exists() => return Ok(Vec::new()),
@@ -36,7 +36,7 @@ impl Records {
                 .extension()
                 .is_some_and(|extension| extension == RECORD)
             {
-                match M::decode(&*fs::read(&path)?) {
+                match M::from_protobuf(&*fs::read(&path)?) {
                     Ok(record) => records.push(record),
                     Err(error) => tracing::warn!(?path, %error, "skipping corrupt driver record"),
                 }
@@ -47,12 +47,9 @@ impl Records {
 
     /// Replaces a record durably, in a file that only this user can read. If this fails, the driver
     /// is still served until this process exits.
-    pub async fn store(&self, pid: &Pid, record: &impl Message) {
-        let (directory, path, bytes) = (
-            self.0.clone(),
-            self.path(pid, RECORD),
-            record.encode_to_vec(),
-        );
+    pub async fn store(&self, pid: &Pid, record: &impl Protobuf) {
+        let (directory, path, bytes) =
+            (self.0.clone(), self.path(pid, RECORD), record.to_protobuf());
         let stored = tokio::task::spawn_blocking(move || {
             fs::create_dir_all(&directory)?;
             let mut file = NamedTempFile::new_in(&directory)?;

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::caprock::session::{self, Acknowledge, from_agent};
 use caprock_proto::mesos::v1::TaskStatus;
-use prost::Message;
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
@@ -29,7 +29,7 @@ const PENDING_PER_TASK_MIN: usize = 8;
 
 /// Returns the memory that a pending update is charged for. The minimum bounds their number.
 fn charge(status: &TaskStatus) -> usize {
-    status.encoded_len().max(16 << 10)
+    status.protobuf_len().max(16 << 10)
 }
 
 /// The updates of one task.

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::session::Attach;
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo};
-use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use crate::{AgentCapabilities, AgentId, Resources};
@@ -134,15 +134,15 @@ impl Form {
         self.sha.update(bytes);
     }
 
-    fn message(&mut self, message: &impl Message) {
+    fn message(&mut self, message: &impl Protobuf) {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
-        message.encode(&mut buffer).expect("a Vec grows as needed");
+        message.write_protobuf(&mut buffer);
         self.bytes(&buffer);
         self.buffer = buffer;
     }
 
-    fn messages<M: Message>(&mut self, messages: &[M]) {
+    fn messages<M: Protobuf>(&mut self, messages: &[M]) {
         self.number(messages.len() as u64);
         for message in messages {
             self.message(message);

@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::gateway::{
     KnownAgent, KnownOperation, KnownTask, RunningTasks, SchedulerView,
 };
@@ -21,7 +22,6 @@ use caprock_proto::mesos::v1::{
     AgentId, ExecutorInfo, FrameworkId, OperationState, OperationStatus, TaskInfo, TaskState,
     TaskStatus,
 };
-use prost::Message;
 use sha2::{Digest, Sha256};
 
 use crate::Millis;
@@ -54,7 +54,7 @@ pub fn baseline_event(baseline: &SchedulerView) -> Event {
     Event {
         r#type: Some(event::Type::Unknown as i32),
         message: Some(event::Message {
-            data: baseline.encode_to_vec().into(),
+            data: baseline.to_protobuf().into(),
             ..event::Message::default()
         }),
         ..Event::default()
@@ -251,7 +251,7 @@ impl TrackedView {
             return changed;
         } else if let Some(message) = event.message.as_ref().filter(|_| is_baseline(event)) {
             // Without a readable baseline the view keeps the previous one, which is still valid.
-            let baseline = SchedulerView::decode(message.data.clone());
+            let baseline = SchedulerView::from_protobuf(&message.data);
             return baseline.map(|it| self.note_baseline(it)).is_ok();
         } else {
             return false;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use caprock_model::{
     AgentCapabilities, AgentId, ExecutorId, FrameworkId, Millis, Resources, TaskId,
 };
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::{AgentDescription, AgentReachability, AgentRecord};
 use caprock_proto::mesos::v1::{AgentInfo, Resource};
-use prost::Message;
 
 use crate::outcome::Rejection;
 use crate::{Drain, Executor, FreedPorts, Map, Operation, OperationUuid, Set};
@@ -101,7 +101,7 @@ impl Agent {
         let (before, converted) = (self.described_total(), self.total.clone());
         self.total = total.unallocated();
         self.rebase_total(&before, &converted);
-        self.packed_info = info.encode_to_vec().into();
+        self.packed_info = info.to_protobuf().into();
         info.resources = Vec::new();
         self.info = Arc::new(info);
         self.address = description.address.as_str().into();
@@ -113,7 +113,7 @@ impl Agent {
 
     /// Decodes the info as the agent reported it, with its ID and its resources.
     pub fn whole_info(&self) -> AgentInfo {
-        AgentInfo::decode(&*self.packed_info).expect("`describe` has encoded it")
+        AgentInfo::from_protobuf(&*self.packed_info).expect("`describe` has encoded it")
     }
 
     /// Returns whether the agent is believed to be running.

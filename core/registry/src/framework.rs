@@ -7,10 +7,10 @@ use caprock_model::{
     AgentId, Capabilities, ExecutorId, FrameworkId, Millis, Quantities, Role, TaskId, job_runner,
     roles_of,
 };
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::FrameworkRecord;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::OfferConstraints;
-use prost::Message;
 
 use crate::outcome::Rejection;
 use crate::{Attempts, History, Map, Set, Task, TaskSummary};
@@ -187,7 +187,7 @@ impl Framework {
     /// Returns the size of its info and offer constraints.
     pub fn info_bytes(&self) -> usize {
         let constraints = self.constraints.as_ref();
-        self.info.encoded_len() + constraints.map_or(0, |it| it.encoded_len())
+        self.info.protobuf_len() + constraints.map_or(0, |it| it.protobuf_len())
     }
 
     /// Returns when the framework got its name. This only orders the claims of frameworks to a name

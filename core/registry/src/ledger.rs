@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use caprock_model::account::{self, CLUSTER};
 use caprock_model::{AgentId, FrameworkId};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::entry::Command;
-use prost::Message;
 
 use crate::owners::{Holder, Owners, job_of_record};
 use crate::{Agent, Executor, Framework, JournalMark, Map, PackedStatus, Registry, Set, Task};
@@ -33,7 +33,7 @@ impl Measured for Task {
 
 impl Measured for Executor {
     fn size(&self) -> usize {
-        RECORD_BYTES + self.info.encoded_len()
+        RECORD_BYTES + self.info.protobuf_len()
     }
 }
 
@@ -46,8 +46,8 @@ impl Measured for Framework {
 impl Measured for Agent {
     fn size(&self) -> usize {
         let operations = self.operations.values();
-        let operations: usize = operations.map(|it| it.to_record().encoded_len()).sum();
-        RECORD_BYTES + self.to_record().encoded_len() + operations
+        let operations: usize = operations.map(|it| it.to_record().protobuf_len()).sum();
+        RECORD_BYTES + self.to_record().protobuf_len() + operations
     }
 }
 
@@ -270,7 +270,7 @@ impl Registry {
 
     pub(crate) fn size_of_quota(&self, role: &caprock_model::Role) -> usize {
         let config = self.quotas.get(role).map(|quota| quota.to_config(role));
-        config.map_or(0, |config| rule_size(role.as_str(), config.encoded_len()))
+        config.map_or(0, |config| rule_size(role.as_str(), config.protobuf_len()))
     }
 
     /// Describes how the running totals differ from a new measurement.

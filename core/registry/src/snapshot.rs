@@ -14,10 +14,10 @@ use std::iter;
 
 use bytes::Bytes;
 use caprock_model::Role;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_proto::caprock::registry::{SnapshotChunk, SnapshotHeader, SnapshotTrailer};
 use caprock_proto::mesos::v1::WeightInfo;
-use prost::Message;
 
 use crate::digest::Hasher;
 use crate::{FORMAT, Registry, jobs, removed};
@@ -49,7 +49,7 @@ impl Registry {
     /// Returns the snapshot's chunks as a reader decodes them.
     pub fn chunks(&self) -> impl Iterator<Item = SnapshotChunk> {
         self.encoded_chunks().map(|chunk| {
-            SnapshotChunk::decode_length_delimited(Bytes::from(chunk)).expect("it was just encoded")
+            SnapshotChunk::from_delimited(Bytes::from(chunk)).expect("it was just encoded")
         })
     }
 
@@ -138,7 +138,7 @@ impl Registry {
 }
 
 fn encode(chunk: Chunk) -> Vec<u8> {
-    SnapshotChunk { chunk: Some(chunk) }.encode_length_delimited_to_vec()
+    SnapshotChunk { chunk: Some(chunk) }.to_delimited()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::{Labels, TaskInfo};
 use prost::Message;
 
@@ -22,10 +23,10 @@ impl PackedTaskInfo {
             resources: std::mem::take(&mut rest.resources),
             ..TaskInfo::default()
         };
-        let rest_at = resources.encoded_len();
-        let mut bytes = Vec::with_capacity(rest_at + rest.encoded_len());
+        let rest_at = resources.protobuf_len();
+        let mut bytes = Vec::with_capacity(rest_at + rest.protobuf_len());
         for part in [&resources, &rest] {
-            part.encode(&mut bytes).expect("a Vec grows as needed");
+            part.write_protobuf(&mut bytes);
         }
         let bytes = bytes.into();
         Self { bytes, rest_at }
@@ -77,7 +78,7 @@ impl PackedTaskInfo {
     }
 
     fn unpack(&self, from: usize) -> TaskInfo {
-        TaskInfo::decode(self.bytes.slice(from..)).expect("`new` has encoded it")
+        TaskInfo::from_protobuf(&self.bytes.slice(from..)).expect("`new` has encoded it")
     }
 }
 
@@ -181,7 +182,7 @@ mod tests {
             };
             let packed = PackedTaskInfo::new(info.clone());
             assert_eq!(packed.whole(), info);
-            assert_eq!(packed.encoding().concat(), info.encode_to_vec());
+            assert_eq!(packed.encoding().concat(), info.to_protobuf());
             assert_eq!(packed.without_resources(), rest);
         }
     }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use prost::Message;
 
@@ -28,7 +29,7 @@ impl PackedStatus {
             });
         }
         Self {
-            bytes: status.encode_to_vec().into(),
+            bytes: status.to_protobuf().into(),
             state: status.state,
             timestamp: status.timestamp,
             healthy: status.healthy,
@@ -52,7 +53,7 @@ impl PackedStatus {
 
     /// Decodes the complete status.
     pub fn whole(&self) -> TaskStatus {
-        TaskStatus::decode(&*self.bytes).expect("`new` has encoded it")
+        TaskStatus::from_protobuf(&*self.bytes).expect("`new` has encoded it")
     }
 
     /// Decodes only the message, which is fast enough to search all tasks of a large cluster.

@@ -7,6 +7,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use caprock_http::{Body, Reply, accept, stream};
 use caprock_master_api::headers::{self, DRIVER_PROOF, IDEMPOTENCY_KEY, STREAM_ID};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
@@ -15,7 +16,6 @@ use http::header::{ACCEPT, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
-use prost::Message;
 
 use crate::session_table::SharedSession;
 use crate::tracked::Subscribe;
@@ -86,7 +86,8 @@ pub(super) fn session_of(gateway: &Gateway, stream: &Reply) -> Option<Arc<Shared
 /// Returns the next event of a stream, or `None` at its end.
 pub(super) async fn next_event(events: &mut Body) -> Option<Box<Event>> {
     let Ok(chunk) = events.frame().await?;
-    Message::decode(stream::unframe(chunk.data_ref()?))
+    Event::from_protobuf(&stream::unframe(chunk.data_ref()?))
+        .map(Box::new)
         .inspect_err(|error| tracing::warn!(%error, "cannot decode an event from the leader"))
         .ok()
 }
@@ -105,7 +106,7 @@ pub(super) async fn call(
         gateway,
         session,
         parts,
-        call.encode_to_vec().into(),
+        call.to_protobuf().into(),
         call,
     ))
     .await

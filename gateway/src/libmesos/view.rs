@@ -9,11 +9,11 @@ use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 use caprock_model::scheduler_view::{self, TrackedView};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::drivers::{ViewChange, view_change::Change};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::TaskStatus;
 use caprock_proto::mesos::v1::scheduler::Event;
-use prost::Message;
 
 pub(super) const EXTENSION: &str = "view";
 /// The file is compacted when its changes exceed its snapshot by this many bytes.
@@ -37,7 +37,7 @@ impl StoredView {
         });
         let (mut view, mut rest) = (TrackedView::default(), &bytes[..]);
         // The last record may be incomplete. The first write replaces the file.
-        while let Ok(record) = ViewChange::decode_length_delimited(&mut rest) {
+        while let Ok(record) = ViewChange::from_delimited(&mut rest) {
             match record.change {
                 Some(Change::Snapshot(snapshot)) => view = snapshot.into(),
                 Some(Change::Delivered(event)) => _ = view.note_event(&event),
@@ -114,7 +114,7 @@ impl StoredView {
 
 fn encode(change: Change) -> Vec<u8> {
     let change = Some(change);
-    ViewChange { change }.encode_length_delimited_to_vec()
+    ViewChange { change }.to_delimited()
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_http::account::Account;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::scheduler::Event;
-use prost::{DecodeError, Message};
+use prost::DecodeError;
 
 /// The memory that events may use in the channel, besides the first one.
 const CHANNEL_BYTES: usize = 1 << 20;
@@ -44,13 +45,13 @@ impl Spool {
         if self.blocks.is_empty() && self.open.is_empty() {
             self.channel_bytes = match is_channel_empty {
                 true => 0,
-                false => self.channel_bytes + size_of::<Event>() + event.encoded_len(),
+                false => self.channel_bytes + size_of::<Event>() + event.protobuf_len(),
             };
             if self.channel_bytes <= CHANNEL_BYTES {
                 return Some(event);
             }
         }
-        self.open.extend(event.encode_length_delimited_to_vec());
+        event.write_delimited(&mut self.open);
         if self.open.len() >= BLOCK_BYTES {
             self.close_block();
         }
@@ -63,7 +64,7 @@ impl Spool {
             self.close_block();
         }
         let block = self.blocks.front_mut()?;
-        let event = Event::decode_length_delimited(&mut *block);
+        let event = Event::from_delimited(&mut *block);
         if block.is_empty() {
             self.blocks.pop_front();
         }

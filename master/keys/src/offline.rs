@@ -14,6 +14,7 @@ use caprock_master_state::machine::RegistryMachine;
 use caprock_master_state::published::{Published, Shown};
 use caprock_model::Millis;
 use caprock_pki::UnlockKey;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Entry;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 pub use caprock_raft_store::offline::{
@@ -22,7 +23,6 @@ pub use caprock_raft_store::offline::{
 pub use caprock_raft_store::{FileError, OpenError, SnapshotFile, SnapshotInfo};
 use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
-use prost::Message;
 
 use crate::pki::restore::{self as ca, Ca, Keys};
 use crate::{secrets, snapshot_file};
@@ -200,7 +200,7 @@ pub fn recover(data_dir: &Path, epoch: NewEpoch) -> anyhow::Result<Recovered> {
 
 /// Returns the name of a log entry's command, such as `Launch`.
 pub fn command_name(command: &Bytes) -> String {
-    match Entry::decode(command.clone()).map(|entry| entry.command) {
+    match Entry::from_protobuf(command).map(|entry| entry.command) {
         Ok(Some(command)) => {
             let text = format!("{command:?}");
             text.split('(').next().unwrap_or_default().to_owned()
@@ -276,7 +276,7 @@ mod tests {
             command: Some(entry::Command::CreateCluster(create)),
             ..Entry::default()
         };
-        let bytes = Bytes::from(entry.encode_to_vec());
+        let bytes = Bytes::from(entry.to_protobuf());
         assert_eq!(command_name(&bytes), "CreateCluster");
         assert!(command_name(&Bytes::from_static(&[0xff])).contains("not readable"));
     }

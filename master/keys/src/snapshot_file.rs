@@ -6,10 +6,10 @@ mod cover;
 
 use anyhow::{Context, bail, ensure};
 use bytes::{Bytes, BytesMut};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_registry::{Digest, FORMAT, Hasher, RestoreError, Unsupported};
-use prost::Message;
 
 pub use cover::with_cover;
 
@@ -29,8 +29,8 @@ pub(crate) fn verify(pieces: &[Bytes], mut visit: impl FnMut(Chunk)) -> anyhow::
     let trailer = loop {
         let record = next_record(&mut pieces, &mut rest)?;
         let record = record.ok_or(RestoreError::Truncated { found })?;
-        let decoded = SnapshotChunk::decode_length_delimited(record.clone())?;
-        let length = decoded.encoded_len();
+        let decoded = SnapshotChunk::from_delimited(record.clone())?;
+        let length = decoded.protobuf_len();
         newer_records += u64::from(prost::length_delimiter_len(length) + length < record.len());
         match (&decoded.chunk, &mut hasher) {
             (Some(Chunk::Header(header)), None) => {
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn encoded(chunk: Chunk) -> Vec<u8> {
-        SnapshotChunk { chunk: Some(chunk) }.encode_length_delimited_to_vec()
+        SnapshotChunk { chunk: Some(chunk) }.to_delimited()
     }
 
     /// Returns a snapshot of a future release, with a job record that has one more field and a

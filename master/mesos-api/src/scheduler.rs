@@ -37,13 +37,12 @@ use caprock_proto::media::{SUMMARIZED_SUBSCRIBE, TRACKED_SUBSCRIBE};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::{MediaType, footprint};
+use caprock_proto::{MediaType, Protobuf, footprint};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
-use prost::Message;
 
 use queue_notice::QueueNotice;
 use stream::Counted;
@@ -156,7 +155,8 @@ where
     let bad = |text: String| Box::new(reply::bad_request(text));
     let mut memory = limits.memory();
     memory.grow(footprint::of_vouched_accept(&bytes).saturating_add(bytes.len()))?;
-    let accept = VouchedAccept::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
+    let accept =
+        VouchedAccept::from_protobuf(&bytes[..]).map_err(|error| bad(error.to_string()))?;
     let mut call = accept.call.ok_or_else(|| bad("no call".to_owned()))?;
     call.drop_other_payloads();
     let caller = Caller {

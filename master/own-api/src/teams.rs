@@ -13,12 +13,12 @@ use caprock_master_state::machine::Leading;
 use caprock_model::Role;
 use caprock_model::team::{self, Team, Teams};
 use caprock_process::clock;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ChangeTeam, TeamMember};
 use caprock_registry::{needed_revision, request_digest};
 use http::StatusCode;
-use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -248,7 +248,7 @@ fn check_path(team: &str) -> Answered<()> {
 
 /// Identifies the settings and the members of a team.
 fn revision(team: &Team) -> String {
-    let digest = request_digest(&[&team.to_record().encode_to_vec()[..]]);
+    let digest = request_digest(&[&team.to_record().to_protobuf()[..]]);
     format!("{:x}", digest.slice(..8))
 }
 

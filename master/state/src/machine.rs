@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use caprock_process::{clock, threads};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::{CreateCluster, Entry, SnapshotChunk, entry};
 use caprock_raft_store::{
     ApplyError, CHUNK_BYTES_MAX, Committed, FrozenState, Leadership, StateMachine, Store,
 };
 use caprock_registry::{FORMAT, Limits, Outcome, Registry};
-use prost::Message;
 
 use crate::published::Published;
 use crate::published::change::Change;
@@ -112,7 +112,7 @@ impl RegistryMachine {
 }
 
 fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
-    Entry::decode(committed.command.clone()).map_err(|error| {
+    Entry::from_protobuf(&committed.command).map_err(|error| {
         ApplyError(format!(
             "cannot decode log entry {}: {error}",
             committed.index
@@ -162,7 +162,7 @@ impl StateMachine for RegistryMachine {
             })),
             ..Entry::default()
         };
-        Some(entry.encode_to_vec().into())
+        Some(entry.to_protobuf().into())
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {
@@ -236,7 +236,7 @@ fn unpack(rest: &mut BytesMut, piece: &[u8]) -> anyhow::Result<Vec<SnapshotChunk
         if body.len() < length {
             break;
         }
-        chunks.push(SnapshotChunk::decode_length_delimited(&mut *rest)?);
+        chunks.push(SnapshotChunk::from_delimited(&mut *rest)?);
     }
     Ok(chunks)
 }
@@ -283,7 +283,7 @@ mod tests {
         let mut large = machine();
         let cluster_id = "x".repeat(2 * CHUNK_BYTES_MAX);
         let command = large.first_command(&cluster_id).unwrap();
-        let entry = Entry::decode(command).unwrap();
+        let entry = Entry::from_protobuf(&command).unwrap();
         large.registry.apply(1, &entry).unwrap();
         let pieces = snapshot(&large);
         let sizes: Vec<usize> = pieces.iter().map(Bytes::len).collect();
@@ -303,7 +303,7 @@ mod tests {
         let mut machine = machine();
         let published = Arc::clone(&machine.published);
         let nothing = entry::Command::RecordUpdates(Default::default());
-        let nothing = caprock_registry::entry(clock::now(), nothing).encode_to_vec();
+        let nothing = caprock_registry::entry(clock::now(), nothing).to_protobuf();
         let first = machine.first_command("cluster").unwrap();
         let commands = std::iter::once(first).chain(std::iter::repeat_n(nothing.into(), 5_000));
         let batch = (1..).zip(commands).map(|(index, command)| Committed {

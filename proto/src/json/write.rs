@@ -11,6 +11,11 @@ use serde_json::ser::{CompactFormatter, Formatter};
 
 use crate::table::Enum;
 
+/// Calls [`message`] from a function that is not generic, so that other crates do not compile it.
+pub trait Print {
+    fn print_json(&self, out: &mut Vec<u8>);
+}
+
 /// Appends the JSON form of a message.
 pub fn message<T: crate::MesosMessage>(message: &T, out: &mut Vec<u8>) {
     let mut serializer = serde_json::Serializer::with_formatter(out, MesosFormatter);

@@ -1,8 +1,8 @@
 //! Values of the checkpoint store: one protobuf message with the version of its format.
 
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::checkpoint;
-use prost::Message;
 
 /// The format version of the records that this agent writes.
 pub const FORMAT: u32 = 1;
@@ -22,13 +22,13 @@ pub fn encode(record: checkpoint::record::Record) -> Bytes {
         format: FORMAT,
         record: Some(record),
     }
-    .encode_to_vec()
+    .to_protobuf()
     .into()
 }
 
 /// Decodes a record.
 pub fn decode(bytes: &[u8]) -> Result<checkpoint::record::Record, DecodeError> {
-    let outer = checkpoint::Record::decode(bytes)
+    let outer = checkpoint::Record::from_protobuf(bytes)
         .map_err(|error| DecodeError::Damaged(error.to_string()))?;
     if outer.format > FORMAT {
         return Err(DecodeError::Newer {
@@ -64,7 +64,7 @@ mod tests {
             record: Some(fence(1)),
         };
         assert_eq!(
-            decode(&bytes.encode_to_vec()),
+            decode(&bytes.to_protobuf()),
             Err(DecodeError::Newer { found: FORMAT + 1 })
         );
     }

@@ -4,9 +4,9 @@
 //! The result must equal prost's encoding of the whole record, with the fields in the order of
 //! their numbers, because members of different versions compare digests.
 
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::TaskRecord;
 use caprock_proto::mesos::v1::TaskState;
-use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 use crate::Task;
@@ -55,9 +55,9 @@ pub(super) fn encode(task: &Task, list: TaskList) -> Vec<u8> {
         .iter()
         .map(|it| field_len(STATUSES, it.size()));
     let record_len = field_len(INFO, info_len)
-        + before_statuses.encoded_len()
+        + before_statuses.protobuf_len()
         + statuses.sum::<usize>()
-        + after_statuses.encoded_len();
+        + after_statuses.protobuf_len();
     let chunk_len = field_len(list as u32, record_len);
 
     let mut out = Vec::with_capacity(prost::length_delimiter_len(chunk_len) + chunk_len);
@@ -67,12 +67,12 @@ pub(super) fn encode(task: &Task, list: TaskList) -> Vec<u8> {
     for part in info {
         out.extend_from_slice(part);
     }
-    before_statuses.encode_raw(&mut out);
+    before_statuses.write_protobuf(&mut out);
     for status in &task.statuses {
         begin_field(STATUSES, status.size(), &mut out);
         out.extend_from_slice(status.encoding());
     }
-    after_statuses.encode_raw(&mut out);
+    after_statuses.write_protobuf(&mut out);
     out
 }
 

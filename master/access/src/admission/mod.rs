@@ -26,10 +26,10 @@ use caprock_master_state::audit::Requester;
 use caprock_master_state::config::MasterConfig;
 use caprock_model::FrameworkId;
 use caprock_process::source;
+use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_registry::Registry;
 use http::StatusCode;
-use prost::Message;
 
 pub use kind::Kind;
 pub use lane::Permit;
@@ -192,7 +192,10 @@ impl Admission {
                 None => Source::Address(Requester::current().client()),
             },
         };
-        let (kind, bytes) = (Kind::of_call(call, framework.is_some()), call.encoded_len());
+        let (kind, bytes) = (
+            Kind::of_call(call, framework.is_some()),
+            call.protobuf_len(),
+        );
         let cost = self.record(&client, kind, bytes);
         let is_limited = framework.is_some() && call.r#type() != call::Type::Subscribe;
         let messages = client.principal.as_ref().filter(|_| framework.is_some());

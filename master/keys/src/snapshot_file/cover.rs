@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use bytes::Bytes;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_proto::caprock::registry::{
     AgentDescription, AgentRecord, AuthoritiesRecord, AuthorityRecord, FrameworkRecord,
@@ -19,7 +20,6 @@ use caprock_raft_store::{CHUNK_BYTES_MAX, SnapshotFile};
 use caprock_registry::Hasher;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use prost::Message;
 
 use crate::secrets::SecretStore;
 
@@ -86,7 +86,7 @@ fn summary(
 
 fn encode(chunk: Chunk) -> Bytes {
     let chunk = SnapshotChunk { chunk: Some(chunk) };
-    chunk.encode_length_delimited_to_vec().into()
+    chunk.to_delimited().into()
 }
 
 /// Returns a record that makes the CLI of 0.3.0 save the keys beside the file, which it does if it
@@ -180,7 +180,7 @@ mod tests {
             let summary = summary(&file.chunks, |_| Ok(Bytes::new())).unwrap();
             // Kinds from 50 on are newer than 0.1.0.
             assert!(summary.iter().all(|record| kinds(record)[0] < 50));
-            let decode = |record: &Bytes| SnapshotChunk::decode_length_delimited(&record[..]);
+            let decode = |record: &Bytes| SnapshotChunk::from_delimited(&record[..]);
             let chunks = summary.iter().map(|record| decode(record).unwrap());
             let registry = Registry::restore(chunks).unwrap();
             assert!(

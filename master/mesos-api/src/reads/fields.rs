@@ -1,7 +1,7 @@
 //! Writes a large message of the operator API in either format, one list item at a time. Building
 //! the message first would need as much memory again as the state that it shows.
 
-use caprock_proto::{MediaType, MesosMessage};
+use caprock_proto::{MediaType, MesosMessage, Protobuf};
 use prost::encoding::{self, WireType};
 
 use super::json::{self, Object};
@@ -68,7 +68,10 @@ impl Fields<'_, '_> {
         match self {
             Self::Json(o) => o.messages(name, items),
             Self::Protobuf(out) => {
-                items.for_each(|item| encoding::message::encode(number, &item, *out));
+                items.for_each(|item| {
+                    encoding::encode_key(number, WireType::LengthDelimited, *out);
+                    item.write_delimited(out);
+                });
             }
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_leader::MigrationStep;
 use caprock_master_access::Caller;
@@ -15,10 +14,10 @@ use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
 use caprock_mesos::migrate::{AwaitedFramework, Progress};
 use caprock_model::{Confinement, Protection};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Import;
 use caprock_registry::{LOST_AGENTS_IMPORT_REVISION, MIGRATION_REVISION};
 use http::StatusCode;
-use prost::Message;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -60,7 +59,7 @@ pub(crate) struct Imported(Import);
 
 impl<S> Input<S> for Imported {
     fn extract(_: &S, request: &Arc<api::Request>) -> api::Answer<Self> {
-        let why = match Import::decode(Bytes::clone(&request.body)) {
+        let why = match Import::from_protobuf(&request.body) {
             Ok(import) if import.source.is_empty() => "it names no Mesos master".to_owned(),
             Ok(import) => return Ok(Self(import)),
             Err(error) => error.to_string(),

@@ -13,11 +13,11 @@ use caprock_auth::proxied;
 use caprock_http::account::Account;
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
 use caprock_process::clock;
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, Entry, Origin};
 use caprock_tls::Peer;
 use http::Request;
-use prost::Message;
 
 use crate::idempotency::Claim;
 use crate::machine::RegistryStore;
@@ -222,5 +222,5 @@ pub(crate) fn encode_annotated(
     annotate(&mut entry);
     entry.audit_by_team = true;
     caprock_registry::to_revision(&mut entry, store.common_revision());
-    entry.encode_to_vec().into()
+    entry.to_protobuf().into()
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use caprock_model::task::state_for;
 use caprock_model::{FrameworkId, Millis, TaskId};
+use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Receipt;
 use caprock_proto::mesos::v1::offer::{Operation, operation::Type};
 use caprock_proto::mesos::v1::scheduler::{Call, call::Accept};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskInfo, TaskState, TaskStatus};
 use caprock_registry::{Framework, Registry, Remembered, request_digest};
-use prost::Message;
 use prost::bytes::Bytes;
 
 use super::launch::rejection;
@@ -38,7 +38,7 @@ impl CallKey {
     /// digest is of the decoded call, because a gateway may encode each attempt differently.
     pub fn new(framework: &FrameworkId, key: &str, accept: &Accept) -> Self {
         Self {
-            digest: request_digest(&[&accept.encode_to_vec()]),
+            digest: request_digest(&[&accept.to_protobuf()]),
             ..Self::unique(framework, key)
         }
     }
@@ -174,7 +174,7 @@ fn repeated_outcome(
         if is_known(cx.registry, framework, &id) {
             return None;
         }
-        let text = match cx.config.sizes.check_task("Task", task.encoded_len()) {
+        let text = match cx.config.sizes.check_task("Task", task.protobuf_len()) {
             Ok(()) => "Task was rejected by a previous leader".to_owned(),
             Err(too_large) => too_large.to_string(),
         };
