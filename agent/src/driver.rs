@@ -14,7 +14,7 @@ use std::time::Duration;
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
 use caprock_agent_core::effect::{refuse_unrecorded, take_early};
 use caprock_agent_core::recovery::Recovered;
-use caprock_agent_core::{Agent, Effect, Effects, Input, LogLevel, LogLine, Moment, Signal};
+use caprock_agent_core::{Agent, Effect, Effects, Input, Moment, Signal};
 use caprock_model::Millis;
 use caprock_process::{pauses, supervise};
 use caprock_proto::caprock::session::from_agent;
@@ -332,7 +332,7 @@ impl Loop {
             Effect::StopChecks(container) => self.checks.stop(&container),
             Effect::CollectSandbox(container) => self.containerizer.collect(&container),
             Effect::Wake { at, key } => self.timers.set(key, at),
-            Effect::Log(line) => log(*line),
+            Effect::Log(line) => caprock_process::log_line!(*line),
             Effect::LinkVolumes { container, volumes } => {
                 self.containerizer.link_volumes(&container, &volumes);
             }
@@ -370,42 +370,5 @@ fn bad(kind: Kind, subject: &str, cause: &str) -> Reading {
         kind,
         subject: subject.to_owned(),
         finding: Finding::Bad(cause.to_owned()),
-    }
-}
-
-/// Writes a line of the state machine to the process log.
-fn log(line: LogLine) {
-    let LogLine {
-        level,
-        message,
-        agent,
-        framework,
-        executor,
-        task,
-        epoch,
-        term,
-        detail,
-    } = line;
-    match level {
-        LogLevel::Info => tracing::info!(
-            agent,
-            framework,
-            executor,
-            task,
-            epoch,
-            term,
-            detail,
-            "{message}"
-        ),
-        LogLevel::Warn => tracing::warn!(
-            agent,
-            framework,
-            executor,
-            task,
-            epoch,
-            term,
-            detail,
-            "{message}"
-        ),
     }
 }

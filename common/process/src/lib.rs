@@ -15,6 +15,7 @@
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
+//! | [`log_line!`] | logs a line that a state machine has emitted |
 //! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
 
 pub mod clock;
@@ -22,6 +23,7 @@ pub mod hangup;
 pub mod host;
 pub mod hostname;
 pub mod log_fields;
+mod log_line;
 pub mod log_tail;
 pub mod memory;
 pub mod metrics;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{
     AgentId, ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, Resources, TaskId,
 };
@@ -23,7 +24,6 @@ use crate::framework::Framework;
 use crate::ids::Ids;
 use crate::input::{ConnectionId, Input, LinkId, Moment, RequestId, TimerKey};
 use crate::link::Link;
-use crate::log_line::LogLine;
 use crate::metrics::Counters;
 use crate::operations::PendingOperation;
 use crate::status_updates::Stream;

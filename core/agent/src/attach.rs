@@ -3,6 +3,7 @@
 //! Unanswered requests are retried, and all pending updates are resent once the agent is attached.
 
 use caprock_model::Inventory;
+use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::session::{
@@ -16,7 +17,6 @@ use crate::executor::Executor;
 use crate::fence::Leadership;
 use crate::framework::Framework;
 use crate::input::{LinkId, TimerKey};
-use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 

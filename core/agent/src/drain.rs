@@ -4,6 +4,7 @@
 //! The instances of `every_agent` services are spared while other tasks run. The job runner then
 //! kills them, so that they leave service discovery first.
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::{checkpoint, session};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -12,7 +13,6 @@ use caprock_proto::mesos::v1::{DrainConfig, KillPolicy, TaskState, TaskStatus};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::ExecutorKind;
 

@@ -1,6 +1,7 @@
 //! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
 //! after an [`Effect::Checkpoint`] only once it is on disk. [`take_early`] is the exception.
 
+use caprock_model::log_line::LogLine;
 use caprock_model::owner::RunOwner;
 use caprock_model::secrets::HasSecrets;
 use caprock_model::task::is_terminal;
@@ -13,7 +14,6 @@ use caprock_proto::mesos::v1::{
 use crate::checkpoint::Write;
 use crate::container_resources::ContainerResources;
 use crate::input::{ConnectionId, Input, LinkId, RequestId, TimerKey};
-use crate::log_line::LogLine;
 use crate::volumes::{Outcome, Step, VolumeMount, Work as VolumeWork};
 
 /// The effects of one step.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::lending::lendable;
+use caprock_model::log_line::LogLine;
 use caprock_model::task::state_for;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, Quantities};
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
@@ -18,7 +19,6 @@ use crate::effect::{Effect, LaunchSpec};
 use crate::executor::{Executor, Termination};
 use crate::faults::{self, Fault};
 use crate::input::{Limitation, TimerKey};
-use crate::log_line::LogLine;
 use crate::view::{ExecutorState, Phase};
 
 /// How long a container waits for a victim that does not exit after SIGKILL.

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::log_line::LogLine;
 use caprock_proto::caprock::session::{self, UnclaimedVolume, from_agent};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::conditions::{Conditions, Finding, Kind, Reading};
-use crate::log_line::LogLine;
 use crate::volumes::Volume;
 
 /// The maximum number of unclaimed volumes, and of unusable ones, in a report.

@@ -1,11 +1,11 @@
 //! Handles the order to kill a task (Mesos: Slave::killTask).
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, task_status::Reason};
 
 use crate::agent::Agent;
-use crate::log_line::LogLine;
 use crate::subscribe::kill_event;
 use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::team;
 use caprock_model::{Capabilities, Confinement, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session::{self, from_agent};
@@ -17,7 +18,6 @@ use crate::executor::{Executor, REBOOTED};
 use crate::faults::{self, Fault};
 use crate::finished::Over;
 use crate::framework::Framework;
-use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 

@@ -1,6 +1,7 @@
 //! Standing sessions to every master. The agent sends Hello, each master replies with its
 //! leadership status, and the agent attaches through the leader's link.
 
+use caprock_model::log_line::LogLine;
 use caprock_proto::caprock::session::{FromMaster, HasUpdates, Hello, Ping, Pong, Standing};
 use caprock_proto::caprock::session::{from_agent, from_master};
 
@@ -10,7 +11,6 @@ use caprock_proto::mesos::v1::FrameworkInfo;
 use crate::agent::Agent;
 use crate::fence::{Leadership, Sender};
 use crate::input::LinkId;
-use crate::log_line::LogLine;
 
 /// An open session.
 #[derive(Debug, Clone, Default)]

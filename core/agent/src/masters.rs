@@ -2,12 +2,12 @@
 //! membership can change while it runs. The list is checkpointed, so a restarted agent finds the
 //! cluster even if none of its configured masters remain.
 
+use caprock_model::log_line::LogLine;
 use caprock_proto::caprock::session::Members;
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
-use crate::log_line::LogLine;
 
 impl Agent {
     pub(crate) fn learn_masters(&mut self, members: Members) {

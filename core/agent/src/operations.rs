@@ -2,6 +2,7 @@
 //! and resends its status until it is acknowledged, as for tasks.
 
 use bytes::Bytes;
+use caprock_model::log_line::LogLine;
 use caprock_model::operation::conversion;
 use caprock_model::{DurationMs, Millis, Resources};
 use caprock_proto::caprock::checkpoint;
@@ -13,7 +14,6 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::conditions::Kind;
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 
 /// An operation whose status is not acknowledged.
 #[derive(Debug, Clone)]

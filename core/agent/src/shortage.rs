@@ -8,6 +8,7 @@ mod growth;
 
 use std::collections::BTreeMap;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, Millis, Protection};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -17,7 +18,6 @@ use crate::agent::Agent;
 use crate::conditions::Kind;
 use crate::effect::Effect;
 use crate::executor::{Executor, Termination};
-use crate::log_line::LogLine;
 
 /// An excess or a growth of less than this part of what should be free stops no task.
 const NEGLIGIBLE_PART: u64 = 16;

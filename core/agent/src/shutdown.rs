@@ -1,13 +1,13 @@
 //! Shuts down executors and removed frameworks (Mesos: Slave::_shutdownExecutor,
 //! Slave::shutdownFramework).
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{DurationMs, ExecutorId, FrameworkId};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 use crate::subscribe::shutdown_event;
 use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};

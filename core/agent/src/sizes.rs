@@ -1,5 +1,6 @@
 //! Keeps the agent's messages within the limits, and expands launches that omit their framework.
 
+use caprock_model::log_line::LogLine;
 use caprock_model::sizes::{SHORT_TEXT_BYTES, shorten_status, without_input};
 use caprock_model::{ExecutorId, FrameworkId};
 use caprock_proto::caprock::session::{Attach, Order, order};
@@ -8,7 +9,6 @@ use prost::Message;
 
 use crate::agent::Agent;
 use crate::input::LinkId;
-use crate::log_line::LogLine;
 
 /// A larger report is sent without the input of its tasks. Masters accept twice this size.
 const REPORT_BYTES_MAX: usize = 128 << 20;

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::Protobuf;
@@ -16,7 +17,6 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 
 /// The number of acknowledged UUIDs kept per stream, to detect updates that an executor resends
 /// because it missed ACKNOWLEDGED.

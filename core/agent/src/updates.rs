@@ -2,6 +2,7 @@
 //! tasks.
 
 use bytes::Bytes;
+use caprock_model::log_line::LogLine;
 use caprock_model::sizes::has_plausible_ids;
 use caprock_model::task::{is_terminal, state_for};
 use caprock_model::{ExecutorId, FrameworkId, TaskId};
@@ -16,7 +17,6 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::executor::Termination;
 use crate::history::task_view;
-use crate::log_line::LogLine;
 
 impl Agent {
     /// Builds a status that the agent itself reports.

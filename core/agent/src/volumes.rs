@@ -8,6 +8,7 @@ mod ledger;
 
 use std::iter::zip;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, Resource};
 use caprock_proto::caprock::checkpoint::{self, volume::State};
 use caprock_proto::mesos::v1::offer::Operation;
@@ -17,7 +18,6 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::{Effect, LaunchSpec};
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 
 pub(crate) use ledger::Ledger;
 pub use ledger::{Outcome, Step, Work};

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::session::from_master;
 use caprock_proto::mesos::v1::scheduler;
@@ -11,7 +12,6 @@ use caprock_registry::Registry;
 use crate::config::Config;
 use crate::effect::{Effect, Effects, Reply};
 use crate::input::{AgentSessionId, RequestId, SessionId, TimerKey};
-use crate::log_line::LogLine;
 use crate::metrics::Counters;
 
 /// The context passed to every handler during a step.

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use caprock_model::Millis;
+use caprock_model::log_line::LogLine;
 use caprock_proto::caprock::{registry::Entry, session};
 use caprock_proto::mesos::v1::scheduler;
 
 use crate::input::{AgentSessionId, ProposalId, RequestId, SessionId, TimerKey};
-use crate::log_line::LogLine;
 use crate::shared_order::SharedOrder;
 
 /// The effects of one step.

@@ -1,5 +1,6 @@
 //! The first step of a term, which completes the state that the standby has prepared.
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{DurationMs, FrameworkId};
 
 use crate::context::StepContext;
@@ -7,7 +8,6 @@ use crate::faults::{self, Fault};
 use crate::frameworks::grace::time_to_return;
 use crate::input::TimerKey;
 use crate::log_age::{Election, LogAge};
-use crate::log_line::LogLine;
 use crate::state::LeaderState;
 
 impl LeaderState {

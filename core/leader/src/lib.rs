@@ -52,7 +52,6 @@ mod input;
 mod invariants;
 mod limits;
 mod log_age;
-mod log_line;
 mod metrics;
 mod migration;
 mod offers;
@@ -72,6 +71,7 @@ use caprock_proto::caprock::session::from_agent;
 use caprock_registry::Registry;
 
 pub use allocate::explain::{cluster_view_of, task_facts};
+pub use caprock_model::log_line::{LogLevel, LogLine};
 pub use caprock_model::scheduler_view::MOVED;
 pub use claims::{
     AgentState, ClaimRefusal, Demand, JobCall, Offered, Reach, ResourceClaim, Share, Stock, Supply,
@@ -84,7 +84,6 @@ pub use input::{
     AgentSessionId, Applied, Caller, Input, MigrationStep, Now, ProposalFailure, ProposalId,
     ProposedEntry, RequestId, SessionId, Term, TimerKey,
 };
-pub use log_line::{LogLevel, LogLine};
 pub use migration::imported_report;
 pub use operator::caller::was_carried_out;
 pub use shared_order::SharedOrder;

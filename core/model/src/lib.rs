@@ -33,6 +33,7 @@ pub mod ids;
 pub mod inventory;
 pub mod job_runner;
 pub mod lending;
+pub mod log_line;
 pub mod marks;
 pub mod operation;
 pub mod outage;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId};
 
@@ -17,7 +18,6 @@ use crate::executor::Termination;
 use crate::exit_status;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
 /// What happened to the containers while the agent was down.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::task::executor_id_of;
 use caprock_model::{AgentCapabilities, AgentId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{
@@ -23,7 +24,6 @@ use crate::agents::reservations::{cover_reservations, id_to_adopt_as};
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, ProposalId};
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::expected_of;
 use crate::proposals::{Doubt, Pending, Verdict};

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::task::{DRAIN_LAST_LABEL, label_of};
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
@@ -16,7 +17,6 @@ use caprock_registry::{Agent, Registry};
 use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
-use crate::log_line::LogLine;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;

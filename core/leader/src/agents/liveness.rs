@@ -1,6 +1,7 @@
 //! Detects lost agents through missed pings, broken streams and deadlines (Mesos: SlaveObserver in
 //! src/master/master.cpp).
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, DurationMs, Millis, TaskId};
 use caprock_proto::caprock::registry::RecordedUpdate;
 use caprock_proto::caprock::session::{Ping, from_master};
@@ -11,7 +12,6 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::faults::{self, Fault};
 use crate::input::{AgentSessionId, TimerKey};
-use crate::log_line::LogLine;
 use crate::orders;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;

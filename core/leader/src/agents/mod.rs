@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::caprock::session::{Attach, Fenced, Health, Hello, from_agent};
 use caprock_proto::mesos::v1::MasterInfo;
@@ -33,7 +34,6 @@ use rpds::RedBlackTreeMapSync;
 use crate::agents::liveness::Pings;
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, ProposalId};
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 

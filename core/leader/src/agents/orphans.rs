@@ -3,6 +3,7 @@
 //! framework run forever (Master::recoverFramework); Caprock gives the scheduler a deadline to
 //! subscribe.
 
+use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId, format_duration};
 use caprock_proto::caprock::registry::AttachAgent;
@@ -12,7 +13,6 @@ use caprock_registry::{Framework, Registry};
 use crate::context::StepContext;
 use crate::event;
 use crate::frameworks::grace::failover_timeout;
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;

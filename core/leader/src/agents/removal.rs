@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_model::AgentId;
+use caprock_model::log_line::LogLine;
 use caprock_model::task::{is_terminal, state_for};
 use caprock_proto::caprock::registry::remove_agent::Removal;
 use caprock_proto::caprock::session::{Refused, from_master};
@@ -15,7 +16,6 @@ use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::event;
 use crate::input::{RequestId, TimerKey};
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::report_operations;
 use crate::operator::caller::OperatorCaller;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, Millis};
 
 use crate::agents::removal_reason::RemovalReason;
@@ -12,7 +13,6 @@ use crate::config::Config;
 use crate::context::StepContext;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::session::{Attach, Attached, from_master};
@@ -21,7 +22,6 @@ use crate::faults::{self, Fault};
 use crate::frameworks::catch_up::RETURNED;
 use crate::input::AgentSessionId;
 use crate::log_age::Election;
-use crate::log_line::LogLine;
 use crate::operations::status::{apply_pending_operations, compare_resources};
 use crate::orders::{self, tasks::TaskOrders};
 use crate::state::LeaderState;

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::scheduler_view::baseline_event;
 use caprock_model::task::{is_terminal, state_for};
 use caprock_model::{AgentId, ExecutorId, Millis, TaskId};
@@ -23,7 +24,6 @@ use crate::event;
 use crate::faults::{self, Fault};
 use crate::frameworks::summary::tasks_to_compare;
 use crate::input::SessionId;
-use crate::log_line::LogLine;
 use crate::offers::accept::launch::Launching;
 use crate::state::LeaderState;
 use crate::tasks::executors::{Exits, UNKNOWN_STATUS};

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{FrameworkId, Millis};
 use caprock_proto::caprock::registry::SubscribeAttempt;
 use caprock_proto::mesos::v1::scheduler::Event;
@@ -12,7 +13,6 @@ use rpds::RedBlackTreeMapSync;
 use crate::context::StepContext;
 use crate::event;
 use crate::input::{SessionId, TimerKey};
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 

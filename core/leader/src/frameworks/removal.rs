@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis};
 use caprock_proto::caprock::registry::{DisconnectFramework, RemoveFramework, entry::Command};
 use caprock_registry::{Framework, Outcome};
@@ -12,7 +13,6 @@ use crate::effect::Reply;
 use crate::faults::{self, Fault};
 use crate::frameworks::grace::time_to_return;
 use crate::input::{RequestId, TimerKey};
-use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};

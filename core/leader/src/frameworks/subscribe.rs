@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_model::job_runner::is_reserved_id;
+use caprock_model::log_line::LogLine;
 use caprock_model::scheduler_view::SUMMARY_DIFFERS;
 use caprock_model::{AgentId, FrameworkId, Invalid, Role, validate};
 use caprock_proto::caprock::gateway::SchedulerView;
@@ -23,7 +24,6 @@ use crate::frameworks::name;
 use crate::frameworks::summary;
 use crate::input::{Caller, ProposalId, RequestId, TimerKey};
 use crate::limits::NotAdmitted;
-use crate::log_line::LogLine;
 use crate::operator::caller::KEY_IN_FLIGHT;
 use crate::orders;
 use crate::proposals::{Doubt, Pending, Verdict};

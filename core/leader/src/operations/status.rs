@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::operation::conversion;
 use caprock_model::{AgentId, FrameworkId, Resources};
 use caprock_proto::caprock::registry::{AcknowledgeOperation, RecordOperation, entry::Command};
@@ -28,7 +29,6 @@ use crate::event;
 use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Sessions;
 use crate::input::RequestId;
-use crate::log_line::LogLine;
 use crate::metrics::{self, Counters};
 use crate::operations::OperationHandler;
 use crate::orders;

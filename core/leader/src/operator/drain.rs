@@ -2,6 +2,7 @@
 //! new tasks and keep its existing ones (Mesos: `_drainAgent` and related functions in
 //! src/master/http.cpp).
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, DurationMs, Invalid};
 use caprock_proto::caprock::registry::{
     DeactivateAgent, DrainAgent, ReactivateAgent, entry::Command,
@@ -14,7 +15,6 @@ use caprock_registry::{Agent, Rejection};
 use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::input::RequestId;
-use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};

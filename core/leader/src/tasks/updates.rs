@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::sizes::{self, LARGE_BYTES, SHORT_TEXT_BYTES};
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -19,7 +20,6 @@ use crate::context::StepContext;
 use crate::event;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
-use crate::log_line::LogLine;
 use crate::metrics;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};

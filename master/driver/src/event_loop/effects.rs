@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use caprock_leader::{Effect, LogLevel, LogLine, SessionId};
+use caprock_leader::{Effect, SessionId};
 use caprock_master_state::{audit, events};
 use caprock_proto::caprock::registry::entry;
 use caprock_proto::caprock::session;
@@ -64,7 +64,7 @@ impl Driver {
                 self.agents.remove(session);
             }
             Effect::Wake { at, key } => self.timers.add(at, key),
-            Effect::Log(line) => log(*line),
+            Effect::Log(line) => caprock_process::log_line!(*line),
         }
     }
 
@@ -82,22 +82,5 @@ impl Driver {
                 self.take_closed(session);
             }
         }
-    }
-}
-
-/// Writes a line from the leader's state machine to the process log. Unset fields are omitted.
-fn log(line: LogLine) {
-    let LogLine {
-        level,
-        message,
-        agent,
-        framework,
-        task,
-        count,
-        detail,
-    } = line;
-    match level {
-        LogLevel::Info => tracing::info!(agent, framework, task, count, detail, "{message}"),
-        LogLevel::Warn => tracing::warn!(agent, framework, task, count, detail, "{message}"),
     }
 }

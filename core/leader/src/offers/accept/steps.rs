@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use caprock_model::log_line::LogLine;
 use caprock_model::{AgentId, FrameworkId, OfferId, Resources};
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::{self, AcceptStep, entry::Command};
@@ -18,7 +19,6 @@ use super::repeat::CallKey;
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::input::{ProposalId, RequestId};
-use crate::log_line::LogLine;
 use crate::offers::handler::OfferHandler;
 use crate::operations::status::{apply_pending_operations, count_operation};
 use crate::orders;

@@ -18,7 +18,10 @@ pub struct LogLine {
     pub message: Cow<'static, str>,
     pub agent: Option<String>,
     pub framework: Option<String>,
+    pub executor: Option<String>,
     pub task: Option<String>,
+    pub epoch: Option<u64>,
+    pub term: Option<u64>,
     /// The number of items that the message refers to.
     pub count: Option<usize>,
     /// The cause, or any other variable text.
@@ -26,46 +29,60 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    pub(crate) fn info(message: impl Into<Cow<'static, str>>) -> Self {
+    pub fn info(message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             level: LogLevel::Info,
             message: message.into(),
             agent: None,
             framework: None,
+            executor: None,
             task: None,
+            epoch: None,
+            term: None,
             count: None,
             detail: None,
         }
     }
 
-    pub(crate) fn warn(message: &'static str) -> Self {
+    pub fn warn(message: &'static str) -> Self {
         Self {
             level: LogLevel::Warn,
             ..Self::info(message)
         }
     }
 
-    pub(crate) fn agent(mut self, id: impl fmt::Display) -> Self {
+    pub fn agent(mut self, id: impl fmt::Display) -> Self {
         self.agent = Some(id.to_string());
         self
     }
 
-    pub(crate) fn framework(mut self, id: impl fmt::Display) -> Self {
+    pub fn framework(mut self, id: impl fmt::Display) -> Self {
         self.framework = Some(id.to_string());
         self
     }
 
-    pub(crate) fn task(mut self, id: impl fmt::Display) -> Self {
+    pub fn executor(mut self, id: impl fmt::Display) -> Self {
+        self.executor = Some(id.to_string());
+        self
+    }
+
+    pub fn task(mut self, id: impl fmt::Display) -> Self {
         self.task = Some(id.to_string());
         self
     }
 
-    pub(crate) fn count(mut self, count: usize) -> Self {
+    pub fn leadership(mut self, epoch: u64, term: u64) -> Self {
+        self.epoch = Some(epoch);
+        self.term = Some(term);
+        self
+    }
+
+    pub fn count(mut self, count: usize) -> Self {
         self.count = Some(count);
         self
     }
 
-    pub(crate) fn detail(mut self, detail: impl fmt::Display) -> Self {
+    pub fn detail(mut self, detail: impl fmt::Display) -> Self {
         self.detail = Some(detail.to_string());
         self
     }
