@@ -10,7 +10,6 @@ use http::request::Parts;
 use tokio::time::Instant;
 
 use super::forward::{self, ForwardError, RetryPolicy};
-use super::response::pass_on;
 use super::{Gateway, unavailable};
 
 /// Returns the URI of a waiting read without its wait, or `None` for any other request.
@@ -33,7 +32,7 @@ pub async fn attempt(gateway: &Gateway, parts: &Parts) -> Option<Reply> {
     let (forwarder, leader) = (&gateway.forwarder, &gateway.leader);
     match forward::send_with_retries(forwarder, leader, retry, parts, Bytes::new()).await {
         Ok(answer) if forward::is_unavailable(answer.response.status()) => None,
-        Ok(answer) => Some(pass_on(answer.response)),
+        Ok(answer) => Some(gateway.pass_on(answer)),
         Err(ForwardError::Broken(_)) => None,
         Err(error @ ForwardError::NoLeader) => Some(unavailable(&error)),
     }

@@ -20,6 +20,7 @@ mod blocking;
 pub mod direct;
 mod event_stream;
 mod faults;
+mod former_leader;
 mod forward;
 mod hold;
 mod in_flight;
@@ -65,7 +66,6 @@ use batch::Batchable;
 use forward::{ForwardError, Forwarder, RetryPolicy};
 use in_flight::InFlight;
 use outage::Delayed;
-use response::pass_on;
 use session_table::GatewaySessions;
 use tracked::Subscribe;
 
@@ -143,7 +143,7 @@ impl Gateway {
         };
         let (forwarder, leader) = (&self.forwarder, &self.leader);
         match forward::send_with_retries(forwarder, leader, retry, &parts, body).await {
-            Ok(answer) => pass_on(answer.response),
+            Ok(answer) => self.pass_on(answer),
             Err(error) => unavailable(&error),
         }
     }
@@ -210,7 +210,7 @@ impl Gateway {
         };
         let (forwarder, leader) = (&self.forwarder, &self.leader);
         match forward::send_with_retries(forwarder, leader, retry, parts, body).await {
-            Ok(answer) => pass_on(answer.response),
+            Ok(answer) => self.pass_on(answer),
             Err(error) => unavailable(&error),
         }
     }

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
+use crate::Gateway;
 use crate::response::pass_on;
 
 /// Marks an error that comes from the proxy and not from the agent.
@@ -33,6 +34,8 @@ pub const MESSAGE_CONTENT_TYPE: HeaderName = HeaderName::from_static("message-co
 /// A master may talk to thousands of agents, so it keeps few idle connections, and briefly.
 const IDLE_CONNECTIONS: usize = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A command or a download cannot move to another master, so it survives a pause of this length.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Chunks of a request body that are buffered while the next hop is slow.
 const CHUNKS_BUFFERED: usize = 4;
 /// The response headers of an agent that a client receives. An agent must not set cookies or
@@ -169,12 +172,11 @@ where
     }
 }
 
-/// Forwards a request below `/agents` from the gateway `name` to a master. Unlike other requests
-/// it is streamed and never repeated, because a command must not run twice.
+/// Forwards a request below `/agents` from a gateway to the leader. A POST is streamed and never
+/// repeated, because a command must not run twice.
 pub(crate) async fn through_master(
     relay: &Relay,
-    name: &str,
-    master: Option<String>,
+    gateway: &Gateway,
     parts: &Parts,
     body: Incoming,
 ) -> Reply {
@@ -183,16 +185,12 @@ pub(crate) async fn through_master(
     if parts.method == Method::POST && parts.extensions.get::<cors::ReadOnlyOrigin>().is_some() {
         return cors::foreign_origin();
     }
-    let Some(master) = master else {
-        let text = "this gateway knows no leader".to_owned();
-        return *error(StatusCode::SERVICE_UNAVAILABLE, text);
-    };
     let mut headers = only(&parts.headers, &FORWARDED);
     let for_master = [header::AUTHORIZATION, header::CONTENT_ENCODING];
     headers.extend(only(&parts.headers, &for_master));
     let peer = parts.extensions.get::<caprock_tls::Peer>();
     for (header, value) in [
-        (FORWARDED_BY, Some(name.to_owned())),
+        (FORWARDED_BY, Some(gateway.settings.name.clone())),
         (CLIENT, peer.map(|peer| peer.address.to_string())),
         (PRINCIPAL, certified_principal(parts)),
     ] {
@@ -200,14 +198,33 @@ pub(crate) async fn through_master(
         headers.extend(value.map(|value| (header, value)));
     }
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let url = format!("http://{master}{path}");
-    let send = |body| relay.send(&parts.method, &url, headers, body, None);
-    let response = match parts.method == Method::POST {
-        true => streaming(Bytes::new(), body, send).await,
-        false => send(reply::full("")).await,
-    };
-    response.map(pass_on).unwrap_or_else(|cause| {
-        let text = format!("cannot reach the master at {master}: {cause}");
-        *error(StatusCode::SERVICE_UNAVAILABLE, text)
-    })
+    let mut input = (parts.method == Method::POST).then_some(body);
+    loop {
+        let deadline = tokio::time::Instant::now() + gateway.settings.hold;
+        let Some(master) = gateway.leader.by(deadline).await else {
+            let text = "this gateway knows no leader".to_owned();
+            return *error(StatusCode::SERVICE_UNAVAILABLE, text);
+        };
+        let url = format!("http://{master}{path}");
+        let send = |body| relay.send(&parts.method, &url, headers.clone(), body, None);
+        let response = match input.take() {
+            Some(input) => tokio::select! {
+                response = streaming(Bytes::new(), input, send) => response,
+                () = gateway.clone().lost(master.clone(), SILENCE_MAX) => {
+                    Err(NoResponse::Timeout(SILENCE_MAX))
+                }
+            },
+            None => tokio::select! {
+                response = send(reply::full("")) => response,
+                () = gateway.leader.other_than(&master) => continue,
+            },
+        };
+        return match response {
+            Ok(response) => pass_on(response.map(|it| gateway.until_lost(master, SILENCE_MAX, it))),
+            Err(cause) => {
+                let text = format!("cannot reach the master at {master}: {cause}");
+                *error(StatusCode::SERVICE_UNAVAILABLE, text)
+            }
+        };
+    }
 }

@@ -128,11 +128,7 @@ impl Service {
             return asset.map(reply::full);
         }
         if endpoint == Ok(Endpoint::AgentProxy) {
-            let settings = &self.gateway.settings;
-            let deadline = tokio::time::Instant::now() + settings.hold;
-            let master = self.gateway.leader.by(deadline).await;
-            let name = &settings.name;
-            return relay::through_master(&self.relay, name, master, &parts, body).await;
+            return relay::through_master(&self.relay, &self.gateway, &parts, body).await;
         }
         let body = match body::read(&parts.headers, body, &self.gateway.settings.limits).await {
             Ok(body) => body,

@@ -1,7 +1,9 @@
 //! Tests that clients which were given one master continue without it, unless it is a tunnel.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
-use caprock_client::Scheduler;
+use caprock_client::{Masters, Operator, Scheduler};
 use caprock_tests::{Cluster, eventually, framework, process, scheduler};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -106,5 +108,30 @@ async fn stream_of_a_scheduler_moves_away_from_its_frozen_master() -> Result<()>
         client.decline(Vec::new(), None).await
     })
     .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn followers_and_gateways_end_the_responses_of_a_frozen_leader() -> Result<()> {
+    const DEADLINE: Duration = Duration::from_secs(30);
+    let cluster = Cluster::start(3, 0).await?;
+    let gateway = cluster.start_gateway(&[]).await?;
+    let leader = cluster.leader().await;
+    let mut streams = Vec::new();
+    for address in [
+        cluster.masters[(leader + 1) % 3].address(),
+        gateway.address(),
+    ] {
+        let masters = address.parse::<Masters>()?.pinned();
+        streams.push(Operator::new(masters, DEADLINE).subscribe().await?);
+    }
+    cluster.pause(cluster.leader().await);
+    for mut stream in streams {
+        let end = async {
+            while stream.next().await?.is_some() {}
+            anyhow::Ok(())
+        };
+        tokio::time::timeout(DEADLINE, end).await??;
+    }
     Ok(())
 }
