@@ -1,11 +1,12 @@
 //! Named clusters in `~/.config/caprock/contexts.toml`: their masters, and how to log in to them.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use caprock_process::atomic_file::{self, Survives};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "contexts.toml";
@@ -108,14 +109,12 @@ impl Contexts {
         let mut contexts = Self::load()?;
         let result = change(&mut contexts)?;
         let text = toml::to_string(&contexts)?;
-        let write = || {
-            let mut file = tempfile::NamedTempFile::new_in(&directory)?;
-            file.write_all(text.as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(directory.join(FILE))?;
-            std::io::Result::Ok(())
-        };
-        write().with_context(cannot_write)?;
+        atomic_file::replace(
+            &directory.join(FILE),
+            text.as_bytes(),
+            Survives::PowerFailure,
+        )
+        .with_context(cannot_write)?;
         Ok(result)
     }
 

@@ -6,7 +6,6 @@
 //! is no error.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Mutex, PoisonError};
 
@@ -14,6 +13,7 @@ use anyhow::ensure;
 use caprock_client::Masters;
 use caprock_client::epochs::{self, Known};
 use caprock_client::members::{self, Store, Stored};
+use caprock_process::atomic_file::{self, Survives};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -101,10 +101,9 @@ fn write(name: &str, content: &impl Serialize) {
         let user = rustix::process::geteuid().as_raw();
         let is_foreign = user == 0 && nearest.is_some_and(|it| it.uid() != user);
         ensure!(!is_foreign, "the directory belongs to another user");
-        let directory = contexts::create_directory()?;
-        let mut file = tempfile::NamedTempFile::new_in(&directory)?;
-        file.write_all(&serde_json::to_vec(content)?)?;
-        file.persist(directory.join(name))?;
+        let path = contexts::create_directory()?.join(name);
+        let bytes = serde_json::to_vec(content)?;
+        atomic_file::replace_concurrently(&path, &bytes, Survives::ProcessCrash)?;
         Ok(())
     };
     if let Err(error) = write() {

@@ -5,12 +5,13 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use caprock_model::exit::Consumption;
 use caprock_model::{Confinement, ContainerId, Millis};
+use caprock_process::atomic_file::{self, Survives};
 use caprock_runtime::{Bundle, ExecRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use super::account::Account;
 use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
-use super::sandbox::unique_sibling;
 use super::view::View;
 use crate::logs::Rotation;
 use crate::processes::Identity;
@@ -664,20 +664,8 @@ impl RunDir {
     }
 
     fn write_atomically(&self, name: &str, text: &str) -> io::Result<()> {
-        let temporary = unique_sibling(&self.path.join(name));
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        let written = file.write_all(text.as_bytes());
-        if written.is_err() {
-            // On a full disk, even an empty file takes space.
-            let _ = fs::remove_file(&temporary);
-        }
-        written?;
-        fs::rename(&temporary, self.path.join(name))
+        let path = self.path.join(name);
+        atomic_file::replace_concurrently(&path, text.as_bytes(), Survives::ProcessCrash)
     }
 }
 

@@ -6,11 +6,11 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use caprock_agent_core::LaunchSpec;
 use caprock_model::ContainerId;
 use caprock_model::owner::RunOwner;
+use caprock_process::atomic_file::unique_sibling;
 
 use super::account::Account;
 
@@ -212,15 +212,6 @@ pub fn own(path: &Path, account: Option<&Account>) -> io::Result<()> {
         Some(account) => std::os::unix::fs::lchown(path, Some(account.uid), Some(account.gid)),
         None => Ok(()),
     }
-}
-
-/// Returns a unique temporary name next to a path. A pod's tasks launch concurrently, so the PID
-/// alone is not enough.
-pub fn unique_sibling(path: &Path) -> PathBuf {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    let number = LAST.fetch_add(1, Ordering::Relaxed);
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!(".{name}.{}.{number}", std::process::id()))
 }
 
 /// Replaces a symbolic link atomically.

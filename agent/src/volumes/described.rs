@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
+use caprock_process::atomic_file::unique_sibling;
 use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{Type, sandbox_path};
@@ -17,7 +18,7 @@ use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
 use super::{FileModes, MountError, link_one};
 use crate::container::account::Account;
 use crate::container::run_dir::RunDir;
-use crate::container::sandbox::{make_owned, own, unique_sibling};
+use crate::container::sandbox::{make_owned, own};
 
 /// Where a container's secret files go.
 #[derive(Debug, Clone, Copy)]

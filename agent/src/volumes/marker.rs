@@ -6,14 +6,15 @@
 //! extended attribute.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeOutcome, VolumeStep, VolumeWork};
+use caprock_process::atomic_file::{self, Survives};
 use rustix::fs::XattrFlags;
 
 use super::{is_mount_point, path_of};
-use crate::container::sandbox::{create_directories, unique_sibling};
+use crate::container::sandbox::create_directories;
 
 /// Only a process with CAP_SYS_ADMIN can see an attribute in this namespace.
 const LABEL: &str = "trusted.caprock.volume";
@@ -220,16 +221,8 @@ impl<'a> Place<'a> {
             }
         }
         self.marker.parent().map_or(Ok(()), create_directories)?;
-        let temporary = unique_sibling(&self.marker);
-        let written = File::create(&temporary).and_then(|mut file| {
-            file.write_all(facts.join(" ").as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, &self.marker)
-        });
-        if written.is_err() {
-            caprock_process::tree::remove(&temporary)?;
-        }
-        written.and_then(|()| sync_parent(&self.marker))
+        let text = facts.join(" ");
+        atomic_file::replace_concurrently(&self.marker, text.as_bytes(), Survives::PowerFailure)
     }
 
     fn unmounted(&self) -> String {

@@ -1,7 +1,6 @@
 //! The tokens that `caprock login` has stored, and their refresh.
 
 use std::fs::{File, TryLockError};
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,6 +12,7 @@ use caprock_auth::names;
 use caprock_client::{ClientError, Operator};
 use caprock_login::api::{LoginProgress, LoginStep, LoginTokens};
 use caprock_login::now;
+use caprock_process::atomic_file::{self, Survives};
 use caprock_tls::certificate::names_issuer;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -125,14 +125,9 @@ impl Stored {
     }
 
     fn write(&self, directory: &Path) -> anyhow::Result<()> {
-        let write = || {
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.as_file().sync_all()?;
-            file.persist(directory.join(FILE))?;
-            std::io::Result::Ok(())
-        };
-        write().with_context(|| format!("cannot write {}", directory.join(FILE).display()))
+        let path = directory.join(FILE);
+        atomic_file::replace(&path, &serde_json::to_vec(self)?, Survives::PowerFailure)
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Returns whether the token will last for the next request.

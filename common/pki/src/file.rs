@@ -1,9 +1,11 @@
 //! Files that only their owner can read.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+
+use caprock_process::atomic_file::{self, Survives};
 
 use crate::IdentityError;
 
@@ -25,22 +27,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
             .recursive(true)
             .mode(0o700)
             .create(directory)?;
-        let new = path.with_added_extension("new");
-        // A temporary file left by a crashed process may have different permissions.
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let options = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .to_owned();
-        let mut file = options.open(&new)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(directory)?.sync_all()
+        atomic_file::replace(path, bytes, Survives::PowerFailure)
     };
     written().map_err(|error| failed(path, error))
 }

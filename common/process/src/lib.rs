@@ -11,6 +11,7 @@
 //! | [`parent`] | whether the parent process is exiting |
 //! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
 //! | [`source`] | files and inline values that flags name |
+//! | [`atomic_file`] | replaces a file atomically, with a stated durability |
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
@@ -18,6 +19,7 @@
 //! | [`log_line!`] | logs a line that a state machine has emitted |
 //! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
 
+pub mod atomic_file;
 pub mod clock;
 pub mod hangup;
 pub mod host;

@@ -1,12 +1,12 @@
 //! A directory with one file per driver. A driver does not notice when its master or agent
 //! restarts, so the master or agent has to remember the driver.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
+use caprock_process::atomic_file::{self, Survives};
 use caprock_proto::Protobuf;
-use tempfile::NamedTempFile;
 
 use crate::Pid;
 
@@ -52,11 +52,7 @@ impl Records {
             (self.0.clone(), self.path(pid, RECORD), record.to_protobuf());
         let stored = tokio::task::spawn_blocking(move || {
             fs::create_dir_all(&directory)?;
-            let mut file = NamedTempFile::new_in(&directory)?;
-            file.write_all(&bytes)?;
-            file.as_file().sync_all()?;
-            file.persist(path)?;
-            File::open(directory)?.sync_all()
+            atomic_file::replace_concurrently(&path, &bytes, Survives::PowerFailure)
         });
         if let Err(error) = stored.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::error!(directory = ?self.0, %error, "cannot save driver record for restarts");

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 use caprock_model::scheduler_view::{self, TrackedView};
+use caprock_process::atomic_file::{self, Survives};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::drivers::{ViewChange, view_change::Change};
 use caprock_proto::caprock::gateway::SchedulerView;
@@ -105,10 +106,8 @@ impl StoredView {
 
     fn compact(&mut self) -> io::Result<()> {
         let snapshot = encode(Change::Snapshot(self.view.as_proto().clone()));
-        let temporary = self.path.with_extension("view-new");
-        fs::write(&temporary, &snapshot)?;
         self.budget = snapshot.len() + SLACK_BYTES;
-        fs::rename(temporary, &self.path)
+        atomic_file::replace(&self.path, &snapshot, Survives::ProcessCrash)
     }
 }
 

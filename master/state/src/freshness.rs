@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_process::atomic_file::{self, Survives};
 use caprock_process::clock;
 use caprock_quorum::staleness::Backlog;
 
@@ -40,9 +41,8 @@ impl Mark {
     }
 
     fn write(self, path: &Path) -> io::Result<()> {
-        let new = path.with_extension("new");
-        std::fs::write(&new, format!("{} {}\n", self.wall.0, self.index))?;
-        std::fs::rename(new, path)
+        let text = format!("{} {}\n", self.wall.0, self.index);
+        atomic_file::replace(path, text.as_bytes(), Survives::ProcessCrash)
     }
 
     /// Returns the age of the mark, unless the clock has been set back to before it.

@@ -2,11 +2,12 @@
 //! or a configuration change.
 
 use std::collections::hash_map::DefaultHasher;
-use std::fs::{self, File};
+use std::fs;
 use std::hash::{Hash, Hasher};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
+use caprock_process::atomic_file::{self, Survives};
 use serde::{Deserialize, Serialize};
 
 use crate::attachment::Attachment;
@@ -43,17 +44,11 @@ impl Record {
 
     /// Replaces the record atomically. With `is_synced`, it also survives a power failure.
     pub fn write(&self, dir: &Path, is_synced: bool) -> io::Result<()> {
-        let next = dir.join(format!("{FILE}.next"));
-        let mut file = File::create(&next)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        if is_synced {
-            file.sync_all()?;
-        }
-        fs::rename(next, dir.join(FILE))?;
-        if is_synced {
-            File::open(dir)?.sync_all()?;
-        }
-        Ok(())
+        let survives = match is_synced {
+            true => Survives::PowerFailure,
+            false => Survives::ProcessCrash,
+        };
+        atomic_file::replace(&dir.join(FILE), &serde_json::to_vec(self)?, survives)
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use caprock_process::atomic_file::{self, Survives};
 use oci_spec::runtime::Spec;
 use sha2::{Digest, Sha256};
 
@@ -66,9 +67,7 @@ pub fn keep(runtime: &Runtime, id: &str, bundle: &Path) -> io::Result<()> {
     // Write access would allow disabling the filter of all later containers.
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(dir(runtime))?;
-    let temporary = path.with_extension(id);
-    fs::write(&temporary, compiled)?;
-    fs::rename(&temporary, &path)
+    atomic_file::replace_concurrently(&path, &compiled, Survives::ProcessCrash)
 }
 
 /// Returns the cache directory. A reboot clears it, together with the containers' state.
