@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use caprock_jobs::Jobs;
 use caprock_jobs::hold::Restart;
-use caprock_model::{Millis, team};
+use caprock_model::{Millis, sort, team};
 use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;
 use serde::Serialize;
@@ -74,7 +74,7 @@ pub async fn rehearse(
         };
         items.push(item("secret", name, detail.to_owned()));
     }
-    items.sort_by_key(|it| it.kind);
+    sort::by_key(&mut items, |it| it.kind);
     Ok(Report {
         ca,
         items,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use caprock_client::{AccessProblem, ClientError};
 use caprock_health::ReplicationState;
 use caprock_master::peer_identity::Mismatch;
+use caprock_model::sort;
 use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse, Replication};
 use serde::Serialize;
 
@@ -252,7 +253,7 @@ fn rows_of(answers: Vec<Answer>) -> Vec<MemberRow> {
     rows.append(&mut mismatches);
     mark_deposed(&mut rows);
     add_members(&mut rows, &ours.members);
-    rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
+    sort::by_key(&mut rows, |row| (row.member_id.is_none(), row.member_id));
     rows
 }
 

@@ -6,7 +6,7 @@ use caprock_jobs::view::Summary;
 use caprock_jobs::{JobId, job_of_task};
 use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::reads::{Snapshot, role_uses};
-use caprock_model::{FrameworkId, Name, Resources, Scalar, team};
+use caprock_model::{FrameworkId, Name, Resources, Scalar, sort, team};
 use caprock_registry::Framework;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -119,7 +119,7 @@ fn add_up(reader: &Reader, jobs: &[Summary]) -> Allocation {
     }
     allocation.hidden = sums.hidden;
     allocation.holders = sums.holders.into_values().collect();
-    allocation.holders.sort_by(|a, b| {
+    sort::by(&mut allocation.holders, |a, b| {
         let (a, b) = (a.allocated, b.allocated);
         b.gpus.total_cmp(&a.gpus).then(b.cpus.total_cmp(&a.cpus))
     });
