@@ -31,7 +31,7 @@ const LAST_KNOWN_POLL: Duration = Duration::from_millis(100);
 impl Server {
     /// Answers a request whose path is not that of a route of Mesos.
     pub(super) async fn answer_own(&self, mut parts: Parts, body: RequestBody) -> Answer<Reply> {
-        let found = routes::find(&parts.method, parts.uri.path()).await?;
+        let found = routes::find(&parts.method, parts.uri.path())?;
         let route: &'static Declaration = &found.route.declaration;
         route.row.rule.check_origin(&parts.extensions)?;
         if let Some(pipeline) = parts.extensions.get::<Pipeline>() {

@@ -1,4 +1,4 @@
-//! Finds the route of a request. axum's router only matches the path, because a request is
+//! Finds the route of a request. The path is matched first, because a request is
 //! authenticated, and perhaps forwarded as it arrived, before its method is checked.
 //!
 //! As in Mesos, a route also serves the paths below it. The additional segments continue its last
@@ -8,22 +8,20 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use axum::extract::RawPathParams;
-use axum::routing::any;
-use axum::{Extension, Router};
 use caprock_auth::policy;
 use caprock_http::Reply;
 use caprock_master_api::route::{self, NoRoute};
-use http::{Method, Request};
+use http::Method;
+use matchit::{Params, Router};
 use percent_encoding::percent_decode_str;
-use tower::ServiceExt;
 
 use super::{ALL, Route};
 
 /// The parameter with the segments below a declared path.
 const BELOW: &str = "below";
 
-static ROUTER: LazyLock<Router> = LazyLock::new(router);
+/// The first route of each path.
+static ROUTER: LazyLock<Router<&Route>> = LazyLock::new(router);
 static ROWS: LazyLock<Vec<policy::Route<&Route>>> =
     LazyLock::new(|| ALL.iter().map(|it| it.declaration.row.to(it)).collect());
 
@@ -37,52 +35,42 @@ pub struct Found {
     pub parameters: Vec<(String, String)>,
 }
 
-#[derive(Clone)]
-struct Matched {
-    first: &'static Route,
-    parameters: Vec<(String, String)>,
-}
-
-pub async fn find(method: &Method, path: &str) -> Result<Found, NoRoute> {
-    // axum rejects a parameter that is not UTF-8 once decoded, so `parameters` decodes it instead.
-    let path = route::normalize(path)?.replace('%', "%25");
-    let request = Request::get(path).body(axum::body::Body::empty());
-    let request = request.map_err(|_| NoRoute::Unknown)?;
-    let Ok(mut response) = ROUTER.clone().oneshot(request).await;
-    let matched = response.extensions_mut().remove();
-    let Matched { first, parameters } = matched.ok_or(NoRoute::Unknown)?;
+pub fn find(method: &Method, path: &str) -> Result<Found, NoRoute> {
+    let path = route::normalize(path)?;
+    let matched = ROUTER.at(&path).map_err(|_| NoRoute::Unknown)?;
+    let first = *matched.value;
     let of_method = policy::for_method(&ROWS, first.declaration.row.path, method);
     Ok(Found {
         route: of_method.as_ref().map_or(first, |row| row.endpoint),
         wrong_method: of_method.err(),
-        parameters,
+        parameters: parameters(&matched.params),
     })
 }
 
-fn router() -> Router {
+fn router() -> Router<&'static Route> {
     let (mut router, mut added) = (Router::new(), BTreeSet::new());
     for first in &*ALL {
         let path = first.declaration.row.path;
         if !added.insert(path) {
             continue;
         }
-        let matched = any(move |raw: RawPathParams| {
-            let parameters = parameters(&raw);
-            std::future::ready(Extension(Matched { first, parameters }))
-        });
+        let mut insert = |pattern: String| {
+            let inserted = router.insert(pattern, first);
+            inserted.expect("the declared paths do not conflict");
+        };
         let with_parameter = format!("{path}/{{");
         let mut others = ALL.iter().map(|other| other.declaration.row.path);
         if !others.any(|other| other.starts_with(&with_parameter)) {
-            router = router.route(&format!("{path}/{{*{BELOW}}}"), matched.clone());
+            insert(format!("{path}/{{*{BELOW}}}"));
         }
-        router = router.route(path, matched);
+        insert(path.to_owned());
     }
-    router.with_state(())
+    router
 }
 
-fn parameters(raw: &RawPathParams) -> Vec<(String, String)> {
+fn parameters(raw: &Params<'_, '_>) -> Vec<(String, String)> {
     let mut parameters: Vec<(String, String)> = Vec::new();
-    for (name, encoded) in raw {
+    for (name, encoded) in raw.iter() {
         let value = percent_decode_str(encoded).decode_utf8_lossy();
         if name != BELOW {
             parameters.push((name.to_owned(), value.into_owned()));
@@ -99,9 +87,9 @@ mod tests {
     use super::*;
 
     /// Returns the declared path and the values of its parameters, or the allowed methods.
-    async fn found(request: &str) -> String {
+    fn found(request: &str) -> String {
         let (method, path) = request.split_once(' ').unwrap();
-        let Ok(found) = find(&method.parse().unwrap(), path).await else {
+        let Ok(found) = find(&method.parse().unwrap(), path) else {
             return "404".to_owned();
         };
         if let Some(reply) = found.wrong_method {
@@ -111,8 +99,8 @@ mod tests {
         found.route.declaration.row.path.to_owned() + &String::from_iter(values)
     }
 
-    #[tokio::test]
-    async fn released_forms_of_paths_find_their_routes() {
+    #[test]
+    fn released_forms_of_paths_find_their_routes() {
         let member = "/teams/{team}/members/{principal} a repo:b/c";
         for (request, expected) in [
             ("GET /jobs/", "/jobs"),
@@ -135,7 +123,7 @@ mod tests {
             ("GET /jobs/../secrets", "404"),
             ("GET /job", "404"),
         ] {
-            assert_eq!(found(request).await, expected, "{request}");
+            assert_eq!(found(request), expected, "{request}");
         }
     }
 }
