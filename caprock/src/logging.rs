@@ -46,6 +46,8 @@ fn in_all_master_crates(filter: &str) -> String {
         directives.push(directive.to_owned());
         if let Some(rest) = directive.trim().strip_prefix("caprock_master::") {
             directives.extend(MASTER_CRATES.map(|name| format!("caprock_master_{name}::{rest}")));
+            // The name may also be that of a whole crate, such as `driver`.
+            directives.push(format!("caprock_master_{rest}"));
         }
     }
     directives.join(",")
@@ -83,6 +85,14 @@ mod tests {
     use tracing_subscriber::filter::Targets;
 
     use super::*;
+
+    #[test]
+    fn filter_can_name_a_crate_of_the_master_like_a_module() {
+        let filter = in_all_master_crates("info,caprock_master::driver=debug");
+        let filter: Targets = filter.parse().unwrap();
+        assert!(filter.would_enable("caprock_master_driver::proposer", &Level::DEBUG));
+        assert!(!filter.would_enable("caprock_master_keys::pki", &Level::DEBUG));
+    }
 
     #[test]
     fn filter_for_a_module_of_the_master_applies_in_each_of_its_crates() {
