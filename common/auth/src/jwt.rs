@@ -59,15 +59,6 @@ pub fn header_type(token: &str) -> Option<String> {
     jsonwebtoken::decode_header(token).ok()?.typ
 }
 
-/// Returns the issuer that a token claims, to select the keys that verify it.
-pub fn claimed_issuer(token: &str) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Claims {
-        iss: String,
-    }
-    unverified(token).map(|claims: Claims| claims.iss)
-}
-
 /// The public keys of an issuer. It serializes as a JWK Set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Listed")]

@@ -1,5 +1,7 @@
 //! JSON web tokens signed with HMAC-SHA256, with which executors authenticate (Mesos:
 //! 3rdparty/libprocess/src/jwt.cpp; RFC 7515, RFC 7519).
+//!
+//! They do not use `jsonwebtoken`, which is deliberately given no HMAC (see `jwt::crypto`).
 
 use std::collections::BTreeMap;
 

@@ -174,11 +174,6 @@ impl Common {
         self.allows(Action::ViewFlags, principal, None)
     }
 
-    /// Returns whether this principal may read the log of this process.
-    pub fn may_read_log(&self, principal: Option<&str>) -> bool {
-        self.allows(Action::AccessMesosLogs, principal, None)
-    }
-
     /// Returns whether this principal may see a role, its weight and its resources.
     pub fn may_view_role(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::ViewRoles, principal, Some(role))
@@ -192,11 +187,6 @@ impl Common {
     /// Returns whether this principal may see the tasks and jobs of an owner.
     pub fn may_view_task(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
         self.allows_on(Action::ViewTasks, principal, owner)
-    }
-
-    /// Returns whether this principal may see the executors of an owner.
-    pub fn may_view_executor(&self, principal: Option<&str>, owner: Owner<'_>) -> bool {
-        self.allows_on(Action::ViewExecutors, principal, owner)
     }
 
     /// Returns whether every principal may see all frameworks, tasks and executors.
