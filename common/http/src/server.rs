@@ -1,7 +1,8 @@
 //! The single port of a process, which serves HTTP/1.1 and HTTP/2 (with prior knowledge, for gRPC).
 //!
-//! Reading order: [`bind`], [`serve`], then `Connections::run` for one connection.
+//! Reading order: [`bind`], [`serve`], then `run` for one connection.
 
+mod forward_writes;
 mod header_guard;
 mod metered;
 mod ping_timer;
@@ -14,6 +15,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -76,6 +78,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The body of any response, including gRPC responses.
 pub type AnyBody = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Answering = BoxFuture<Result<Response<AnyBody>, Infallible>>;
 
 /// A request extension with the local address that the client connected to.
 #[derive(Debug, Clone, Copy)]
@@ -167,9 +172,7 @@ pub async fn serve<S: Service>(
             Some(needed) => {
                 let limit = connections.service.limits().max_connections_per_address;
                 let place = per_address.take(from.ip(), limit);
-                let placement = Placement::default();
-                let run = Arc::clone(&connections).run(stream, needed, place, placement.clone());
-                tasks.spawn(placement.run(Box::pin(run)));
+                start(&tasks, connections.clone(), stream, needed, place);
             }
             None => probation::refuse_immediately(&stream),
         }
@@ -262,81 +265,150 @@ struct ConnectionState {
     placement: Placement,
 }
 
-impl<S: Service> Connections<S> {
-    /// Serves a connection whose peer must have at least the rank `needed`. `place` is `None` if
-    /// its address has too many connections.
-    async fn run(
-        self: Arc<Self>,
-        stream: TcpStream,
-        needed: Rank,
-        place: Option<Place<IpAddr>>,
-        placement: Placement,
-    ) {
-        if let Err(error) = prepare(&stream) {
-            tracing::debug!(%error, "cannot set socket options");
-        }
-        let limits = self.service.limits();
-        let Ok(dialled) = stream.local_addr().map(Dialled) else {
-            return;
-        };
-        let probation = Arc::new(Probation::new(needed, place));
-        let accepted = tokio::select! {
-            accepted = self.tls.accept(stream, limits.tls_handshake_timeout) => accepted,
-            () = self.stopping.cancelled() => return,
-            () = probation.failed() => return,
-        };
-        // The TLS layer has already reported a rejection to the peer and logged it.
-        let Ok((stream, peer)) = accepted else {
-            return;
-        };
-        let requests = Arc::new(Requests::default());
-        let pipeline = Pipeline::default();
-        let (account, may_stall) = (limits.account(peer.address.ip()), MayStall::default());
-        let stream = Placed::new(stream, placement.clone());
-        let stream = Metered::new(stream, account.clone(), may_stall.clone(), limits);
-        let last_read = stream.last_read();
-        let stream = Pipelined {
-            stream,
-            pipeline: pipeline.clone(),
-        };
-        let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
-        let state = ConnectionState {
-            last_read,
-            may_stall,
-            account,
-            pipeline,
-            requests,
-            peer,
-            dialled,
-            probation,
-            placement,
-        };
-        let answer = hyper::service::service_fn(|request| self.begin_request(request, &state));
-        let timer = PingTimer(state.last_read.clone());
-        let protocol = protocol(limits, state.placement.clone(), timer);
-        let connection = protocol.serve_connection(TokioIo::new(stream), answer);
-        tokio::pin!(connection);
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = state.account.evicted() => Ok(()),
-            () = self.must_close(&state.peer, &state.probation) => {
-                connection.as_mut().graceful_shutdown();
-                let closing = tokio::time::timeout(CLOSE_TIMEOUT, connection);
-                closing.await.unwrap_or(Ok(()))
-            }
-        };
-        if let Err(error) = ended {
-            tracing::debug!(%error, "connection failed");
-        }
-    }
+/// [`Connections`] without the type of its service, so that hyper is compiled once for all of them.
+trait Port: Send + Sync {
+    fn limits(&self) -> &Limits;
+    fn tls(&self) -> &Tls;
+    fn stopping(&self) -> &CancellationToken;
 
     /// Registers a request with its connection and adds its extensions. Returns the future that
     /// answers it.
     fn begin_request(
-        self: &Arc<Self>,
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        state: &ConnectionState,
+    ) -> Answering;
+}
+
+/// Receives the requests of one connection from hyper.
+struct Handler<'a> {
+    port: &'a Arc<dyn Port>,
+    state: &'a ConnectionState,
+}
+
+impl hyper::service::Service<Request<Incoming>> for Handler<'_> {
+    type Response = Response<AnyBody>;
+    type Error = Infallible;
+    type Future = Answering;
+
+    fn call(&self, request: Request<Incoming>) -> Answering {
+        Arc::clone(self.port).begin_request(request, self.state)
+    }
+}
+
+/// Starts the task of a connection. It is not generic, so that task is compiled in this crate.
+#[inline(never)]
+fn start(
+    tasks: &TaskTracker,
+    port: Arc<dyn Port>,
+    stream: TcpStream,
+    needed: Rank,
+    place: Option<Place<IpAddr>>,
+) {
+    let placement = Placement::default();
+    let connection = run(port, stream, needed, place, placement.clone());
+    tasks.spawn(placement.run(Box::pin(connection)));
+}
+
+/// Serves a connection whose peer must have at least the rank `needed`. `place` is `None` if
+/// its address has too many connections.
+async fn run(
+    port: Arc<dyn Port>,
+    stream: TcpStream,
+    needed: Rank,
+    place: Option<Place<IpAddr>>,
+    placement: Placement,
+) {
+    if let Err(error) = prepare(&stream) {
+        tracing::debug!(%error, "cannot set socket options");
+    }
+    let limits = port.limits();
+    let Ok(dialled) = stream.local_addr().map(Dialled) else {
+        return;
+    };
+    let probation = Arc::new(Probation::new(needed, place));
+    let accepted = tokio::select! {
+        accepted = port.tls().accept(stream, limits.tls_handshake_timeout) => accepted,
+        () = port.stopping().cancelled() => return,
+        () = probation.failed() => return,
+    };
+    // The TLS layer has already reported a rejection to the peer and logged it.
+    let Ok((stream, peer)) = accepted else {
+        return;
+    };
+    let requests = Arc::new(Requests::default());
+    let pipeline = Pipeline::default();
+    let (account, may_stall) = (limits.account(peer.address.ip()), MayStall::default());
+    let stream = Placed::new(stream, placement.clone());
+    let stream = Metered::new(stream, account.clone(), may_stall.clone(), limits);
+    let last_read = stream.last_read();
+    let stream = Pipelined {
+        stream,
+        pipeline: pipeline.clone(),
+    };
+    let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
+    let state = ConnectionState {
+        last_read,
+        may_stall,
+        account,
+        pipeline,
+        requests,
+        peer,
+        dialled,
+        probation,
+        placement,
+    };
+    let answer = Handler {
+        port: &port,
+        state: &state,
+    };
+    let timer = PingTimer(state.last_read.clone());
+    let protocol = protocol(limits, state.placement.clone(), timer);
+    let connection = protocol.serve_connection(TokioIo::new(stream), answer);
+    tokio::pin!(connection);
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = state.account.evicted() => Ok(()),
+        () = must_close(&*port, &state.peer, &state.probation) => {
+            connection.as_mut().graceful_shutdown();
+            let closing = tokio::time::timeout(CLOSE_TIMEOUT, connection);
+            closing.await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "connection failed");
+    }
+}
+
+/// Completes when the connection must be closed.
+async fn must_close(port: &dyn Port, peer: &Peer, probation: &Probation) {
+    tokio::select! {
+        () = port.stopping().cancelled() => {}
+        () = probation.failed() => {}
+        reason = port.tls().distrusted(peer) => {
+            tracing::info!(peer = %peer.address, reason, "closing a connection");
+        }
+    }
+}
+
+impl<S: Service> Port for Connections<S> {
+    fn limits(&self) -> &Limits {
+        self.service.limits()
+    }
+
+    fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    fn stopping(&self) -> &CancellationToken {
+        &self.stopping
+    }
+
+    fn begin_request(
+        self: Arc<Self>,
         mut request: Request<Incoming>,
         state: &ConnectionState,
-    ) -> impl Future<Output = Result<Response<AnyBody>, Infallible>> + use<S> {
+    ) -> Answering {
         state.requests.begin();
         // HTTP/2 sends frames between requests, and detects dead peers with pings.
         let is_http2 = request.version() >= Version::HTTP_2;
@@ -344,7 +416,7 @@ impl<S: Service> Connections<S> {
         if requests.is_some() && state.pipeline.begin() {
             request.extensions_mut().insert(state.pipeline.clone());
         }
-        let (this, probation) = (Arc::clone(self), Arc::clone(&state.probation));
+        let probation = Arc::clone(&state.probation);
         request.extensions_mut().insert(state.peer.clone());
         request.extensions_mut().insert(state.dialled);
         if is_http2 {
@@ -361,7 +433,7 @@ impl<S: Service> Connections<S> {
         // The future is boxed because hyper keeps its memory while the response streams, which for
         // an agent is indefinitely.
         Box::pin(async move {
-            let answer = this.answer(request, &probation).await;
+            let answer = self.answer(request, &probation).await;
             let answer = meter(answer, is_grpc, account, &may_stall);
             if let Some((requests, pipeline)) = requests {
                 pipeline.answer();
@@ -370,18 +442,9 @@ impl<S: Service> Connections<S> {
             Ok(answer)
         })
     }
+}
 
-    /// Completes when the connection must be closed.
-    async fn must_close(&self, peer: &Peer, probation: &Probation) {
-        tokio::select! {
-            () = self.stopping.cancelled() => {}
-            () = probation.failed() => {}
-            reason = self.tls.distrusted(peer) => {
-                tracing::info!(peer = %peer.address, reason, "closing a connection");
-            }
-        }
-    }
-
+impl<S: Service> Connections<S> {
     async fn answer(&self, request: Request<Incoming>, probation: &Probation) -> Response<AnyBody> {
         let wants_problems = problem::is_wanted(request.headers());
         let mut answer = self.admit_and_answer(request, probation).await;

@@ -9,6 +9,8 @@ use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::BoxFuture;
+
 const SPELLED: &[u8] = b"HTTP/1.1 204 No Content\r\nWWW-Authenticate: Basic\r\n\r\n";
 
 /// The exceptions to title case, in the form in which hyper records them.
@@ -17,11 +19,14 @@ pub struct Spelling(Extensions);
 
 impl Spelling {
     /// Makes hyper parse the sample response. A failure affects only the capitalization.
-    pub async fn learn() -> Self {
-        let learned = read().await;
-        learned.map(Self).unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot preserve the case of WWW-Authenticate");
-            Self::default()
+    #[inline(never)]
+    pub(super) fn learn() -> BoxFuture<Self> {
+        Box::pin(async {
+            let learned = read().await;
+            learned.map(Self).unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot preserve the case of WWW-Authenticate");
+                Self::default()
+            })
         })
     }
 
