@@ -157,7 +157,7 @@ impl AccessLink {
         // The agent's session with a master reports an invalid address.
         let connect = |address: String| {
             let endpoint = master_link::endpoint(&address).ok()?;
-            let client = AccessClient::new(endpoint.connect_with_connector_lazy(connector.clone()));
+            let client = AccessClient::new(connector.clone().lazy_channel(&endpoint));
             Some((
                 address,
                 client.max_decoding_message_size(RESPONSE_MAX_BYTES),

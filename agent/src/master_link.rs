@@ -88,10 +88,8 @@ pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inb
 async fn run_as(name: String, link: LinkId, address: String, connector: Connector, inbox: Inbox) {
     let connect = || async {
         let connector = connector.clone().with_timeout(CONNECT_TIMEOUT);
-        Ok(endpoint(&address)?
-            .user_agent(name.as_str())?
-            .connect_with_connector(connector)
-            .await?)
+        let endpoint = endpoint(&address)?.user_agent(name.as_str())?;
+        Ok(connector.channel(endpoint).await?)
     };
     run_over(link, &address, connect, inbox).await;
 }

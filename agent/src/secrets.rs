@@ -126,7 +126,7 @@ async fn ask(
 ) -> Result<ResolveResponse, Status> {
     let unreachable = |_| Status::unavailable("cannot connect");
     let endpoint = master_link::endpoint(address).map_err(unreachable)?;
-    let channel = endpoint.connect_with_connector(connector.with_timeout(CONNECT_TIMEOUT));
+    let channel = connector.with_timeout(CONNECT_TIMEOUT).channel(endpoint);
     let channel = channel.await.map_err(unreachable)?;
     let mut client = SecretsClient::new(channel).max_decoding_message_size(RESPONSE_MAX_BYTES);
     let wants_identity = request.identity.is_some();

@@ -80,7 +80,7 @@ pub fn spawn(
             ));
             continue;
         }
-        let channel = master_link::endpoint(&port.address)?.connect_with_connector_lazy(connector);
+        let channel = connector.lazy_channel(&master_link::endpoint(&port.address)?);
         for inbox in &inboxes {
             let (port, channel, inbox) = (Arc::clone(port), channel.clone(), inbox.clone());
             tokio::spawn(async move {

@@ -276,13 +276,15 @@ async fn connect_within(address: &str, limit: Duration) -> Result<Client, Client
         .map_err(|_| ClientError::BadAddress(address.to_owned()))?
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(limit);
-    let channel = endpoint
-        .connect_with_connector(tls::connector())
-        .await
-        .map_err(|e| ClientError::Unreachable {
-            tried: address.to_owned(),
-            last: std::error::Error::source(&e).map_or_else(|| e.to_string(), ToString::to_string),
-        })?;
+    let channel =
+        tls::connector()
+            .channel(endpoint)
+            .await
+            .map_err(|e| ClientError::Unreachable {
+                tried: address.to_owned(),
+                last: std::error::Error::source(&e)
+                    .map_or_else(|| e.to_string(), ToString::to_string),
+            })?;
     let interceptor: Interceptor = |request| Ok(credentials::authenticated(request));
     let client = AdminClient::with_interceptor(channel, interceptor);
     Ok(client.max_decoding_message_size(PIECE_BYTES_MAX))

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use caprock_tls::Connector;
+use caprock_tls::{Connector, HttpClient};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 
 use crate::ClientError;
 use crate::failover::Request;
@@ -43,7 +41,7 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A pool of connections.
 #[derive(Debug, Clone)]
 pub struct Http {
-    client: Client<Connector, Full<Bytes>>,
+    client: HttpClient,
 }
 
 impl Default for Http {
@@ -55,7 +53,7 @@ impl Default for Http {
 impl Http {
     /// Creates a pool with other certificates than those of [`tls::share`].
     pub fn with_connector(connector: Connector) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build(connector);
+        let client = HttpClient::new(connector);
         Http { client }
     }
 
@@ -115,10 +113,10 @@ impl Http {
         let mut built = http::Request::builder()
             .method(request.method)
             .uri(tls::url(address, request.path))
-            .body(Full::new(request.body))
+            .body(request.body)
             .map_err(|_| ClientError::BadAddress(address.to_owned()))?;
         *built.headers_mut() = request.headers;
-        let response = self.client.request(built).await;
+        let response = self.client.send(built).await;
         let response = response.map_err(|error| broken(address, &error))?;
         crate::epochs::note(address, response.headers());
         Ok(response)

@@ -12,10 +12,9 @@ use caprock_proto::mesos::v1::agent::process_io::{Control, Data, control, data};
 use caprock_proto::mesos::v1::agent::{Call, ProcessIo, Response, call, process_io};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, ContainerInfo, TtyInfo};
 use caprock_proto::{Protobuf, recordio};
+use caprock_tls::client::{HttpClient, StreamedBody};
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use hyper::body::{Body, Frame};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use tokio::sync::mpsc;
 
 use crate::http::{Http, PROTOBUF, body_of, expect_status};
@@ -130,15 +129,15 @@ impl Session {
             .header(header::CONTENT_TYPE, RECORDS)
             .header("message-content-type", PROTOBUF)
             .header(header::ACCEPT, PROTOBUF)
-            .body(Records(body));
+            .body(StreamedBody::new(Records(body)));
         if let Ok(mut request) = request {
             crate::credentials::add_to(request.headers_mut());
-            let client = Client::builder(TokioExecutor::new()).build(tls::connector());
+            let client = HttpClient::new(tls::connector());
             let (agent, rejections) = (self.agent.clone(), self.rejections.0.clone());
             tokio::spawn(async move {
                 // Report only access denials. Other failures can simply mean that the command has
                 // exited without reading its input.
-                let response = client.request(request).await.ok()?;
+                let response = client.stream(request).await.ok()?;
                 let failure = expect_status(&agent, response, &[StatusCode::OK]).await;
                 let rejection = failure.err().filter(|it| it.access_problem().is_some())?;
                 rejections.send(rejection).await.ok()

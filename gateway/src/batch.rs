@@ -14,9 +14,8 @@ use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
 use caprock_tls::Connector;
+use caprock_tls::client::{Error, HttpClient};
 use http::Uri;
-use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -52,7 +51,7 @@ struct Waiter {
 /// Collects calls into batches.
 #[derive(Debug, Clone)]
 pub struct Batcher {
-    client: Client<Connector, tonic::body::Body>,
+    client: HttpClient,
     state: Arc<Mutex<State>>,
 }
 
@@ -67,12 +66,7 @@ struct State {
 impl Batcher {
     /// Creates a batcher that connects through `link`.
     pub fn new(link: Connector) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .http2_only(true)
-            .timer(TokioTimer::new())
-            .http2_keep_alive_interval(PING_TIMEOUT)
-            .http2_keep_alive_timeout(PING_TIMEOUT)
-            .build(link);
+        let client = HttpClient::http2(link, PING_TIMEOUT);
         let state = Arc::default();
         Self { client, state }
     }

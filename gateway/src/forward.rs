@@ -8,14 +8,13 @@ use caprock_master_api::batch::{self, CALL_BYTES_MAX};
 use caprock_master_api::headers::{self, CLIENT, DELAY_MS, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::gateway::{CallResponse, ForwardedCall};
+use caprock_tls::client::{Error, HttpClient};
 use caprock_tls::{Connector, Peer};
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::TokioExecutor;
 use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -85,7 +84,7 @@ pub struct Responded {
 /// Sends requests to other members.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
-    client: Client<Connector, Full<Bytes>>,
+    client: HttpClient,
     batcher: Batcher,
     name: HeaderValue,
 }
@@ -94,9 +93,7 @@ impl Forwarder {
     /// Creates a forwarder that puts this name in `Caprock-Forwarded-By`.
     pub fn new(name: &str, link: Connector) -> Self {
         let connector = link.with_timeout(CONNECT_TIMEOUT);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(IDLE_CONNECTIONS)
-            .build(connector.clone());
+        let client = HttpClient::with_pool(connector.clone(), IDLE_CONNECTIONS, None);
         let name = HeaderValue::from_str(name).unwrap_or(HeaderValue::from_static("caprock"));
         Self {
             client,
@@ -141,11 +138,11 @@ impl Forwarder {
             return Attempt::NotProcessed;
         }
         let path = path_of(parts);
-        let mut request = Request::new(Full::new(body));
+        let mut request = Request::new(body);
         *request.method_mut() = parts.method.clone();
         *request.uri_mut() = format!("http://{to}{path}").parse().unwrap_or_default();
         *request.headers_mut() = headers;
-        match self.client.request(request).await {
+        match self.client.send(request).await {
             Ok(response) => Attempt::Responded(response.map(Either::Left)),
             Err(error) if error.is_connect() => {
                 tracing::debug!(address = to, %error, "cannot connect to the leader");

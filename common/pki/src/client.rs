@@ -75,7 +75,7 @@ impl Masters {
             .http2_keep_alive_interval(CALL_TIMEOUT)
             .keep_alive_while_idle(true);
         let connector = self.tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
-        let channel = endpoint.connect_with_connector(connector).await;
+        let channel = connector.channel(endpoint).await;
         let channel = channel.map_err(|error| {
             let source = std::error::Error::source(&error);
             Status::unavailable(source.map_or_else(|| error.to_string(), ToString::to_string))

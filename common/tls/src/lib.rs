@@ -11,10 +11,11 @@
 //! Reading order: [`identity`], [`certificate`], [`material`], [`peer`]; [`flags`], [`files`] and
 //! [`roles`] are for certificates of another PKI; `trust` checks a certificate, [`handle`] has
 //! the settings of both sides, `accept` and [`connect`] use them on a connection, whose bytes go
-//! through [`stream`].
+//! through [`stream`]. [`client`] has the HTTP client and the gRPC channels.
 
 mod accept;
 pub mod certificate;
+pub mod client;
 pub mod connect;
 mod explain;
 pub mod files;
@@ -31,6 +32,7 @@ mod trust;
 
 pub use accept::NotAccepted;
 pub use certificate::{Certificate, Serial};
+pub use client::HttpClient;
 pub use connect::Connector;
 pub use flags::Flags;
 pub use handle::{Mode, Tls, TlsError};

@@ -114,7 +114,7 @@ pub async fn probe(
 ) -> Option<Result<QuorumStatusResponse, Mismatch>> {
     let asking = Box::pin(async {
         let endpoint = Endpoint::from_shared(format!("http://{}", member.address)).ok()?;
-        let channel = endpoint.connect_with_connector(tls.link(Role::Master));
+        let channel = tls.link(Role::Master).channel(endpoint);
         let mut client = match channel.await {
             Ok(channel) => AdminClient::new(channel),
             Err(error) => return failed_handshake(&error).map(Err),

@@ -190,9 +190,7 @@ async fn ask<T, F: Future<Output = Result<T, Status>>>(
     let answer = async {
         let endpoint = Endpoint::from_shared(format!("http://{}", member.address));
         let endpoint = endpoint.map_err(unreachable)?;
-        let channel = endpoint
-            .connect_with_connector(tls.link(Role::Master))
-            .await;
+        let channel = tls.link(Role::Master).channel(endpoint).await;
         call(channel.map_err(unreachable)?).await
     };
     let answer = tokio::time::timeout(timeout, Box::pin(answer)).await;

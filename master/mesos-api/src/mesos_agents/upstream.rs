@@ -140,7 +140,7 @@ async fn relay(
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .http2_keep_alive_interval(Duration::from_secs(10))
         .keep_alive_timeout(Duration::from_secs(5));
-    let channel = endpoint.connect_with_connector(connector).await?;
+    let channel = connector.channel(endpoint).await?;
     let mut client =
         MesosAgentSessionClient::new(channel).max_decoding_message_size(ORDER_BYTES_MAX);
     let mut incoming = client.open(request).await?.into_inner();

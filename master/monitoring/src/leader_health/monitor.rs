@@ -128,8 +128,8 @@ async fn candidates(context: &LeaderHealth) -> Vec<Candidate> {
 /// Connects to the administration service of another member.
 pub async fn connect(tls: &Tls, address: &str) -> Option<AdminClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let channel = endpoint.connect_with_connector(tls.link(Role::Master));
-    Some(AdminClient::new(Box::pin(channel).await.ok()?))
+    let channel = tls.link(Role::Master).channel(endpoint);
+    Some(AdminClient::new(channel.await.ok()?))
 }
 
 async fn ask(context: &LeaderHealth, member: &MemberStatus) -> Option<Candidate> {

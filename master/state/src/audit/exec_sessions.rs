@@ -111,7 +111,7 @@ impl SessionLog {
         let unreachable = |error: tonic::transport::Error| Status::unavailable(error.to_string());
         let endpoint = Endpoint::from_shared(format!("http://{}", leader.address));
         let endpoint = endpoint.map_err(unreachable)?;
-        let channel = endpoint.connect_with_connector(self.tls.link(Role::Master));
+        let channel = self.tls.link(Role::Master).channel(endpoint);
         let mut client = AccessClient::new(channel.await.map_err(unreachable)?);
         client.record_session(session.clone()).await.map(drop)
     }

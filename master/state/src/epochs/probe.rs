@@ -7,13 +7,10 @@ use bytes::Bytes;
 use caprock_master_api::headers::{self, EPOCH};
 use caprock_process::pauses;
 use caprock_quorum::epochs::{Activity, Claim};
-use caprock_tls::{Connector, Mode, Role, Tls};
+use caprock_tls::{Connector, HttpClient, Mode, Role, Tls};
 use futures::future::join_all;
-use http::header::HOST;
 use http::{Request, Response, StatusCode};
-use http_body_util::Empty;
 use hyper::body::Incoming;
-use tower::ServiceExt;
 
 /// The path at which a master reports its claim.
 pub const MASTER_PATH: &str = "/ready";
@@ -48,17 +45,10 @@ async fn get(
     path: &str,
     timeout: Duration,
 ) -> Option<Response<Incoming>> {
-    let exchange = async {
-        let uri = format!("http://{address}").parse().ok()?;
-        let stream = connector.clone().oneshot(uri).await.ok()?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.ok()?;
-        // The task ends when the sender and the response are dropped.
-        tokio::spawn(connection);
-        let request = Request::get(path).header(HOST, address);
-        let request = request.body(Empty::<Bytes>::new()).ok()?;
-        sender.send_request(request).await.ok()
-    };
-    pauses::timeout(timeout, Box::pin(exchange)).await.ok()?
+    let request = Request::get(format!("http://{address}{path}"));
+    let client = HttpClient::with_pool(connector.clone(), 0, None);
+    let response = client.send(request.body(Bytes::new()).ok()?);
+    pauses::timeout(timeout, response).await.ok()?.ok()
 }
 
 /// What the members from before a recovery or a restore answer.
