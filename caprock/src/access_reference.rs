@@ -51,9 +51,10 @@ fn every_action_guards_a_row() {
 #[test]
 fn every_call_of_the_master_is_declared() {
     let rows = caprock_master::api_reference();
+    let (_, rows) = rows.split_once("## Master calls").expect("the section");
     for kind in (1..10_000).filter_map(|number| call::Type::try_from(number).ok()) {
         let name = kind.as_str_name();
-        assert!(rows.contains(&format!("| `{name}` |")), "{name} has no row");
+        assert!(rows.contains(&format!("`{name}`")), "{name} has no row");
     }
 }
 

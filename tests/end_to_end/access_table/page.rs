@@ -47,12 +47,15 @@ impl Reference {
         let realms = cells(sections.next().expect("the table of realms"));
         let rows = sections.flat_map(|section| {
             let title = section.lines().next().unwrap_or_default();
-            cells(section).into_iter().map(move |cells| Row {
-                section: title.to_owned(),
-                name: cells[0].clone(),
-                realm: cells[1].clone(),
-                acl: cells[2].clone(),
-                last: cells.get(3).cloned().unwrap_or_default(),
+            // Calls and methods with the same rule share a line.
+            cells(section).into_iter().flat_map(move |cells| {
+                Vec::from_iter(cells[0].split(", ").map(|name| Row {
+                    section: title.to_owned(),
+                    name: name.to_owned(),
+                    realm: cells[1].clone(),
+                    acl: cells[2].clone(),
+                    last: cells.get(3).cloned().unwrap_or_default(),
+                }))
             })
         });
         Self {

@@ -12,6 +12,16 @@ fn table(header: &[&str], rows: impl Iterator<Item = String>) -> String {
     text
 }
 
+/// Joins the names of adjacent rows whose other cells are equal.
+fn joined(rows: impl Iterator<Item = (&'static str, String)>) -> impl Iterator<Item = String> {
+    let rows = Vec::from_iter(rows);
+    let groups = rows.chunk_by(|a, b| a.1 == b.1).map(|group| {
+        let names = Vec::from_iter(group.iter().map(|(name, _)| *name));
+        format!("`{}` | {}", names.join("`, `"), group[0].1)
+    });
+    Vec::from_iter(groups).into_iter()
+}
+
 fn rule(rule: Rule) -> String {
     let names = |actions: &[Action]| {
         let names: Vec<String> = actions.iter().map(|name| format!("`{name}`")).collect();
@@ -59,8 +69,8 @@ pub fn routes<'t, E: 't>(routes: impl IntoIterator<Item = &'t Route<E>>) -> Stri
 
 /// Renders the table of calls or messages. `kind` is the title of the first column.
 pub fn calls(kind: &str, calls: &[Call]) -> String {
-    let row = |call: &Call| format!("`{}` | {}", call.name, rule(call.rule));
-    table(&[kind, "Realm", "ACL"], calls.iter().map(row))
+    let row = |call: &Call| (call.name, rule(call.rule));
+    table(&[kind, "Realm", "ACL"], joined(calls.iter().map(row)))
 }
 
 /// Renders the table of gRPC methods.
@@ -71,7 +81,7 @@ pub fn grpc(methods: &[Grpc]) -> String {
             true => "not needed".to_owned(),
             false => roles.join(", "),
         };
-        format!("`{}` | {} | {roles}", method.path, rule(method.rule))
+        (method.path, format!("{} | {roles}", rule(method.rule)))
     });
-    table(&["Method", "Realm", "ACL", "Certificate"], rows)
+    table(&["Method", "Realm", "ACL", "Certificate"], joined(rows))
 }

@@ -320,11 +320,21 @@ pub fn find(key: &str) -> Option<&'static Known> {
     })
 }
 
-/// Renders the table for the manual.
+/// Renders the table for the manual. Options that are rejected for one reason share a row.
 pub fn table() -> String {
     let mut table = String::from("| Parameter | Example | Notes |\n|---|---|---|\n");
     for option in OPTIONS {
-        let names = std::iter::once(&option.name).chain(option.aliases);
+        let shares_row = |other: &&Known| match option.handling {
+            Refused(_) => other.handling == option.handling,
+            _ => other.name == option.name,
+        };
+        let row = Vec::from_iter(OPTIONS.iter().filter(shares_row));
+        if row[0].name != option.name {
+            continue;
+        }
+        let names = row
+            .iter()
+            .flat_map(|it| std::iter::once(&it.name).chain(it.aliases));
         let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
         let (what, text) = match option.handling {
             Supported(example, text) | Network(example, text) | Volume(example, text) => {
