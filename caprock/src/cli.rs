@@ -1,4 +1,4 @@
-//! Definitions of all commands and flags. Each flag can also be set through an environment
+//! Definitions of all commands and flags. Most flags can also be set through an environment
 //! variable: `--data-dir` is `CAPROCK_DATA_DIR`.
 
 mod agent;
@@ -7,6 +7,7 @@ pub mod cluster;
 mod context;
 mod convert;
 pub mod diagnose;
+mod examples;
 mod explain;
 mod gateway;
 pub mod help;
@@ -82,13 +83,13 @@ Try it on this machine:
   caprock job submit --command date --count 50   queue a batch job
   caprock status                                 check the health; short for `cluster status`
 
-Every flag can be set in the environment (--masters is CAPROCK_MASTERS) and, for master, agent
+Most flags can be set in the environment (--masters is CAPROCK_MASTERS) and, for master, agent
 and gateway, in a TOML file named with --config. A flag wins over the environment, which wins
-over the file.";
+over the file. docs/reference/flags.md lists the flags that ignore the environment.";
 
 /// Returns all commands and flags, with their help arranged for reading.
 pub fn command() -> clap::Command {
-    help::arrange(Cli::command())
+    help::arrange(examples::add(Cli::command(), ""))
 }
 
 #[derive(Debug, Subcommand)]

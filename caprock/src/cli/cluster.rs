@@ -13,8 +13,6 @@ pub enum ClusterCommand {
     /// `caprock status` is short for this command.
     Status(QueryFlags),
     /// Show what happened: elections, lost agents, failed tasks, deployments, drains and alarms
-    ///
-    /// For example: caprock cluster events --since 12h --severity warning
     Events(Box<diagnose::EventsFlags>),
     /// Show the audit log: each change, its principal, its source and the member that received it
     ///

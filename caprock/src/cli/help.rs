@@ -99,6 +99,7 @@ fn shorten(command: Command) -> Command {
         ))
         .after_long_help(
             "The defaults under Tuning suit nearly every cluster. Every flag is also a key of the \
-             --config file, and an environment variable: --log-format is CAPROCK_LOG_FORMAT.",
+             --config file and, except for --port, an environment variable: --log-format is \
+             CAPROCK_LOG_FORMAT.",
         )
 }

@@ -402,7 +402,7 @@ A file can declare 'variables: {tag: latest}' and use them as in 'image: shop:${
   caprock job submit web.yaml --var tag=1.4
 docs/reference/jobs.md describes every field.
 
-A script runs as under Slurm, with its #SBATCH lines and your environment. Flags go before it:
+A Slurm script runs with its #SBATCH lines and your environment. Flags go before it:
   caprock job submit --mem 8GB train.sh --epochs 3";
 
 #[derive(Debug, Args)]

@@ -108,8 +108,6 @@ pub enum TaskCommand {
     /// Print the output of a running or terminal task
     Logs(TaskLogsFlags),
     /// Run a command inside the container of a running task
-    ///
-    /// For example: caprock task exec -it web /bin/sh
     Exec(ExecFlags),
     /// Show the CPU and memory that running tasks actually use, and their GPUs
     ///
