@@ -43,6 +43,13 @@ pub fn add(mut error: clap::Error, arguments: impl Iterator<Item = OsString>) ->
         error.kind(),
         ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument
     );
+    // `agent` has flags of its own, so clap reports a conflict between them and a verb.
+    let is_verb = line.verbs().any(|verb| verb == word);
+    if error.kind() == ErrorKind::ArgumentConflict && is_verb {
+        let path = &line.path;
+        let message = format!("flags follow the verb: use 'caprock {path} {word} [OPTIONS]'");
+        return line.command.clone().error(error.kind(), message);
+    }
     let tip = line.single_dash_tip().or_else(|| match error.kind() {
         _ if is_unknown && word.starts_with('-') => line.flag_tip(word),
         _ if is_unknown => line.word_tip(word),

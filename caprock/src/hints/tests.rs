@@ -71,6 +71,8 @@ const MISTAKES: &[(&str, &str)] = &[
     ("job web", "a verb follows 'caprock job': submit,"),
     ("job list --mastres m1", "'--masters'"),
     ("--masters m1 job list", "flags follow the verb"),
+    ("agent --masters m1 list", "flags follow the verb: use 'caprock agent list "),
+    ("agent --masters=m1 drain node7", "flags follow the verb: use 'caprock agent drain "),
     ("explain job web", "'caprock task explain'"),
     ("master start", "'caprock dev'"),
     ("quota set db cpus:8", "--limits"),
