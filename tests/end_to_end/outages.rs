@@ -230,7 +230,8 @@ async fn work_on_a_silent_agent_is_reported_and_survives_without_any_history() -
         prints(&masters, "agent list -o=json", &[released]).await;
         let count = format!("0 active, 1 {word}");
         prints(&masters, "status", &[&count, "missing instances: db"]).await;
-        prints(&masters, "job list", &["1 unreachable"]).await;
+        prints(&masters, "job list", &["(degraded)", "1 unreachable"]).await;
+        prints(&masters, "job status db", &["(degraded)"]).await;
     }
     // A new leader knows only the tasks in the registry.
     cluster.masters[0].kill();

@@ -32,7 +32,7 @@ impl Row for JobRow {
             job.id.to_string(),
             job.name.clone(),
             job.kind.clone(),
-            word(job.state).to_owned(),
+            state(job),
             tasks(job),
             job.user.clone(),
             output::ago(
@@ -100,6 +100,15 @@ pub fn run(
     let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
     output::print(flags.output, &rows, what)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the state, with the word that `caprock status` and the console have for a service in
+/// trouble. The state stays first, because `--state` and scripts select by it.
+pub fn state(job: &Summary) -> String {
+    match caprock_health::is_degraded(job) {
+        true => format!("{} (degraded)", word(job.state)),
+        false => word(job.state).to_owned(),
+    }
 }
 
 pub fn word(state: State) -> &'static str {

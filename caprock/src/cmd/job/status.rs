@@ -241,7 +241,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     let (job, spec) = (&detail.summary, &detail.spec);
     let mut facts = vec![
         Fact::new("job", &format!("{} ({})", job.id, name_of(job))),
-        Fact::new("state", list::word(job.state)),
+        Fact::new("state", &list::state(job)),
     ];
     if !job.reason.is_empty() {
         facts.push(Fact::new("reason", first_paragraph(&job.reason)));
