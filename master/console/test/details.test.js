@@ -175,18 +175,32 @@ test("details of daily work", async (context) => {
     await card.getByText(/Member 3 .* is down/).waitFor();
     await eventually(async () => {
       const printed = await cluster.run("status -o json").catch((error) => error.stdout);
-      /** @type {{status: string, checks: {problems: object[]}[]}} */
+      /** @type {{status: string, checks: {problems: {kind: string}[]}[]}} */
       const { status, checks } = JSON.parse(printed);
       assert.equal(await card.locator(".badge").innerText(), status);
-      assert.equal(await card.locator("li").count(), checks.flatMap((it) => it.problems).length);
+      const kinds = checks.flatMap((it) => it.problems).map(({ kind }) => kind);
+      assert.ok(kinds.includes("no_failure_tolerance"));
+      assert.equal(await card.locator("li").count(), kinds.length - 1);
+      assert.equal(await card.getByText(/one more/).count(), 1);
     });
+    const quorum = page.getByRole("region", { name: "Quorum" });
+    const lost = quorum.getByRole("row", { name: /unreachable/ });
+    assert.doesNotMatch(await lost.innerText(), /entr(y|ies)/);
     problems.push(...(await accessibilityProblems(page)));
   });
 
   await step("a phone shows all sections, and the messages of events", async () => {
     await page.setViewportSize({ width: 390, height: 800 });
+    const menu = page.getByRole("button", { name: "Menu" });
+    await menu.click();
     await follow(page, "Events");
     await page.locator("td.wrap").first().waitFor();
+    const top = await page
+      .locator("main")
+      .evaluate((it) => it.getBoundingClientRect().top + scrollY);
+    assert.ok(top <= 800 / 6, `the header takes ${top} pixels`);
+    await menu.click();
+    await page.getByRole("navigation", { name: "Main" }).waitFor();
     const overflowing = await page
       .locator(".sidebar nav a, td")
       .evaluateAll((all) => all.filter((it) => it.getBoundingClientRect().right > 390).length);

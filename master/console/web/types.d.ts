@@ -10,7 +10,7 @@ interface VNode {
 type Children = Map<string, VNode | string>;
 type Query = Record<string, string | number | undefined>;
 type Counts = Record<string, number>;
-type Tone = "ok" | "done" | "info" | "warning" | "error" | "neutral";
+type Tone = "ok" | "done" | "info" | "pending" | "warning" | "error" | "neutral";
 
 interface Route {
   /** The decoded segments of the path. */

@@ -23,7 +23,9 @@ const TONES = [
     ],
   ],
   ["info", ["starting", "progressing", "canary", "scheduled", "draining", "stopping", "killing"]],
-  ["warning", ["degraded", "unhealthy", "queued", "waiting", "blocked", "paused", "disconnected"]],
+  ["pending", ["queued", "waiting"]],
+  ["neutral", ["blocked"]],
+  ["warning", ["degraded", "unhealthy", "paused", "disconnected"]],
   ["warning", ["deactivated", "at limit", "candidate", "rolled back", "not ready"]],
   ["error", ["failed", "lost", "unreachable"]],
   ["done", ["succeeded", "finished"]],
@@ -83,7 +85,7 @@ export function card(title, body, aside) {
   return h("section.card", { "aria-label": title }, header, body);
 }
 
-/** @param {Exclude<Tone, "done" | "neutral">} tone @param {...Child} text */
+/** @param {Exclude<Tone, "done" | "pending" | "neutral">} tone @param {...Child} text */
 export const notice = (tone, ...text) =>
   h("div.notice", { class: tone }, icon(tone), h("div", null, text));
 

@@ -87,6 +87,15 @@ export function showShortcuts() {
   dialog.showModal();
 }
 
+/** Whether a narrow screen shows the navigation. */
+let isMenuOpen = false;
+
+/** @param {boolean} isOpen */
+function setMenu(isOpen) {
+  isMenuOpen = isOpen;
+  redraw();
+}
+
 /** @param {string} current @param {Quorum} [quorum] */
 function sidebar(current, quorum) {
   return h(
@@ -94,8 +103,13 @@ function sidebar(current, quorum) {
     null,
     h("a.brand", { href: href([]) }, logo(), "Caprock"),
     h(
+      "button.menu",
+      { "aria-expanded": String(isMenuOpen), onclick: () => setMenu(!isMenuOpen) },
+      "Menu",
+    ),
+    h(
       "nav",
-      { "aria-label": "Main" },
+      { "aria-label": "Main", onclick: () => setMenu(false) },
       shownSections().map(({ name, label, link: target }) =>
         h(
           "a",

@@ -16,6 +16,7 @@ const PAGES = {
   agents_draining: ["agents", { state: "draining" }],
   agents_unhealthy: ["agents", { state: "unhealthy" }],
   agents_unconfined: ["agents"],
+  agents_file_doubtful: ["agents"],
   agents_reload_refused: ["agents"],
   no_active_agent: ["agents"],
   volumes_unusable: ["volumes"],
@@ -61,6 +62,12 @@ function caveatOf(checks) {
   return names.length > 0 && `The state of some ${names.join(" and ")} is unknown.`;
 }
 
+/** The message about a member that is down includes the lost tolerance. @param {Problem[]} all */
+function distinct(all) {
+  const isDown = all.some(({ kind }) => kind === "member_down");
+  return all.filter(({ kind }) => !isDown || kind !== "no_failure_tolerance");
+}
+
 export function attention() {
   /** @type {import("../../lib/live.js").Live<Verdict>} */
   const { data, error } = liveJson("status", { leader: 1, team: selectedTeam() });
@@ -68,7 +75,7 @@ export function attention() {
     if (!error) return notice("info", "Checking the cluster…");
     return notice("warning", `The health of the cluster is unknown. ${error.message}`);
   }
-  const all = data.checks.flatMap(({ problems }) => problems);
+  const all = distinct(data.checks.flatMap(({ problems }) => problems));
   const problems = Object.keys(TONES).flatMap((it) => all.filter(({ status }) => status === it));
   const caveat = caveatOf(data.checks);
   const list = h("ul.feed", null, problems.map(item));

@@ -59,8 +59,9 @@ const COLUMNS = [
   {
     title: "Lag",
     kind: "number",
-    cell: ({ lag_entries }) =>
-      lag_entries === null ? "–" : plural(lag_entries, "entry", "entries"),
+    // A leader that has never reached a member counts its whole log as that member's lag.
+    cell: ({ status, lag_entries }) =>
+      !status || lag_entries === null ? "–" : plural(lag_entries, "entry", "entries"),
   },
   {
     title: "Fsync p99",
