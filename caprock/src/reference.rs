@@ -148,7 +148,7 @@ fn describe(command: &Command, described: &mut Described, text: &mut String) {
 fn table(rows: &[String]) -> String {
     match rows {
         [] => String::new(),
-        _ => "\n| Flag | Default | Meaning |\n|---|---|---|\n".to_owned() + &rows.concat(),
+        _ => "\n| Flag | Meaning |\n|---|---|\n".to_owned() + &rows.concat(),
     }
 }
 
@@ -159,11 +159,11 @@ fn row(argument: &Arg) -> String {
     let flag = format!("{}{argument}", short.unwrap_or_default());
     let cells = [flag, defaults.join(","), meaning(argument)];
     let [flag, default, help] = cells.map(|cell| cell.replace('|', "\\|"));
-    let default = match default.is_empty() {
+    let default = match default.is_empty() || !argument.get_action().takes_values() {
         true => String::new(),
-        false => format!("`{default}`"),
+        false => format!(". Default: `{default}`"),
     };
-    format!("| `{flag}` | {default} | {} |\n", help.replace('\n', " "))
+    format!("| `{flag}` | {}{default} |\n", help.replace('\n', " "))
 }
 
 /// Returns the help of an argument, followed by its allowed values.
