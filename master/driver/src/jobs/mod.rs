@@ -116,8 +116,10 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
             | Leadership::Following(_)
             | Leadership::Preparing
             | Leadership::Ready { .. } => {
-                // Requests that arrive after the loss of leadership are dropped.
+                // Requests that arrive after the loss of leadership are dropped. Those that were
+                // held during an election arrive together with the change, and must stay.
                 tokio::select! {
+                    biased;
                     changed = leadership.changed() => if changed.is_err() { return },
                     late = requests.recv() => if late.is_none() { return },
                 }

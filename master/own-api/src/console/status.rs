@@ -2,8 +2,11 @@
 
 use caprock_auth::acl::Action;
 use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
+use caprock_http::reply;
 use caprock_jobs::view::Summary;
+use caprock_master_api::NO_LEADER;
 use caprock_master_monitoring::health_facts;
+use http::StatusCode;
 
 use super::{Built, Reader, frameworks, jobs, tasks};
 
@@ -13,6 +16,13 @@ const OWNERS_CONSIDERED: usize = 20;
 pub(super) async fn show(reader: Reader) -> Built<Verdict> {
     let mut facts = reader.console.health_sources.facts();
     if !facts.quorum.own.serving {
+        // The lease has lapsed since the request was accepted, as it can just after an election.
+        if reader.parameter("leader").is_some() {
+            return Err(Box::new(reply::text(
+                StatusCode::SERVICE_UNAVAILABLE,
+                NO_LEADER,
+            )));
+        }
         return Ok(caprock_health::evaluate(&facts));
     }
     let jobs = jobs::listed_in_time(&reader).await;
