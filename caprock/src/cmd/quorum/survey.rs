@@ -13,7 +13,7 @@ use tokio::task::{JoinError, JoinSet};
 /// How long a membership change waits for a master in `--masters` to name its cluster.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a survey considers giving up on the addresses that have not answered.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(150);
 /// How long the leader must have missed a member for a survey to stop waiting for it.
 const NO_CONTACT_MS: u64 = 400;
 /// How long a survey waits for further answers if there is no leader to ask.
@@ -60,6 +60,7 @@ async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
                 continue;
             }
             () = tokio::time::sleep(CHECK_INTERVAL) => {
+                refresh_without_leader(&admin, &mut answers).await;
                 let answers: Vec<_> = answers.iter().map(|(_, answer)| answer).collect();
                 let is_late = started.elapsed() >= limit;
                 match is_late || is_complete(&admin, &answers, answered_at).await {
@@ -108,6 +109,20 @@ async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
 
 fn joined<T>(result: Result<T, JoinError>) -> T {
     result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+/// Asks again if no answer is from a leader, because an election may have replaced the silent one.
+async fn refresh_without_leader(admin: &Admin, answers: &mut [(usize, Answer)]) {
+    let leads = |it: &Answer| it.status.as_ref().is_ok_and(|status| status.serving);
+    if answers.iter().any(|(_, it)| leads(it)) {
+        return;
+    }
+    for (_, answer) in answers.iter_mut().filter(|(_, it)| it.status.is_ok()) {
+        let current = tokio::time::timeout(IDENTIFY_TIMEOUT, admin.status(&answer.address));
+        if let Ok(Ok(status)) = current.await {
+            answer.status = Ok(status);
+        }
+    }
 }
 
 /// Returns whether the missing answers are not worth waiting for. The leader knows which members
