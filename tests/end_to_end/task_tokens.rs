@@ -49,7 +49,7 @@ async fn submit(cluster: &SecureCluster, file: &str, login: &str) -> Result<Stri
 /// Starts the service `app` of `shop`, which prints its token directory and the address of `db`.
 async fn start_app(cluster: &SecureCluster) -> Result<()> {
     let manual = include_str!("../../docs/guides/discovery.md");
-    let lookup = manual.lines().find(|it| it.starts_with("for url in"));
+    let lookup = manual.lines().find(|it| it.starts_with("for limit in"));
     let lookup = lookup.context("the loop of the manual")?;
     let app = json!({"name": "app", "team": "shop", "service": {"min_healthy_time": "0s"},
         "identity": {"ttl": "10s", "audiences": {"vault": VAULT}},

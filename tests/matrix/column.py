@@ -70,7 +70,7 @@ class Column:
             "PYTHON": sys.executable,
             "PYTHONUNBUFFERED": "1",
             "ROOT": str(ROOT),
-            "MASTERS": ",".join(bed.urls() if bed.login else bed.masters),
+            "MASTERS": ",".join(bed.urls() if bed.login else bed.given),
             "CAPROCK_DISCOVERY": " ".join(f"{url}/services" for url in bed.urls()),
             "TAIL": tail,
             "LOG_TASK": task["id"],
@@ -147,7 +147,8 @@ class Column:
     def inject(self) -> None:
         """Runs the rounds whose times are reported."""
         self.bed.make_victim(self.role)
-        self.note_connections()
+        if self.role != "upstream":
+            self.note_connections()
         self.injected = time.monotonic()
         if self.fault == "paused":
             for seconds in PAUSES:

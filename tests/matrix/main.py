@@ -25,7 +25,9 @@ from testbed import Testbed
 COLUMNS = [
     f"{role}-{fault}-{security}"
     for fault in ("killed", "frozen", "unplugged", "paused")
-    for role in ("leader", "follower")
+    for role in ("leader", "follower", "upstream")
+    # The upstream is a leader that the clients reach through a follower.
+    if role != "upstream" or fault == "frozen"
     for security in ("plain", "tls")
 ]
 # The kernel kills every process of a column when the first one exits.
@@ -38,7 +40,7 @@ def run_inside(directory: Path, rows: list[Row], seconds: float) -> None:
     if os.getpid() != 1:
         sys.exit("a column changes the network and the mounts, so it needs its own namespaces")
     role, fault, security = directory.name.split("-")
-    column = Column(Testbed(os.environ["CAPROCK"], security == "tls"), role, fault)
+    column = Column(Testbed(os.environ["CAPROCK"], security == "tls", role), role, fault)
     # Only one column at a time starts its clients and measures them. The others mostly wait.
     with open(directory.parent / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

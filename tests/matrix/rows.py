@@ -46,7 +46,7 @@ def python(name: str, title: str, runs_tasks: bool = True) -> Row:
 
 def lookup_of_the_manual() -> str:
     guide = (ROOT / "docs/guides/discovery.md").read_text()
-    (loop,) = re.findall(r"^for url in \$CAPROCK_DISCOVERY.*?done$", guide, re.M | re.S)
+    (loop,) = re.findall(r"^for limit in .*?done$", guide, re.M | re.S)
     loop = loop.replace("$url/db", "$url/$SERVICE")
     return f'CAPROCK_TOKENS=$TOKENS; {loop}; test -n "$db"'
 
@@ -68,6 +68,7 @@ PYMESOS = f'"$CAPROCK_TEST_PYTHON" {CLIENTS}/pymesos_chain.py {GATEWAY}'
 SPARK = f'SPARK_LOCAL_IP=127.0.0.1 "$CAPROCK_TEST_SPARK" {CLIENTS}/spark_chain.py'
 # Like a resolver, dig asks the next server after a timeout or SERVFAIL.
 DIG = f"dig {' '.join(f'@{host}' for host in HOSTS)} -p {DNS_PORT} +nofail +tries=1"
+QUERY = "$SERVICE.jobs.caprock | grep 'ANSWER: 1'"
 
 ROWS = [
     Row("job-logs", "`job logs -f`", "caprock job logs -f log", is_log=True),
@@ -103,9 +104,10 @@ ROWS = [
     command("weight", "`weight set`", "caprock weight set matrix $((N + 1))"),
     command("files", "`task files`", "caprock task files $LOG_TASK | grep stdout"),
     # These two report the missing master with their exit status.
-    command("status", "`status`", "(caprock status || true) | grep -E 'jobs .* running'"),
+    command("status", "`status`", "caprock status >out || cat out; grep 'jobs .* running' out"),
     command("quorum", "`quorum status`", "(caprock quorum status || true) | grep follower"),
     command("resolve", "`service resolve`", "caprock service resolve $SERVICE | grep :"),
     command("http", "lookup with curl", lookup_of_the_manual()),
-    command("dns", "lookup with dig", f"{DIG} $SERVICE.jobs.caprock | grep 'ANSWER: 1'"),
+    command("dnsmasq", "lookup through dnsmasq", f"dig @127.0.0.1 {QUERY}"),
+    command("dns", "lookup with dig alone", f"{DIG} {QUERY}"),
 ]

@@ -41,12 +41,13 @@ def create_network() -> None:
 
 
 class Testbed(Cluster):
-    """Faults hit the first master, with which every client starts."""
+    """Faults hit the first master. Every client starts there, unless the role is `upstream`."""
 
-    def __init__(self, binary: str, uses_tls: bool) -> None:
+    def __init__(self, binary: str, uses_tls: bool, role: str) -> None:
         super().__init__(binary)
         self.masters = [f"{host}:5050" for host in HOSTS]
         self.survivors = self.masters[1:]
+        self.given = self.masters[::-1] if role == "upstream" else self.masters
         self.password = secrets.token_hex() if uses_tls else ""
         self.ca_file = self.directory / "master-2/tls/authorities.pem"
         self.config = self.directory / "config"
@@ -77,7 +78,7 @@ class Testbed(Cluster):
         return wait_until(path, lambda: [request(address, path, text, login=self.login)])[0]
 
     def urls(self) -> list[str]:
-        return [url(address, self.login) for address in self.masters]
+        return [url(address, self.login) for address in self.given]
 
     def join_flags(self, role: str, mode: str) -> list[str]:
         if not self.password:
@@ -88,7 +89,7 @@ class Testbed(Cluster):
 
     def start(self, agents: int) -> None:
         create_network()
-        masters = f"--masters={','.join(self.masters)}"
+        masters = f"--masters={','.join(self.given)}"
         self.cli(f"context set matrix {masters}")
         self.master_flags = self.join_flags("master", "require")
         if self.password:
@@ -109,6 +110,9 @@ class Testbed(Cluster):
         flags = [masters, f"--listen={GATEWAY}", f"--data-dir={self.directory}/gateway"]
         flags += self.join_flags("gateway", "allow")
         self.spawn("gateway", [self.installation, "gateway", *flags])
+        flags = [f"--server=/caprock/{host}#{DNS_PORT}" for host in HOSTS]
+        flags += ["--all-servers", "--no-daemon", "--no-resolv", "--conf-file=/dev/null"]
+        self.spawn("resolver", ["dnsmasq", *flags])
         wait_until("the agent", lambda: len(self.ask("/slaves")["slaves"]) == agents)
         wait_until("the gateway", lambda: request(GATEWAY, "/version"))
 
@@ -129,9 +133,9 @@ class Testbed(Cluster):
         """Makes the first master the leader or a follower."""
 
         def has_role() -> bool:
-            if (self.leader() == self.masters[0]) == (role == "leader"):
+            if (self.leader() == self.masters[0]) == (role != "follower"):
                 return True
-            self.cli(f"quorum transfer-leader --to={1 if role == 'leader' else 3}")
+            self.cli(f"quorum transfer-leader --to={3 if role == 'follower' else 1}")
             return False
 
         wait_until(f"the first master as {role}", has_role)
