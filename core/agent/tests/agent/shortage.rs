@@ -8,6 +8,7 @@ use caprock_model::{Confinement, ContainerId, Resources};
 use caprock_proto::caprock::session::{Launch, order::Order};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
+use proptest::prelude::*;
 
 use crate::health::report;
 
@@ -299,5 +300,103 @@ fn process_limit_grows_with_the_memory_and_leaves_room_for_other_tasks() {
             megabytes: 64_000,
         };
         assert_eq!(supply.process_limit(megabytes), limit);
+    }
+}
+
+/// A task on a simulated disk. All amounts are megabytes.
+#[derive(Debug, Clone)]
+struct Writer {
+    request: u64,
+    used: u64,
+    /// What it writes between two measurements.
+    rate: u64,
+    is_confined: bool,
+    writes_to_volume: bool,
+}
+
+fn writer() -> impl Strategy<Value = Writer> {
+    let amount = |most: u64| prop_oneof![Just(0), 1..most];
+    let parts = (amount(6000), amount(5000), amount(250), any::<[bool; 2]>());
+    parts.prop_map(
+        |(request, used, rate, [is_confined, writes_to_volume])| Writer {
+            request,
+            used,
+            rate,
+            is_confined,
+            writes_to_volume,
+        },
+    )
+}
+
+/// Runs the tasks for one measurement per entry of `foreign`, which is what other programs write.
+/// Returns the tasks as they were when they were stopped, and the least free space.
+fn simulate(writers: Vec<Writer>, mut free: u64, foreign: &[u64]) -> (Vec<Writer>, u64) {
+    let mut rig = AgentRig::attached();
+    let mut running = Vec::new();
+    for (index, it) in writers.into_iter().enumerate() {
+        let confinement = if it.is_confined {
+            Confinement::FULL
+        } else {
+            Confinement::NONE
+        };
+        let resources = format!("mem:32;disk:{}", it.request);
+        running.push((
+            run(&mut rig, &format!("t{index}"), &resources, confinement),
+            it,
+        ));
+    }
+    let (mut stopped, mut least) = (Vec::new(), free);
+    for written in foreign {
+        let used = Vec::from_iter(running.iter().map(|(id, it)| (id, it.used)));
+        let mut measured = disk(free, &used);
+        let lasting = running.iter().filter(|(_, it)| it.writes_to_volume);
+        measured.lasting = lasting.map(|(id, it)| (id.clone(), it.used * MB)).collect();
+        if measured.lack == 0 {
+            baseline(&mut rig, measured);
+        } else {
+            let victims = killed(&survey(&mut rig, measured));
+            assert!(victims.len() <= 1, "{victims:?}");
+            for (id, it) in running.extract_if(.., |(id, _)| victims.contains(id)) {
+                let effects = rig.exited(&id, 9);
+                rig.acknowledge_all(&effects);
+                free += if it.writes_to_volume { 0 } else { it.used };
+                stopped.push(it);
+            }
+        }
+        free = free.saturating_sub(*written);
+        for (_, it) in &mut running {
+            it.used += it.rate.min(free);
+            free = free.saturating_sub(it.rate);
+        }
+        least = least.min(free);
+    }
+    (stopped, least)
+}
+
+proptest! {
+    #[test]
+    fn only_confined_tasks_that_grow_beyond_their_request_are_stopped(
+        writers in prop::collection::vec(writer(), 1..7),
+        free in 0..4000_u64,
+        foreign in prop::collection::vec(prop_oneof![4 => Just(0), 1 => 0..900_u64], 40),
+    ) {
+        for it in simulate(writers, free, &foreign).0 {
+            prop_assert!(it.is_confined && it.rate > 0 && it.used > it.request, "{it:?}");
+        }
+    }
+
+    #[test]
+    fn task_that_keeps_writing_among_idle_ones_is_stopped_before_the_disk_is_full(
+        mut writers in prop::collection::vec(writer(), 1..7),
+        chosen: prop::sample::Index,
+        rate in 40..250_u64,
+        free in 1000..3000_u64,
+    ) {
+        writers.iter_mut().for_each(|it| it.rate = 0);
+        let filler = chosen.get_mut(&mut writers);
+        (filler.rate, filler.request, filler.is_confined) = (rate, 0, true);
+        let (stopped, least) = simulate(writers, free, &[0; 80]);
+        prop_assert_eq!(Vec::from_iter(stopped.iter().map(|it| it.rate)), [rate]);
+        prop_assert!(least > 0);
     }
 }
