@@ -119,6 +119,9 @@ fn gpus_of(
         devices = gpus.assigned_to(&executor.as_str().into());
     }
     let provided = settings.tools.protections.of(config.confinement);
+    let may_become_root = config.account.is_none() || !provided.has(Protection::Privileges);
+    let checked = gpus.check_nodes(&devices, may_become_root);
+    checked.map_err(Error::AssignGpus)?;
     Ok(gpus.on_machine(devices, provided))
 }
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::run_dir::{GPUS, RunDir};
 pub use grant::Grant;
-use grant::{VISIBLE_DEVICES, can_be_blocked, nvidia_nodes};
+use grant::{VISIBLE_DEVICES, can_be_blocked, missing_index, nvidia_nodes};
 
 const NVIDIA_HOOK: &str = "nvidia-container-runtime-hook";
 
@@ -59,6 +59,11 @@ pub enum GpuError {
          --output=/etc/cdi/nvidia.yaml`"
     )]
     NoSpec,
+    #[error(
+        "this agent offers GPU {0}, but has no device node for it; run `nvidia-smi` there as root, \
+         or correct its --resources"
+    )]
+    NoNode(usize),
     #[error("cannot store the GPU assignment: {0}")]
     Store(#[from] io::Error),
     #[error(transparent)]
@@ -85,7 +90,11 @@ impl Gpus {
         let mut devices = match &spec {
             Some(spec) => spec.names(),
             None => {
-                let count = nvidia_nodes(Path::new("/")).len().max(configured);
+                let found = nvidia_nodes(Path::new("/")).len();
+                if found < configured {
+                    tracing::warn!(configured, found, "cannot find all GPUs that are offered");
+                }
+                let count = found.max(configured);
                 (0..count).map(|index| index.to_string()).collect()
             }
         };
@@ -169,6 +178,15 @@ impl Gpus {
     /// Returns the kind of the CDI spec, such as `nvidia.com/gpu`, if there is one.
     pub fn cdi_kind(&self) -> Option<&str> {
         self.spec.as_ref()?.kind()
+    }
+
+    /// Fails if a container that has the machine's `/dev` would not find its devices there.
+    pub fn check_nodes(&self, devices: &[String], may_become_root: bool) -> Result<(), GpuError> {
+        if self.spec.is_some() {
+            return Ok(());
+        }
+        let missing = missing_index(Path::new("/"), devices, may_become_root);
+        missing.map_or(Ok(()), |index| Err(GpuError::NoNode(index)))
     }
 
     /// Gives devices to a container that has the machine's `/dev`. A confined one cannot open the

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 pub(super) const VISIBLE_DEVICES: &str = "NVIDIA_VISIBLE_DEVICES";
 const CUDA_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
+/// The driver lists its GPUs here, by PCI address.
+const DRIVER_DIR: &str = "proc/driver/nvidia/gpus";
 /// The major number of `/dev/null` and its relatives, which every task needs.
 const MEMORY_DEVICES: u32 = 1;
 
@@ -70,13 +72,29 @@ pub(super) fn can_be_blocked(node: &Path) -> bool {
     })
 }
 
+/// Returns an index among `devices` for which the machine at `root` has no NVIDIA GPU. A machine
+/// without any may have those of another vendor. With `may_create_nodes`, CUDA adds missing nodes
+/// through the set-user-ID program `nvidia-modprobe`.
+pub(super) fn missing_index(
+    root: &Path,
+    devices: &[String],
+    may_create_nodes: bool,
+) -> Option<usize> {
+    let last: usize = devices.iter().filter_map(|it| it.parse().ok()).max()?;
+    let nodes = nvidia_nodes(root).len();
+    let known = fs::read_dir(root.join(DRIVER_DIR)).map_or(0, Iterator::count);
+    let known = known.max(nodes);
+    let usable = if may_create_nodes { known } else { nodes };
+    (known > 0 && last >= usable).then_some(last)
+}
+
 /// Returns the `/dev/nvidiaN` nodes of the machine at `root`, in the order of their indexes.
 pub(super) fn nvidia_nodes(root: &Path) -> Vec<PathBuf> {
     let entries = |dir| fs::read_dir(root.join(dir)).into_iter().flatten().flatten();
     let names = entries("dev").filter_map(|entry| entry.file_name().into_string().ok());
     let minors = names.filter_map(|name| name.strip_prefix("nvidia")?.parse().ok());
     let mut minors: Vec<u32> = minors.collect();
-    let by_address = entries("proc/driver/nvidia/gpus").map(|it| it.path().join("information"));
+    let by_address = entries(DRIVER_DIR).map(|it| it.path().join("information"));
     let minor_in = |file: PathBuf| {
         let text = fs::read_to_string(file).ok()?;
         let minor = text.lines().find_map(|it| it.strip_prefix("Device Minor:"));
@@ -120,6 +138,26 @@ mod tests {
         ] {
             let expected = (blocked.into(), variable.map(Into::into));
             assert_eq!(grant(own, guarded), expected, "{own} of {guarded:?}");
+        }
+    }
+
+    #[test]
+    fn gpu_is_missing_if_the_task_can_neither_open_nor_create_its_node() {
+        for (nodes, of_driver, may_create_nodes, missing) in [
+            (2, 2, false, None),
+            (1, 1, true, Some(1)),
+            (1, 0, true, Some(1)),
+            (0, 2, true, None),
+            (0, 2, false, Some(1)),
+            (0, 0, false, None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let paths = (0..nodes).map(|it| format!("dev/nvidia{it}"));
+            for path in paths.chain((0..of_driver).map(|it| format!("{DRIVER_DIR}/{it}"))) {
+                fs::create_dir_all(root.path().join(path)).unwrap();
+            }
+            let found = missing_index(root.path(), &["1".into(), "0".into()], may_create_nodes);
+            assert_eq!(found, missing, "{nodes} nodes of {of_driver} GPUs");
         }
     }
 
