@@ -20,13 +20,16 @@ pub enum Fault {
         member: usize,
         back: i64,
     },
+    /// A master restarts with an empty disk.
     WipeMember {
         member: usize,
         back: i64,
     },
+    /// A master restarts from its snapshot.
     UpgradeMember {
         member: usize,
     },
+    /// The leader is paused, and resumes without noticing an election.
     PauseLeader {
         ms: i64,
     },
@@ -41,10 +44,12 @@ pub enum Fault {
         member: usize,
         ms: i64,
     },
+    /// An agent's process dies, and its containers keep running.
     CrashAgent {
         agent: usize,
         back: i64,
     },
+    /// The machine reboots, which kills its containers and loses unsynced writes.
     RebootAgent {
         agent: usize,
         back: i64,
@@ -60,6 +65,7 @@ pub enum Fault {
         agent: usize,
         ms: i64,
     },
+    /// An agent has lost its checkpoints.
     WipeAgent {
         agent: usize,
         back: i64,
@@ -68,6 +74,7 @@ pub enum Fault {
         agent: usize,
         ms: i64,
     },
+    /// An agent kills its tasks, unregisters and exits.
     RetireAgent {
         agent: usize,
     },
@@ -79,13 +86,16 @@ pub enum Fault {
         agent: usize,
         ms: i64,
     },
+    /// One of an agent's checkpoints cannot be read.
     DamageAgentDisk {
         agent: usize,
         back: i64,
     },
+    /// A connection of an agent breaks.
     CutLink {
         agent: usize,
     },
+    /// A scheduler's stream breaks.
     BreakStream {
         framework: usize,
     },
