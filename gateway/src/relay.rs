@@ -7,13 +7,12 @@ use caprock_http::{Body, Reply, accept, cors, reply, stream};
 use caprock_master_api::headers::{CLIENT, FORWARDED_BY, PRINCIPAL, certified_principal};
 use caprock_process::open_files::{self, Rank};
 use caprock_tls::Connector;
+use caprock_tls::client::{HttpClient, StreamedBody};
 use http::header::{self, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::Gateway;
 use crate::response::pass_on;
@@ -61,16 +60,12 @@ pub enum NoResponse {
 
 /// A pool of connections to agents, or from a gateway to masters.
 #[derive(Debug, Clone)]
-pub struct Relay(Client<Connector, Body>);
+pub struct Relay(HttpClient);
 
 impl Relay {
     /// Creates a relay that connects through `link`.
     pub fn new(link: Connector) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(IDLE_CONNECTIONS)
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_timer(TokioTimer::new())
-            .build(link);
+        let client = HttpClient::with_pool(link, IDLE_CONNECTIONS, Some(IDLE_TIMEOUT));
         Self(client)
     }
 
@@ -89,7 +84,7 @@ impl Relay {
         let request = Request::builder().method(method).uri(url).body(body);
         let mut request = request.map_err(|error| NoResponse::Failed(error.to_string()))?;
         *request.headers_mut() = headers;
-        let response = self.0.request(request);
+        let response = self.0.stream(request.map(StreamedBody::new));
         let response = match timeout {
             Some(limit) => tokio::time::timeout(limit, response)
                 .await

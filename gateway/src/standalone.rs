@@ -256,7 +256,7 @@ async fn watch_once(master: &str, connector: &Connector, claims: &Claims) -> any
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
-    let mut client = AdminClient::new(endpoint.connect_with_connector(connector.clone()).await?);
+    let mut client = AdminClient::new(connector.clone().channel(endpoint).await?);
     let mut changes = client
         .watch_leader(WatchLeaderRequest {})
         .await?
