@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 
 static BOOT_ID: LazyLock<String> = LazyLock::new(crate::machine::boot_id);
 
+/// Reads the boot ID now, so that the forks of this process need not.
+pub fn load_boot_id() {
+    LazyLock::force(&BOOT_ID);
+}
+
 /// Names one process permanently. A PID alone is reused, within a boot and after it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::account::Account;
 use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
-use super::view::View;
+use super::view::{TEMPORARY, View};
 use crate::logs::Rotation;
 use crate::processes::Identity;
 
@@ -267,10 +267,18 @@ impl RunDir {
         self.path.join(SPEC)
     }
 
-    /// Returns the directory with the container's writable layer, its anonymous volumes and its
+    /// Returns the directory with an OCI container's writable layer, its anonymous volumes and its
     /// temporary files.
     pub fn bundle_dir(&self) -> PathBuf {
         self.path.join(BUNDLE_DIR)
+    }
+
+    /// Returns the temporary directories of a confined plain container. They are not in the bundle
+    /// directory, because each directory on the disk adds noticeably to a short command.
+    pub fn temporary_dirs(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+        let found = entries.filter(|it| it.file_name().to_string_lossy().starts_with(TEMPORARY));
+        found.map(|it| it.path()).collect()
     }
 
     /// Writes a record, such as [`CONSUMPTION`].
@@ -393,8 +401,12 @@ impl RunDir {
     pub fn clear(&self) -> io::Result<()> {
         self.remove_secrets()?;
         // A bundle is deleted by the cleanup, which needs its files until then.
-        if !self.path.join(BUNDLE).exists() {
+        if self.bundle_dir().exists() && !self.path.join(BUNDLE).exists() {
             caprock_process::tree::remove(&self.bundle_dir())?;
+        }
+        for dir in self.temporary_dirs() {
+            // Most are empty, which saves the walk.
+            fs::remove_dir(&dir).or_else(|_| caprock_process::tree::remove(&dir))?;
         }
         self.remove_files(&[
             HOLDER,

@@ -8,6 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, fstat};
+use rustix::io::Errno;
 use rustix::mount::{
     MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, mount_bind, mount_remount,
     move_mount, open_tree, unmount,
@@ -16,6 +17,9 @@ use rustix::thread::{UnshareFlags, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 
 use crate::processes::Identity;
+
+/// The prefix of the directories that hold the files of [`Kind::Temporary`] layers.
+pub const TEMPORARY: &str = "temporary";
 
 /// The namespaces and the mounts of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +130,7 @@ impl Layer {
             Kind::Shown => Ok(Some(self.path.clone())),
             Kind::Temporary => {
                 let name = self.path.to_string_lossy().replace('/', "-");
-                let dir = scratch.join(format!("temporary{name}"));
+                let dir = scratch.join(format!("{TEMPORARY}{name}"));
                 let mut builder = fs::DirBuilder::new();
                 builder.recursive(true).mode(0o700).create(&dir)?;
                 fs::set_permissions(&dir, Permissions::from_mode(0o1777))?;
@@ -150,14 +154,19 @@ pub fn detached(path: &Path) -> io::Result<OwnedFd> {
 
 /// Attaches such a copy, and creates its mount point if needed.
 pub fn attach(source: &OwnedFd, path: &Path) -> io::Result<()> {
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
+    let attach = || move_mount(source, "", CWD, path, flags);
+    match attach() {
+        Err(Errno::NOENT) => {}
+        outcome => return Ok(outcome?),
+    }
     if FileType::from_raw_mode(fstat(source)?.st_mode).is_dir() {
         fs::create_dir_all(path)?;
-    } else if !path.exists() {
+    } else {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         File::create_new(path)?;
     }
-    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
-    Ok(move_mount(source, "", CWD, path, flags)?)
+    Ok(attach()?)
 }
 
 /// Mounts an empty file system in memory, and creates its mount point if needed.

@@ -111,7 +111,8 @@ impl Containerizer {
             else {
                 continue;
             };
-            let roots = members.iter().map(|one| self.run_dir(one).bundle_dir());
+            let runs = members.iter().map(|one| self.run_dir(one));
+            let roots = runs.flat_map(|it| [it.temporary_dirs(), vec![it.bundle_dir()]].concat());
             let volumes = record.volumes.into_iter().filter(|_| policy.measures_all);
             let (used, unread) = measure(roots.chain(volumes).chain([sandbox]));
             let used_bytes = used.bytes;

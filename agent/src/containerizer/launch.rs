@@ -251,7 +251,10 @@ impl Containerizer {
     fn fork_server_command(&self) -> Command {
         let groups = self.settings().tools.groups.as_ref().ok();
         let cgroup = groups.map(|groups| groups.launchers().into());
-        self.launcher_command(iter::once(FORK_SERVER.into()).chain(cgroup))
+        let mut command = self.launcher_command(iter::once(FORK_SERVER.into()).chain(cgroup));
+        // The C library would map a heap for each thread of each launcher, which hardly uses it.
+        command.env("MALLOC_ARENA_MAX", "1");
+        command
     }
 
     async fn suspect_if_slow<T>(&self, subject: Subject, start: impl Future<Output = T>) -> T {

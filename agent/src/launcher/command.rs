@@ -17,12 +17,9 @@ use super::inside;
 use super::team_init::Lease;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
-use crate::processes::Identity;
 
 /// Starts the command, in a process group of its own.
-pub(super) fn spawn(info: &LaunchInfo, holder: Option<&Identity>) -> Result<u32, Error> {
-    let namespaces = holder.map(Namespaces::of).transpose()?;
-    let namespaces = namespaces.as_ref();
+pub(super) fn spawn(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<u32, Error> {
     // All threads of a process share its rlimits.
     if !info.rlimits.is_empty() {
         return spawn_forked(info, namespaces);
@@ -209,9 +206,7 @@ fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
         (Some(view), Some(run)) => (view, run),
     };
     // A pod has no process, so a session in it gets namespaces of its own.
-    let holder = holder::start(view.clone(), run.bundle_dir(), team);
-    let namespaces = holder.and_then(|holder| Namespaces::of(&holder));
-    namespaces.map_or_else(|error| error, |it| run_in(info, &it))
+    holder::start(view, run, team).map_or_else(|error| error, |(it, _)| run_in(info, &it))
 }
 
 /// Takes the team's PID namespace for a session whose container has no namespaces to join.

@@ -37,6 +37,7 @@ const IDLE_TIMEOUT: Timespec = Timespec {
 /// `launchers` is the cgroup for this process and its launchers.
 pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
     shutdown::survive().map_err(|error| Error::io("install signal handlers", error))?;
+    crate::processes::load_boot_id();
     let server = rustix::process::getpid();
     while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
         let agent = Agent::new(&order.reply, server);

@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc;
 
 use fork::Fork;
@@ -13,11 +13,20 @@ use rustix::thread::UnshareFlags;
 
 use super::error::Error;
 use super::team_init::Lease;
+use crate::container::run_dir::RunDir;
 use crate::container::view::{self, View, join};
 use crate::processes::Identity;
 
-/// Creates the namespaces, and returns the thread that holds them until this process exits.
-pub(super) fn start(view: View, scratch: PathBuf, team: Option<Lease>) -> Result<Identity, Error> {
+const KINDS: [&str; 3] = ["pid_for_children", "ipc", "mnt"];
+
+/// Creates the namespaces, and returns them with the thread that holds them until this process
+/// exits.
+pub(super) fn start(
+    view: &View,
+    run: &RunDir,
+    team: Option<Lease>,
+) -> Result<(Namespaces, Identity), Error> {
+    let (view, scratch) = (view.clone(), run.path().to_owned());
     let (report, reported) = mpsc::sync_channel(1);
     let hold = move || {
         let id = rustix::thread::gettid().as_raw_pid().unsigned_abs();
@@ -30,7 +39,7 @@ pub(super) fn start(view: View, scratch: PathBuf, team: Option<Lease>) -> Result
     };
     let thread = std::thread::Builder::new().spawn(hold);
     let id = thread.and_then(|_| reported.recv().map_err(io::Error::other)?);
-    id.and_then(Identity::of)
+    id.and_then(|id| Ok((Namespaces::of_own_thread(id)?, Identity::of(id)?)))
         .map_err(|error| Error::io("confine the task", error))
 }
 
@@ -57,8 +66,14 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     pub fn of(holder: &Identity) -> Result<Self, Error> {
-        let opened = view::namespaces_of(holder, ["pid_for_children", "ipc", "mnt"]);
+        let opened = view::namespaces_of(holder, KINDS);
         let [pid, others @ ..] = opened.map_err(cannot_enter)?;
+        Ok(Self { pid, others })
+    }
+
+    fn of_own_thread(id: u32) -> io::Result<Self> {
+        let [pid, ipc, mounts] = KINDS.map(|kind| File::open(format!("/proc/{id}/ns/{kind}")));
+        let (pid, others) = (pid?, [ipc?, mounts?]);
         Ok(Self { pid, others })
     }
 

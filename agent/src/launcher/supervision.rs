@@ -18,6 +18,7 @@ use super::children::{
 };
 use super::error::Error;
 use super::group::Group;
+use super::holder::Namespaces;
 use super::meter::Meter;
 use super::output::Output;
 use super::team_init::Lease;
@@ -89,9 +90,9 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
                 (child, Some(running))
             }
             None => {
-                let holder = start_holder(&run, &info, team.take())?;
+                let namespaces = start_holder(&run, &info, team.take())?;
                 (
-                    start(&info, spec_path, group.as_ref(), holder.as_ref())?,
+                    start(&info, spec_path, group.as_ref(), namespaces.as_ref())?,
                     None,
                 )
             }
@@ -179,14 +180,14 @@ fn start_holder(
     run: &RunDir,
     info: &LaunchInfo,
     team: Option<Lease>,
-) -> Result<Option<Identity>, Error> {
+) -> Result<Option<Namespaces>, Error> {
     let Some(view) = &info.view else {
         return Ok(None);
     };
-    let holder = holder::start(view.clone(), run.bundle_dir(), team)?;
+    let (namespaces, holder) = holder::start(view, run, team)?;
     let recorded = run.write_record(HOLDER, &holder);
     recorded.map_err(|error| Error::io("record the namespaces", error))?;
-    Ok(Some(holder))
+    Ok(Some(namespaces))
 }
 
 /// Starts a plain command, and returns its PID.
@@ -194,13 +195,13 @@ fn start(
     info: &LaunchInfo,
     spec_path: &Path,
     group: Option<&Group>,
-    holder: Option<&Identity>,
+    namespaces: Option<&Namespaces>,
 ) -> Result<u32, Error> {
     if let Some(inside) = &info.inside {
         // The command joins the cgroup of its container.
         return inside::start(inside, info.group.as_ref(), spec_path, Stdio::null());
     }
-    let start = || command::spawn(info, holder);
+    let start = || command::spawn(info, namespaces);
     match group {
         Some(group) => group.start_plain(start),
         None => start(),

@@ -5,7 +5,7 @@ mod teams;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use caprock_model::{Confinement, Protection};
+use caprock_model::{Confinement, Protection, Resources};
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::command_info::Uri;
@@ -184,13 +184,35 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     until("the nested container has its own /tmp", || own.exists());
 
     let run = world.work.path().join("containers").join(container);
-    assert!(run.join("bundle/temporary-tmp/a").exists());
+    assert!(run.join("temporary-tmp/a").exists());
     world.master.order(kill("t1"));
     world
         .master
         .receive_state("t1", TaskState::TaskKilled)
         .await;
-    until("its files are deleted", || !run.join("bundle").exists());
+    for name in ["temporary-tmp", "temporary-var-tmp"] {
+        until("its files are deleted", || !run.join(name).exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_temporary_directories_count_towards_the_disk_limit() {
+    let flags = [
+        "--isolation=disk/du",
+        "--enforce-container-disk-quota",
+        "--container-disk-watch-interval=100ms",
+    ];
+    let Some((mut world, _images)) = world_with(&flags).await else {
+        return;
+    };
+    let script = "head -c 3000000 /dev/zero | tee /tmp/a >/var/tmp/b; sleep 1000";
+    let mut limited = task("t1", None, script);
+    let resources = Resources::parse("cpus:0.5;mem:64;disk:4", "*").unwrap();
+    limited.resources = resources.allocated_to("eng").to_protos();
+    world.master.launch_confined(limited, FULL);
+    let failed = world.master.receive_state("t1", TaskState::TaskFailed);
+    let status = failed.await.status.unwrap();
+    assert!(status.message().contains("exceeds quota"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
