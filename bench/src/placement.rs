@@ -8,9 +8,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use caprock_jobs::bare::BareQueue;
+use caprock_job_runner::bare::BareQueue;
+use caprock_job_runner::{Jobs, Submission};
 use caprock_jobs::spec::Span;
-use caprock_jobs::{Jobs, QueueLimits, Spec, Submission};
+use caprock_jobs::{QueueLimits, Spec};
 use caprock_model::{DurationMs, Millis, Resources};
 
 use crate::figures::Figures;

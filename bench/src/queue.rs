@@ -5,10 +5,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use caprock_jobs::bare::BareQueue;
+use caprock_job_runner::bare::BareQueue;
+use caprock_job_runner::{Jobs, Submission};
+use caprock_jobs::Spec;
 use caprock_jobs::queue::{Order, Rules};
 use caprock_jobs::spec::Span;
-use caprock_jobs::{Jobs, Spec, Submission};
 use caprock_model::{Millis, Resources};
 use rustix::time::{ClockId, clock_gettime};
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use caprock_health::Held;
-use caprock_jobs::hold::{Item, Kind, Resolution, Status};
+use caprock_jobs::view::quarantine::{Item, Kind, Resolution, Status};
 use http::Method;
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use caprock_client::{Agent, ClientError, Operator};
 use caprock_jobs::job_of_task;
-use caprock_jobs::view::EndReason;
+use caprock_jobs::timeline::EndReason;
 use caprock_model::job_runner;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;

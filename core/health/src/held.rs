@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::hold::{Item, Kind};
+use caprock_jobs::view::quarantine::{Item, Kind};
 
 use crate::Status::{Ok, Warning};
 use crate::verdict::counted;

@@ -251,7 +251,7 @@ fn service_that_keeps_crashing_is_degraded_between_its_crashes() {
     let mut web = job("service", State::Running, 0, 0);
     web.crashes = Some(caprock_jobs::view::Crashes {
         count: 3,
-        reason: caprock_jobs::view::EndReason::Exit,
+        reason: caprock_jobs::timeline::EndReason::Exit,
         message: String::new(),
     });
     expect(Warning, "service_degraded", with_jobs(vec![web], false));

@@ -5,10 +5,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::DeploymentId;
-use crate::job::{Index, JobId};
-use crate::plan::CountChange;
-use crate::spec::{IndexSet, Span};
+use crate::ids::{Index, JobId};
+use crate::spec::{IndexSet, Span, Spec};
 use crate::view::State;
+use crate::view::dry_run::CountChange;
 
 /// The response to a submission.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -81,6 +81,17 @@ pub struct Amendment {
     pub priority: Option<i32>,
     /// The time limit of each task. Running tasks get a shorter limit, but not a longer one.
     pub time_limit: Option<Span>,
+}
+
+impl Amendment {
+    /// Returns the definition after the change.
+    pub fn apply(&self, spec: &Spec) -> Spec {
+        Spec {
+            priority: self.priority.unwrap_or(spec.priority),
+            time_limit: self.time_limit.or(spec.time_limit),
+            ..spec.clone()
+        }
+    }
 }
 
 /// The body of the action `rollback`.

@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::job::{Outcome, Run};
-use crate::record::{CauseRecord, Key, Stored};
-use crate::timeline::{Cause, EndReason};
-use crate::{JobId, Record};
+use crate::ids::JobId;
+use crate::record::{CauseRecord, Key, OutcomeRecord, Record, RunRecord, Stored};
+use crate::timeline::{Cause, EndReason, Ended};
 
 /// What happened to a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,9 +196,9 @@ impl Write<'_> {
             let Key::Run(id, _) = Key::parse(&record.key)? else {
                 return None;
             };
-            let run = Run::decode(&record.value).ok()?;
-            let last = run.attempts.last()?;
-            (run.outcome == Some(Outcome::Failed)).then_some((id, last.cause.reason))
+            let run: RunRecord = read(Some(&record.value))?;
+            let last = Ended::from_record(run.last?);
+            matches!(run.outcome, Some(OutcomeRecord::Failed)).then_some((id, last.cause.reason))
         });
         failures.collect()
     }

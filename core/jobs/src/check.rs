@@ -4,26 +4,27 @@ mod container;
 mod dns_names;
 mod effects;
 mod fetch;
+mod identity;
 mod paths;
 mod placeholders;
 mod routes;
 mod sidecars;
 mod sizes;
+mod slurm;
 mod templates;
 
 use std::collections::BTreeSet;
 
-use caprock_leader::STOP_DELAY_MAX;
 use caprock_model::DurationMs;
+use caprock_model::task::STOP_DELAY_MAX;
 use jiff::tz::TimeZone;
 
-use crate::constraint::Constraint;
-use crate::cron::Timetable;
-use crate::spec::{Health, Service, Span, Spec};
-use crate::task::{port_position, port_variable, signal_name};
+use crate::spec::constraint::Constraint;
+use crate::spec::cron::Timetable;
+use crate::spec::{
+    COUNT_MAX, Health, Service, Span, Spec, port_position, port_variable, signal_name,
+};
 
-/// Maximum number of tasks of one job.
-pub const COUNT_MAX: u32 = 10_000;
 const NAME_MAX: usize = 64;
 /// Maximum number of tasks of a gang. Each task's environment lists all of them.
 const GANG_MAX: u32 = 500;
@@ -82,8 +83,8 @@ fn check_fields(spec: &Spec) -> Result<(), Problem> {
     paths::check(spec)?;
     sidecars::check(spec)?;
     routes::check(spec)?;
-    crate::identity::check(spec)?;
-    crate::slurm::check(spec)?;
+    identity::check(spec)?;
+    slurm::check(spec)?;
     check_time_limit(spec)?;
     let lengths = [("duration", spec.duration), ("lost_after", spec.lost_after)];
     for (field, length) in lengths {
@@ -103,7 +104,7 @@ pub fn warnings(spec: &Spec) -> Vec<Problem> {
 
 /// Checks the time limit and its warning. The limit may still be missing, because it can come from
 /// the job's team.
-pub(crate) fn check_time_limit(spec: &Spec) -> Result<(), Problem> {
+pub fn check_time_limit(spec: &Spec) -> Result<(), Problem> {
     let (limit, before) = (spec.time_limit, spec.warn_before);
     for (field, length) in [("time_limit", limit), ("warn_before", before)] {
         if length.is_some_and(|length| length.0 <= DurationMs::ZERO) {
@@ -129,7 +130,7 @@ pub(crate) fn check_time_limit(spec: &Spec) -> Result<(), Problem> {
 }
 
 /// Checks the only field that scaling changes. A stored job may fail checks that were added later.
-pub(crate) fn check_count(spec: &Spec) -> Result<(), Problem> {
+pub fn check_count(spec: &Spec) -> Result<(), Problem> {
     let least = u32::from(spec.service.is_none());
     if !(least..=COUNT_MAX).contains(&spec.count) {
         let text = format!("{} is not between {least} and {COUNT_MAX}", spec.count);
@@ -330,7 +331,11 @@ fn check_schedule(spec: &Spec) -> Result<(), Problem> {
             "a service cannot have a schedule: remove 'service' or 'schedule'",
         );
     }
-    if let Some(Err(error)) = spec.time_zone.as_deref().map(crate::zones::check_name) {
+    if let Some(Err(error)) = spec
+        .time_zone
+        .as_deref()
+        .map(crate::spec::zones::check_name)
+    {
         return problem("time_zone", error.to_string());
     }
     match Timetable::parse(schedule, TimeZone::UTC) {

@@ -16,9 +16,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::JobId;
+use crate::spec::Spec;
 
-/// The first log revision whose leaders keep deployments, and let jobs wait for them.
-pub(crate) const DEPLOYMENTS_REVISION: u32 = 8;
 /// The number of deployments that a job remembers.
 const DEPLOYMENTS_MAX: usize = 10;
 const REASON_BYTES: usize = 512;
@@ -81,21 +80,58 @@ impl DeploymentState {
         self == Self::Waiting || self.is_rolling_out()
     }
 
-    pub(crate) fn is_rolling_out(self) -> bool {
+    pub fn is_rolling_out(self) -> bool {
         matches!(self, Self::Progressing | Self::Canary)
     }
 }
 
 impl Deployment {
-    pub(crate) fn mark(&mut self, state: DeploymentState, reason: &str) {
+    pub fn mark(&mut self, state: DeploymentState, reason: &str) {
         self.state = state;
         self.reason = truncated(reason, REASON_BYTES).into_owned();
+    }
+
+    /// Returns whether `new` still is what was asked for with `own`. Scaling does not replace an
+    /// update, unless no instance is left that could prove it.
+    pub fn survives(&self, own: &Spec, new: &Spec) -> bool {
+        let is_about_count = self.request == DeploymentRequest::Scale || new.count == 0;
+        own.with_count(new.count) == *new && (own.count == new.count || !is_about_count)
+    }
+
+    pub fn start(&mut self, version: Option<u32>) {
+        self.version = version;
+        // A schedule has no instances to wait for.
+        self.state = version.map_or(DeploymentState::Ready, |_| DeploymentState::Progressing);
+    }
+
+    pub fn replace(&mut self, by: DeploymentRequest) {
+        let subject = match self.version {
+            Some(version) if self.request != DeploymentRequest::Scale => {
+                format!("version {version}")
+            }
+            _ => "the change".to_owned(),
+        };
+        let reason = match by {
+            DeploymentRequest::Submit => {
+                format!("{subject} was replaced by another submission before it was ready")
+            }
+            DeploymentRequest::Rollback => {
+                format!("{subject} was rolled back on request before it was ready")
+            }
+            DeploymentRequest::Scale => {
+                format!("the service was scaled before {subject} was ready")
+            }
+            DeploymentRequest::Restart | DeploymentRequest::Promote | DeploymentRequest::Move => {
+                format!("{subject} was replaced by a later request before it was ready")
+            }
+        };
+        self.mark(DeploymentState::Replaced, &reason);
     }
 }
 
 /// The place of a service among those that were submitted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Membership {
+pub struct Membership {
     /// The deployment of the first service, which identifies the submission.
     pub first: DeploymentId,
     pub position: usize,
@@ -103,7 +139,7 @@ pub(crate) struct Membership {
 
 /// A deployment, and what only the runner needs to know about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     pub deployment: Deployment,
     /// The idempotency key of the request.
     pub key: String,
@@ -112,7 +148,7 @@ pub(crate) struct Entry {
 
 /// The recent deployments of a job, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Deployments(pub(crate) Vec<Entry>);
+pub struct Deployments(pub Vec<Entry>);
 
 impl Deployments {
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Deployment> {
@@ -123,38 +159,38 @@ impl Deployments {
         self.iter().find(|it| it.number == number)
     }
 
-    pub(crate) fn newest(&self) -> Option<&Deployment> {
+    pub fn newest(&self) -> Option<&Deployment> {
         self.iter().next_back()
     }
 
     /// Returns the deployment that a request with this idempotency key has begun.
-    pub(crate) fn with_key(&self, key: &str) -> Option<&Deployment> {
+    pub fn with_key(&self, key: &str) -> Option<&Deployment> {
         let entry = self.0.iter().rfind(|entry| entry.key == key);
         entry.map(|entry| &entry.deployment)
     }
 
-    pub(crate) fn next_number(&self) -> u32 {
+    pub fn next_number(&self) -> u32 {
         self.newest().map_or(1, |it| it.number.saturating_add(1))
     }
 
-    pub(crate) fn is_rolling_out(&self) -> bool {
+    pub fn is_rolling_out(&self) -> bool {
         self.iter().any(|it| it.state.is_rolling_out())
     }
 
     /// Returns the submissions for which instances are being started.
-    pub(crate) fn starting_in(&self) -> impl Iterator<Item = Membership> {
+    pub fn starting_in(&self) -> impl Iterator<Item = Membership> {
         let is_starting = |it: &&Entry| it.deployment.state == DeploymentState::Progressing;
         let entries = self.0.iter().filter(is_starting);
         entries.filter_map(|entry| entry.membership)
     }
 
-    pub(crate) fn open_mut(&mut self) -> impl Iterator<Item = &mut Deployment> {
+    pub fn open_mut(&mut self) -> impl Iterator<Item = &mut Deployment> {
         let all = self.0.iter_mut().map(|entry| &mut entry.deployment);
         all.filter(|it| it.state.is_open())
     }
 
     /// Gives a state to the open deployments whose present state `applies`.
-    pub(crate) fn mark(
+    pub fn mark(
         &mut self,
         applies: impl Fn(DeploymentState) -> bool,
         state: DeploymentState,
@@ -166,7 +202,7 @@ impl Deployments {
     }
 
     /// Adds a deployment. It displaces an open one only if all are open.
-    pub(crate) fn push(&mut self, entry: Entry) {
+    pub fn push(&mut self, entry: Entry) {
         if self.0.len() >= DEPLOYMENTS_MAX {
             let oldest = self.iter().position(|it| !it.state.is_open());
             self.0.remove(oldest.unwrap_or(0));

@@ -2,7 +2,7 @@
 //!
 //! Within a role, queued runs are sorted by priority, then services before batch jobs, then by
 //! policy: first come, first served (FCFS) or shortest job first (SJF). Under the fair policy, the
-//! users take turns instead. `jobs/round` places them in that order.
+//! users take turns instead. The runner places them in that order.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ pub struct Rules {
 
 impl Rules {
     /// Returns whether jobs start strictly in the order of their submission.
-    pub(crate) fn is_strict(self) -> bool {
+    pub fn is_strict(self) -> bool {
         self.order == Order::Fcfs && !self.backfill
     }
 }
@@ -43,6 +43,22 @@ impl Default for Rules {
         Self {
             order: Order::default(),
             backfill: true,
+        }
+    }
+}
+
+/// The number of unfinished jobs, and of their tasks, that the queue accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueLimits {
+    pub jobs: usize,
+    pub tasks: usize,
+}
+
+impl Default for QueueLimits {
+    fn default() -> Self {
+        Self {
+            jobs: 10_000,
+            tasks: 100_000,
         }
     }
 }

@@ -3,6 +3,25 @@
 //! The job schema, the OpenAPI description and the Python types are generated from these types, so
 //! their doc comments are written for users.
 
+pub mod constraint;
+pub mod cron;
+mod default_name;
+pub(crate) mod fields;
+mod file;
+pub mod identity;
+mod index_set;
+mod named_ports;
+mod options;
+mod owner;
+pub mod prologue;
+pub mod revision;
+pub(crate) mod route;
+pub mod schema;
+mod signal;
+pub mod slurm;
+mod synonyms;
+pub mod zones;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::team;
@@ -10,20 +29,19 @@ use caprock_model::template::Placeholder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::fields::{
-    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
-};
-pub use crate::fields::{Megabytes, Span, parse_cpus, shell_word};
-pub use crate::file::{Contents, File, FileMode};
-pub use crate::identity::Identity;
 use crate::ids::Index;
-pub use crate::index_set::IndexSet;
-pub use crate::named_ports::NamedPorts;
-pub use crate::options::{Fetch, Pool, Port, Variable, Volume};
-use crate::revision::Since;
-pub use crate::routes::Route;
-use crate::schema::{closed, field_names};
-use crate::slurm::Slurm;
+use fields::{Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text};
+pub use fields::{Megabytes, Span, parse_cpus, shell_word};
+pub use file::{Contents, File, FileMode};
+pub use identity::Identity;
+pub use index_set::{COUNT_MAX, IndexSet};
+pub use named_ports::{NamedPorts, placeholder_port, port_position, port_variable};
+pub use options::{Fetch, Pool, Port, Variable, Volume};
+use revision::Since;
+pub use route::{Protocol, Route};
+use schema::{closed, field_names};
+pub use signal::signal_name;
+use slurm::Slurm;
 
 /// A batch job, a service or a schedule. It needs `command` or `image`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -526,7 +544,7 @@ impl Spec {
     }
 
     /// Describes a sidecar as if it were the job's only container.
-    pub(crate) fn of_sidecar(&self, sidecar: &Sidecar) -> Self {
+    pub fn of_sidecar(&self, sidecar: &Sidecar) -> Self {
         let sidecar = sidecar.clone();
         let has_image = sidecar.image.is_some();
         Self {
@@ -576,7 +594,7 @@ impl Spec {
     }
 
     /// Reverses [`Spec::task_index`]. Without `array`, the run may be beyond `count`.
-    pub(crate) fn run_of(&self, task_index: u32) -> Option<Index> {
+    pub fn run_of(&self, task_index: u32) -> Option<Index> {
         match &self.array {
             Some(indexes) => indexes.position_of(task_index).map(Index),
             None => Some(Index(task_index)),
@@ -614,7 +632,7 @@ impl Spec {
     }
 
     /// Returns the port that a health check names by its number.
-    pub(crate) fn fixed_health_port(&self, health: &Health) -> Option<u16> {
+    pub fn fixed_health_port(&self, health: &Health) -> Option<u16> {
         let port = health.port.as_ref();
         let number = port
             .filter(|it| !self.named_ports.contains_key(it))?
@@ -629,12 +647,12 @@ impl Spec {
     }
 
     /// Returns the number of ports of each task, named or not.
-    pub(crate) fn port_count(&self) -> u64 {
+    pub fn port_count(&self) -> u64 {
         u64::from(self.ports) + self.named_ports.len() as u64
     }
 
     /// Returns the time from leaving service discovery to being stopped.
-    pub(crate) fn stop_delay(&self) -> Option<Span> {
+    pub fn stop_delay(&self) -> Option<Span> {
         let default = (self.port_count() > 0).then_some(Service::STOP_DELAY);
         self.service.as_ref()?.stop_delay.or(default)
     }
@@ -667,7 +685,7 @@ impl Spec {
     }
 
     /// Returns the templates of the main container.
-    pub(crate) fn templates(&self) -> impl Iterator<Item = Template<'_>> {
+    pub fn templates(&self) -> impl Iterator<Item = Template<'_>> {
         templates(&self.env, &self.files, &self.args)
     }
 
@@ -691,7 +709,7 @@ impl Spec {
     }
 
     /// Returns the persistent volumes with their names and sizes.
-    pub(crate) fn persistent_volumes(&self) -> impl Iterator<Item = (&Volume, &str, Megabytes)> {
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&Volume, &str, Megabytes)> {
         let volumes = self.volumes.iter();
         volumes.filter_map(|volume| Some((volume, volume.name.as_deref()?, volume.size?)))
     }
@@ -701,7 +719,7 @@ impl Spec {
         self.network.as_deref().filter(|name| *name != "host")
     }
 
-    pub(crate) fn with_count(&self, count: u32) -> Self {
+    pub fn with_count(&self, count: u32) -> Self {
         Self {
             count,
             ..self.clone()
@@ -709,7 +727,7 @@ impl Spec {
     }
 
     /// Returns whether instances that run `self` can stay when the service changes to `other`.
-    pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
+    pub fn has_same_tasks(&self, other: &Self) -> bool {
         let health = |spec: &Self| spec.service.clone().and_then(|service| service.health);
         let adjusted = Self {
             count: other.count,
@@ -730,7 +748,7 @@ impl Spec {
 
 /// A template in a job.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Template<'a> {
+pub struct Template<'a> {
     pub field: &'static str,
     /// The name of the variable, the path of the file, or the argument itself.
     pub name: &'a str,
@@ -797,7 +815,7 @@ pub fn say_unknown(path: &str) -> String {
         parent if parent.ends_with("health") => field_names::<Health>(),
         _ => field_names::<Sidecar>(),
     };
-    if let Some(advice) = crate::synonyms::advice(name, known) {
+    if let Some(advice) = synonyms::advice(name, known) {
         return format!("there is no field '{name}': {advice}");
     }
     say_unknown_among(name, known)

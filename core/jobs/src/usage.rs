@@ -25,18 +25,18 @@ pub const MERGED_USERS: &str = "";
 
 /// Who is charged for a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Payer {
+pub struct Payer {
     pub team: String,
     pub user: String,
 }
 
 /// Identifies a row.
-pub(crate) type Slot = (Day, Payer);
+pub type Slot = (Day, Payer);
 
 /// The amounts of one resource. Their unit is a thousandth of a CPU or GPU, or a megabyte, for one
 /// millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amounts {
+pub struct Amounts {
     pub allocated: u64,
     /// The part of `allocated` whose use is known.
     pub measured: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Amounts {
 
 /// The contents of a row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Totals {
+pub struct Totals {
     /// The number of attempts that ended on this day.
     pub attempts: u64,
     /// CPUs, memory and GPUs.
@@ -65,7 +65,7 @@ impl Totals {
 
 /// What tasks hold: thousandths of CPUs, megabytes, and thousandths of GPUs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Held([u64; 3]);
+pub struct Held([u64; 3]);
 
 impl Held {
     pub fn of(resources: &Resources) -> Self {
@@ -98,7 +98,7 @@ impl Held {
 
 /// The time for which a task has held its resources, on the wall clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Period {
+pub struct Period {
     start: Millis,
     end: Millis,
 }
@@ -142,32 +142,26 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn get(&self, slot: &Slot) -> Option<&Totals> {
+    pub fn get(&self, slot: &Slot) -> Option<&Totals> {
         self.rows.get(slot)
     }
 
-    pub(crate) fn has_team(&self, team: &str) -> bool {
+    pub fn has_team(&self, team: &str) -> bool {
         self.rows.keys().any(|(_, payer)| payer.team == team)
     }
 
     /// Restores a stored row.
-    pub(crate) fn load(&mut self, slot: Slot, totals: Totals) {
+    pub fn load(&mut self, slot: Slot, totals: Totals) {
         self.rows.insert(slot, totals);
     }
 
     /// Returns the rows that have to be written or deleted.
-    pub(crate) fn take_changed(&mut self) -> BTreeSet<Slot> {
+    pub fn take_changed(&mut self) -> BTreeSet<Slot> {
         std::mem::take(&mut self.changed)
     }
 
     /// Enters a finished attempt. Only the sum of its use is known, so each day gets an even part.
-    pub(crate) fn add_attempt(
-        &mut self,
-        payer: &Payer,
-        held: Held,
-        period: Period,
-        used: Consumption,
-    ) {
+    pub fn add_attempt(&mut self, payer: &Payer, held: Held, period: Period, used: Consumption) {
         let used = [
             used.cpu_ms.map(|ms| ms.saturating_mul(1000)),
             used.mem_mb_ms,
@@ -191,7 +185,7 @@ impl Ledger {
     }
 
     /// Returns a copy of some days, with the tasks that run at `now`. Each has its start time.
-    pub(crate) fn with_running(
+    pub fn with_running(
         &self,
         days: &RangeInclusive<Day>,
         now: Millis,

@@ -7,6 +7,9 @@ use crate::capabilities::Capabilities;
 use crate::ids::ExecutorId;
 use crate::resources::{ResourceError, Resources};
 
+/// Longer stop delays are shortened to this, so that a drain can finish in time.
+pub const STOP_DELAY_MAX: crate::DurationMs = crate::DurationMs::from_secs(2 * 60);
+
 /// Returns whether a task state is final (Mesos: isTerminalState in src/common/protobuf_utils.cpp).
 /// UNREACHABLE and UNKNOWN are not terminal.
 pub fn is_terminal(state: TaskState) -> bool {

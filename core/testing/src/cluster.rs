@@ -8,9 +8,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use caprock_agent_core::{self as agent, Signal};
-use caprock_jobs::hold::{self, Item, Restart};
-use caprock_jobs::session::{self, Intervals, Session};
-use caprock_jobs::{JobId, Jobs, Spec, Submission};
+use caprock_job_runner::quarantine;
+use caprock_job_runner::session::{self, Intervals, Session};
+use caprock_job_runner::{Jobs, Submission};
+use caprock_jobs::view::quarantine::{Item, Restart};
+use caprock_jobs::{JobId, Spec};
 use caprock_leader::{
     AgentSessionId, Caller, Config, Effect, Input, LeaderView, Reply, RequestId, SessionId,
 };
@@ -182,7 +184,7 @@ impl ClusterRig {
     /// Replaces the leader by one that starts from a snapshot.
     pub fn restore(&mut self, snapshot: &Registry, restart: Restart) {
         let (mut registry, lost_to) = (snapshot.clone(), self.leader.registry.applied());
-        hold::begin(&mut registry, restart);
+        quarantine::begin(&mut registry, restart);
         let mut registry = Registry::restore(registry.chunks()).unwrap();
         registry.apply(lost_to + 1, &first_entry()).unwrap();
         let records = registry.job_records();
@@ -194,7 +196,7 @@ impl ClusterRig {
 
     /// Returns what waits for an operator.
     pub fn held(&self) -> Vec<Item> {
-        hold::list(&self.snapshot())
+        quarantine::list(&self.snapshot())
     }
 
     /// Makes a request to the job runner.

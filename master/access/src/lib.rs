@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Handlers receive a [`Caller`], and never the rules of other principals. They reach jobs through
-//! `caprock_jobs::access`. The rules themselves are in `caprock-access`.
+//! `caprock_job_runner::access`. The rules themselves are in `caprock-access`.
 //!
 //! `members` checks the names in a change of a team.
 //! `frameworks` authorizes the calls of schedulers, with `users`, `secrets` and `operations`.

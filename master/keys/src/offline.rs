@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_explain::ClusterView;
-use caprock_jobs::hold::{self, Item, Restart};
+use caprock_job_runner::quarantine;
+use caprock_jobs::view::quarantine::{Item, Restart};
 use caprock_leader::cluster_view_of;
 use caprock_master_state::machine::RegistryMachine;
 use caprock_master_state::published::{Published, Shown};
@@ -146,8 +147,8 @@ pub fn restore(
     let mut registry = Registry::clone(&published.registry());
     let prepared = ca::prepare(&mut registry, target, keys)?;
     let secret_keys = secrets::restore::select(&registry, keys)?;
-    hold::begin(&mut registry, restart);
-    let held = hold::list(&registry);
+    quarantine::begin(&mut registry, restart);
+    let held = quarantine::list(&registry);
     file.chunks.clear();
     RegistryMachine::frozen(registry, published).write(&mut |piece| {
         file.chunks.push(piece);

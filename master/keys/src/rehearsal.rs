@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use caprock_jobs::Jobs;
-use caprock_jobs::hold::Restart;
+use caprock_job_runner::Jobs;
+use caprock_jobs::view::quarantine::Restart;
 use caprock_model::{Millis, sort, team};
 use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;

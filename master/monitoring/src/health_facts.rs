@@ -108,7 +108,7 @@ impl HealthSources {
             old_masters: rivals.addresses,
             old_master_leads: rivals.leads,
         };
-        let held = caprock_jobs::hold::list(&self.published.registry_to_keep());
+        let held = caprock_job_runner::quarantine::list(&self.published.registry_to_keep());
         facts.held = caprock_health::Held::of(&held);
         facts.state = Some(StateSize {
             used: self.published.registry().state_bytes(),

@@ -6,8 +6,8 @@ use caprock_auth::acl::{Action, Owner};
 use caprock_discovery::view::{Service, Services, Summary, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
 use caprock_http::{Reply, reply};
+use caprock_job_runner::job::services::{last_failure, unfinished};
 use caprock_jobs::Either;
-use caprock_jobs::timeline;
 use caprock_master_access::Caller;
 use caprock_master_driver::answer::mark_state;
 use caprock_master_driver::discovery::Discovery;
@@ -286,7 +286,7 @@ impl Request {
     /// Counts the instances of each service, also of a job that has none at the moment.
     fn list(&self, catalog: &Catalog, entries: &[&Entry]) -> Services {
         let (mut services, registry) = (Services::of(entries.iter().copied()), catalog.registry());
-        for job in timeline::services::unfinished(registry) {
+        for job in unfinished(registry) {
             let spec = &job.spec;
             if self.target.includes(spec.team())
                 && self.sees_tasks(spec.owner())
@@ -296,7 +296,7 @@ impl Request {
                 service.desired = Some(desired);
                 // A task may discover services whose jobs it may not read.
                 if service.healthy < desired && self.task.is_none() {
-                    service.last_failure = timeline::services::last_failure(registry, &job);
+                    service.last_failure = last_failure(registry, &job);
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Distinguishes the secrets of users from those that the masters store for themselves.
 
-use caprock_jobs::identity::Algorithm;
-use caprock_jobs::slurm::ENVIRONMENT_PREFIX;
+use caprock_jobs::spec::identity::Algorithm;
+use caprock_jobs::spec::slurm::ENVIRONMENT_PREFIX;
 use caprock_proto::caprock::registry::SecretRecord;
 use caprock_registry::Registry;
 

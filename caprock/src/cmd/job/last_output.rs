@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError, sandbox};
-use caprock_jobs::job;
-use caprock_jobs::view::{Attempt, Detail, EndReason, State};
+use caprock_jobs::timeline::{self, EndReason};
+use caprock_jobs::view::{Attempt, Detail, State};
 
 use super::Client;
 use crate::cmd::run::output::Output;
@@ -25,7 +25,7 @@ static REPORTS: AtomicUsize = AtomicUsize::new(0);
 /// The task whose output explains a failure.
 struct Culprit<'a> {
     id: &'a str,
-    agent: &'a job::Agent,
+    agent: &'a timeline::Agent,
     has_sidecars: bool,
 }
 

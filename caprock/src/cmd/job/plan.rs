@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::plan::{AgentTasks, Change, Plan, PlannedAction};
+use caprock_jobs::view::dry_run::{AgentTasks, Change, Plan, PlannedAction};
 use caprock_model::team;
 use http::Method;
 

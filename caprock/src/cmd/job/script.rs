@@ -166,7 +166,8 @@ impl Script {
                 .warnings
                 .extend(submitter.unreadable.iter().map(skipped));
         }
-        caprock_jobs::slurm::check_environment(environment).map_err(|it| anyhow::anyhow!(it.0))?;
+        caprock_jobs::spec::slurm::check_environment(environment)
+            .map_err(|it| anyhow::anyhow!(it.0))?;
         Ok((spec, found.warnings))
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use caprock_client::{ClientError, Operator};
-use caprock_jobs::drains::{Drain, Drains, Reason};
+use caprock_jobs::view::drains::{Drain, Drains, Reason};
 use caprock_proto::google::protobuf;
 use caprock_proto::mesos::v1::DrainState;
 use caprock_proto::mesos::v1::master::{Call, call};

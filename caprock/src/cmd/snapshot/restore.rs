@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use caprock_jobs::hold::Restart;
+use caprock_jobs::view::quarantine::Restart;
 use caprock_master::offline::{self, RestoreTarget, SnapshotFile};
 use caprock_master::pki::restore::{self, Ca, Keys};
 use caprock_pki::UnlockKey;

@@ -1,5 +1,5 @@
-//! The job runner in the simulated cluster: the real `caprock_jobs::session` in each leader, and
-//! a user who submits dependency graphs, updates services and cancels jobs.
+//! The job runner in the simulated cluster: the real `caprock_job_runner::session` in each leader,
+//! and a user who submits dependency graphs, updates services and cancels jobs.
 
 mod arrays;
 mod contention;

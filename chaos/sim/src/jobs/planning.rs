@@ -1,9 +1,10 @@
 //! A workload for the plan of the queue: the jobs of [`contention`](super::contention) with time
 //! limits and constraints, some of which their user holds, releases or gives another limit.
 
+use caprock_job_runner::Action;
 use caprock_jobs::api::Amendment;
 use caprock_jobs::spec::Span;
-use caprock_jobs::{Action, Order, Spec};
+use caprock_jobs::{Order, Spec};
 use caprock_model::DurationMs;
 
 use super::Request;

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use caprock_jobs::session::{self, Intervals, Session};
-use caprock_jobs::{JobId, Jobs, Refusal};
+use caprock_job_runner::session::{self, Intervals, Session};
+use caprock_job_runner::{Jobs, Refusal};
+use caprock_jobs::JobId;
 use caprock_leader::{
     Caller, Effect, Input, JobCall, Leader, LeaderView, Reply, RequestId, SessionId,
 };

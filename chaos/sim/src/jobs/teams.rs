@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use caprock_access::{Common, Rights};
-use caprock_jobs::access::{Edit, Guarded, Judge, Rejection};
+use caprock_job_runner::access::{Edit, Guarded, Judge, Rejection};
+use caprock_job_runner::{Action, Jobs};
 use caprock_jobs::spec::Service;
-use caprock_jobs::{Action, JobId, Jobs, Spec};
+use caprock_jobs::{JobId, Spec};
 use caprock_model::Millis;
 use caprock_model::team::{self, Permissions, Team, Teams};
 use caprock_registry::{Limits, Registry};

@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 
-use caprock_jobs::access::{Edit, Guarded, Rejection};
+use caprock_job_runner::access::{Edit, Guarded, Rejection};
+use caprock_job_runner::{Action, Jobs, Refusal};
 use caprock_jobs::spec::{IndexSet, Megabytes, Service, Span, Volume};
 use caprock_jobs::view::Filter;
-use caprock_jobs::{Action, JobId, Jobs, Refusal, Rules, Spec};
+use caprock_jobs::{JobId, Rules, Spec};
 use caprock_model::{DurationMs, Millis};
 
 use super::teams::{Trespass, as_principal};

@@ -18,8 +18,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_job_runner::Refusal;
 use caprock_jobs::view::{Detail, RolloutState, State};
-use caprock_jobs::{Index, JobId, Refusal, Spec};
+use caprock_jobs::{Index, JobId, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{FrameworkId, Resources, Scalar, marks};
 use caprock_proto::mesos::v1::TaskState;

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use caprock_jobs::{JobId, Refusal, Spec};
+use caprock_job_runner::Refusal;
+use caprock_jobs::{JobId, Spec};
 use caprock_leader::Config;
 use caprock_model::sizes;
 use caprock_proto::caprock::registry::entry::Command;

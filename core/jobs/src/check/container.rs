@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{NAME_MAX, Problem, problem};
-use crate::spec::{Contents, File, Spec, Volume};
-use crate::task::signal_name;
+use crate::spec::{Contents, File, Spec, Volume, signal_name};
 
 /// Maximum number of files and volumes together, and of secrets.
 const ENTRIES_MAX: usize = 100;

@@ -51,7 +51,7 @@ mod tests {
             job["service"] = json!({});
             let spec: Spec = serde_json::from_value(job).unwrap();
             crate::check(&spec).unwrap();
-            let (revision, _) = crate::revision::needed_by(&spec);
+            let (revision, _) = crate::spec::revision::needed_by(&spec);
             assert_eq!(revision, caprock_registry::DNS_NAMES_REVISION);
         }
     }

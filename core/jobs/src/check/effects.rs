@@ -1,6 +1,6 @@
 //! Fields that have no effect in the job that sets them.
 //!
-//! A new combination of that kind is rejected by [`super::check`]. These only cause a warning,
+//! A new combination of that kind is rejected by [`crate::check`]. These only cause a warning,
 //! because job files that an earlier release has accepted have to keep working.
 
 use super::Problem;

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use super::{Problem, problem};
-use crate::job::{Index, JobId};
-use crate::spec::Spec;
-use crate::task::prologue;
+use crate::ids::{Index, JobId};
+use crate::spec::{Spec, prologue};
 
 /// The message of each failed attempt repeats the path.
 const PATH_BYTES_MAX: usize = 1024;

@@ -8,9 +8,8 @@ use caprock_model::template::{Part, Placeholder, braced, placeholder_in};
 use serde_json::Value;
 
 use super::Problem;
-use crate::schema::field_names;
-use crate::spec::{Spec, Variable};
-use crate::task::{placeholder_port, port_position, port_variable};
+use crate::spec::schema::field_names;
+use crate::spec::{Spec, Variable, placeholder_port, port_position, port_variable};
 
 pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
     let mut found = Vec::new();

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Problem, problem};
-use crate::routes::Protocol;
-use crate::spec::{Route, Spec};
+use crate::spec::{Protocol, Route, Spec};
 
 const ROUTES_MAX: usize = 100;
 const HOST_MAX: usize = 253;

@@ -1,10 +1,9 @@
 //! Validates the size of a job, and of the strings that are passed to its processes.
 
 use super::{Problem, problem};
-use crate::job::{Index, JobId};
-use crate::schema;
-use crate::spec::Spec;
-use crate::task::prologue::shell_command;
+use crate::ids::{Index, JobId};
+use crate::spec::prologue::shell_command;
+use crate::spec::{Spec, schema};
 
 /// Maximum size of a specification as JSON. Every master keeps it in memory.
 const SPEC_BYTES_MAX: usize = 256 * 1024;

@@ -3,8 +3,7 @@
 use caprock_model::template::{Error, Part, Placeholder};
 
 use super::{Problem, problem};
-use crate::spec::{Spec, distance};
-use crate::task::placeholder_port;
+use crate::spec::{Spec, distance, placeholder_port};
 
 const BRACES: &str = r#"for literal braces, write {{ "{{" }}"#;
 

@@ -6,10 +6,10 @@ use super::{Stored, is_default};
 use crate::deployment::{
     Deployment, DeploymentId, DeploymentRequest, DeploymentState, Entry, Membership,
 };
-use crate::job::JobId;
+use crate::ids::JobId;
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct DeploymentRecord {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeploymentRecord {
     number: u32,
     request: DeploymentRequest,
     state: DeploymentState,

@@ -1,12 +1,15 @@
 //! The stored form of routes.
 
+use caprock_registry::Registry;
 use serde::{Deserialize, Serialize};
 
-use super::{Stored, is_default};
-use crate::routes::{Protocol, Published, Route};
+use super::{Key, ROUTES_PREFIX, Stored, is_default};
+use crate::ids::JobId;
+use crate::routes::Published;
+use crate::spec::{Protocol, Route};
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct RouteRecord {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RouteRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     host: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -28,7 +31,7 @@ pub(crate) struct RouteRecord {
     insecure_skip_verify: bool,
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ProtocolRecord {
     #[default]
@@ -101,8 +104,8 @@ impl Stored for Route {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct PublishedRecord {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PublishedRecord {
     name: String,
     #[serde(default, skip_serializing_if = "is_default")]
     team: Option<String>,
@@ -142,5 +145,21 @@ impl Stored for Published {
             routes: load(record.routes),
             previous: record.previous.map(load),
         }
+    }
+}
+
+impl Published {
+    /// Reads the routes of all services.
+    ///
+    /// # Errors
+    /// A record is corrupt.
+    pub fn read_all(registry: &Registry) -> serde_json::Result<Vec<(JobId, Self)>> {
+        let mut all = Vec::new();
+        for (key, value) in registry.job_records_under(ROUTES_PREFIX) {
+            if let Some(Key::Routes(id)) = Key::parse(key) {
+                all.push((id, Self::decode(value)?));
+            }
+        }
+        Ok(all)
     }
 }

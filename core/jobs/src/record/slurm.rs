@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
-use crate::slurm::Slurm;
+use crate::spec::slurm::Slurm;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SlurmRecord {
+pub struct SlurmRecord {
     #[serde(skip_serializing_if = "is_default")]
     job_name: Option<String>,
     #[serde(skip_serializing_if = "is_default")]

@@ -15,7 +15,7 @@ use crate::spec::{
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, Clone, Copy, PartialEq)]
 #[serde(try_from = "String", into = "String")]
 struct Duration(i64);
 
@@ -48,8 +48,8 @@ fn load(duration: Duration) -> Span {
     Span(DurationMs(duration.0))
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SpecRecord {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SpecRecord {
     name: String,
     command: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -187,13 +187,13 @@ pub(crate) struct SpecRecord {
     template_args: Vec<usize>,
 }
 
-#[derive(Serialize, Deserialize, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, PartialEq)]
 struct IdentityRecord {
     audiences: Texts,
     ttl: Option<Duration>,
     all_teams: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    algorithm: Option<crate::identity::Algorithm>,
+    algorithm: Option<crate::spec::identity::Algorithm>,
 }
 
 impl From<Identity> for IdentityRecord {
@@ -221,7 +221,7 @@ impl From<IdentityRecord> for Identity {
 type Texts = BTreeMap<String, String>;
 type Modes = BTreeMap<String, u16>;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct SidecarRecord {
     name: String,
     command: String,
@@ -247,7 +247,7 @@ struct SidecarRecord {
     template_args: Vec<usize>,
 }
 
-#[derive(Serialize, Deserialize, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, PartialEq)]
 struct VolumeRecord {
     path: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -260,7 +260,7 @@ struct VolumeRecord {
     read_only: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ServiceRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     health: Option<HealthRecord>,
@@ -286,7 +286,7 @@ struct ServiceRecord {
     keep_count: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct HealthRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     http: Option<String>,

@@ -6,11 +6,11 @@ use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
-use crate::job::{Agent, JobId};
-use crate::timeline::{Cause, EndReason, Ended, Redeployment, Timeline};
+use crate::ids::JobId;
+use crate::timeline::{Agent, Cause, EndReason, Ended, Redeployment, Timeline};
 
-#[derive(Serialize, Deserialize, PartialEq)]
-pub(crate) struct EndedRecord {
+#[derive(Debug, Serialize, Deserialize, PartialEq)]
+pub struct EndedRecord {
     task: String,
     agent: AgentRecord,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -40,16 +40,16 @@ pub(crate) struct EndedRecord {
     cause: Option<CauseRecord>,
 }
 
-#[derive(Serialize, Deserialize, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, PartialEq)]
 struct AgentRecord {
     id: String,
     address: String,
 }
 
 /// The names of the reasons are those of the API, which never change.
-#[derive(Serialize, Deserialize, Default, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, Default, PartialEq)]
 #[serde(default)]
-pub(crate) struct CauseRecord {
+pub struct CauseRecord {
     reason: EndReason,
     #[serde(skip_serializing_if = "is_default")]
     by: Option<String>,
@@ -138,9 +138,9 @@ impl Stored for Ended {
     }
 }
 
-#[derive(Serialize, Deserialize, Default, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, Default, PartialEq)]
 #[serde(default)]
-pub(crate) struct TimelineRecord {
+pub struct TimelineRecord {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     removed: Vec<EndedRecord>,
     #[serde(skip_serializing_if = "is_default")]
@@ -151,7 +151,7 @@ pub(crate) struct TimelineRecord {
     redeployment: Option<RedeploymentRecord>,
 }
 
-#[derive(Serialize, Deserialize, PartialEq)]
+#[derive(Debug, Serialize, Deserialize, PartialEq)]
 struct RedeploymentRecord {
     version: u32,
     versions: u32,

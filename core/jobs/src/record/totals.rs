@@ -6,9 +6,9 @@ use super::{Stored, is_default};
 use crate::usage::{Amounts, Totals};
 
 /// Each list has the allocated amount, its measured part, and the used amount.
-#[derive(Serialize, Deserialize, Default)]
+#[derive(Debug, Serialize, Deserialize, Default)]
 #[serde(default)]
-pub(crate) struct TotalsRecord {
+pub struct TotalsRecord {
     attempts: u64,
     cpu_us: [u64; 3],
     mem_mb_ms: [u64; 3],

@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::Error;
 use serde::{Deserialize, Serialize};
 
-use crate::zones::{Release, ZoneRules};
+use crate::spec::zones::{Release, ZoneRules};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ZoneRecord {
     release: String,
     /// The TZif file in Base64.
@@ -15,7 +15,7 @@ struct ZoneRecord {
 }
 
 impl ZoneRules {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let record = ZoneRecord {
             release: self.release.as_str().to_owned(),
             file: STANDARD.encode(&self.file),
@@ -23,7 +23,7 @@ impl ZoneRules {
         serde_json::to_vec(&record).expect("a record of two strings is valid JSON")
     }
 
-    pub(crate) fn decode(name: &str, bytes: &[u8]) -> serde_json::Result<Self> {
+    pub fn decode(name: &str, bytes: &[u8]) -> serde_json::Result<Self> {
         let record: ZoneRecord = serde_json::from_slice(bytes)?;
         let file = STANDARD
             .decode(record.file)

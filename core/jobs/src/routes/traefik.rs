@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{Match, Protocol, Published, Route};
-use crate::job::JobId;
-use crate::task;
+use super::Published;
+use crate::ids::{JobId, VERSION_LABEL, parse_id};
+use crate::spec::route::Match;
+use crate::spec::{Protocol, Route};
 
 /// The middleware that tries another instance if a connection fails.
 const RETRY: &str = "caprock-retry";
@@ -88,9 +89,9 @@ impl Configuration {
                 .entry(route.matched())
                 .or_insert((route, Servers::new()));
         }
-        let is_own = |task: &str| task::parse_id(task).is_some_and(|(job, ..)| job == id);
+        let is_own = |task: &str| parse_id(task).is_some_and(|(job, ..)| job == id);
         for backend in backends.iter().filter(|it| is_own(it.task_id())) {
-            let version = backend.label(task::VERSION).and_then(|it| it.parse().ok());
+            let version = backend.label(VERSION_LABEL).and_then(|it| it.parse().ok());
             let previous = service
                 .previous
                 .as_ref()

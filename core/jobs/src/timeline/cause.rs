@@ -7,10 +7,10 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::job::{Eviction, JobId};
+use crate::ids::JobId;
 
 /// How the end of a task at its time limit is described.
-pub(crate) const EXCEEDED: &str = "it exceeded its time limit";
+pub const EXCEEDED: &str = "it exceeded its time limit";
 /// A longer principal is shortened, so that the size of an attempt is bounded.
 const PRINCIPAL_BYTES_MAX: usize = 256;
 
@@ -76,7 +76,7 @@ impl EndReason {
     }
 
     /// Returns what follows from the state and the exit of a task alone.
-    pub(crate) fn implied(state: TaskState, exit: &ExitReport) -> Self {
+    pub fn implied(state: TaskState, exit: &ExitReport) -> Self {
         match state {
             TaskState::TaskFinished => Self::Completed,
             TaskState::TaskFailed if exit.signal.is_some() => Self::Signal,
@@ -125,20 +125,6 @@ pub struct Cause {
 impl From<EndReason> for Cause {
     fn from(reason: EndReason) -> Self {
         Self::requested(reason, None)
-    }
-}
-
-impl From<&Eviction> for Cause {
-    fn from(eviction: &Eviction) -> Self {
-        Self {
-            reason: match eviction.is_preemption() {
-                true => EndReason::Eviction,
-                false => EndReason::Gang,
-            },
-            by: None,
-            for_job: eviction.for_job,
-            for_role: eviction.for_role.clone(),
-        }
     }
 }
 
@@ -199,7 +185,7 @@ impl Cause {
 }
 
 /// Describes a terminal status, without the statistics that agents append as a second paragraph.
-pub(crate) fn describe(status: &TaskStatus) -> String {
+pub fn describe(status: &TaskStatus) -> String {
     let text = status.message().split("\n\n").next().unwrap_or_default();
     let text = truncated(text, SHORT_TEXT_BYTES).into_owned();
     match status.reason.map(|_| status.reason()) {

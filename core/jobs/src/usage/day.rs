@@ -25,7 +25,7 @@ impl Day {
         Self((time.0 / DAY_MS).clamp(0, LAST) as i32)
     }
 
-    pub(super) fn start(self) -> Millis {
+    pub fn start(self) -> Millis {
         Millis(i64::from(self.0) * DAY_MS)
     }
 

@@ -5,8 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::job::JobId;
-use crate::jobs::Explainer;
+use crate::ids::JobId;
 
 /// What a waiting job has to wait for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -42,27 +41,6 @@ pub enum ObstacleKind {
     /// A later release has added this kind.
     #[serde(other)]
     Other,
-}
-
-impl Obstacle {
-    pub(super) fn of(obstacle: crate::Obstacle, explainer: &Explainer<'_>) -> Self {
-        use crate::Obstacle as Found;
-        let (kind, job, role, agent) = match obstacle {
-            Found::Ahead(id) => (ObstacleKind::WaitingJob, Some(id), None, None),
-            Found::Running(id) => (ObstacleKind::RunningJob, Some(id), None, None),
-            Found::Limit(role) => (ObstacleKind::Limit, None, Some(role), None),
-            Found::Guarantee(role) => (ObstacleKind::Guarantee, None, Some(role), None),
-            Found::Maintenance(agent) => (ObstacleKind::Maintenance, None, None, Some(agent)),
-            Found::Frameworks => (ObstacleKind::Frameworks, None, None, None),
-        };
-        let role = role.filter(|role| explainer.may_name_role(role));
-        Self {
-            kind,
-            job: job.filter(|id| explainer.may_name_job(*id)),
-            role: role.map(|role| role.to_string()),
-            agent,
-        }
-    }
 }
 
 impl fmt::Display for Obstacle {

@@ -4,6 +4,7 @@
 //! the order only after the delay in the task's label, so that clients can notice first. The delay
 //! is not stored: it starts again after a failover and when the agent reconnects.
 
+use caprock_model::task::STOP_DELAY_MAX;
 use caprock_model::{DurationMs, FrameworkId, TaskId, parse_duration};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::Task;
@@ -15,8 +16,6 @@ use crate::orders;
 
 /// The task label that holds the delay, such as `2secs`.
 pub const STOP_DELAY_LABEL: &str = "caprock_stop_delay";
-/// Longer delays are shortened to this, so that a drain can finish in time.
-pub const STOP_DELAY_MAX: DurationMs = DurationMs::from_secs(2 * 60);
 
 /// Orders the kill that the log has recorded, immediately or after the task's delay.
 pub(crate) fn order_kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {

@@ -1,7 +1,7 @@
 //! Passes the addresses for service lookups, and their own DNS names, to the tasks of jobs.
 
 use caprock_discovery::{instance_name, team_domain};
-use caprock_jobs::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, is_instance};
+use caprock_job_runner::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, is_instance};
 use caprock_leader::JobCall;
 use caprock_master_state::config::DnsFlags;
 use caprock_master_state::machine::RegistryStore;

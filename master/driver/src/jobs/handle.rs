@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use caprock_jobs::access::{Guarded, Judge};
+use caprock_job_runner::Jobs;
+use caprock_job_runner::access::{Guarded, Judge};
+use caprock_jobs::JobId;
 use caprock_jobs::view::Summary;
-use caprock_jobs::{JobId, Jobs};
 use caprock_master_access::{Approved, Caller, SecretName};
 use caprock_master_state::published::Published;
 use caprock_model::Millis;

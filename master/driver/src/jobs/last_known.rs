@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_jobs::Jobs;
+use caprock_job_runner::Jobs;
 use caprock_model::Millis;
 use caprock_process::clock;
 use caprock_registry::{LogIndex, Registry};

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use caprock_jobs::Jobs;
+use caprock_job_runner::Jobs;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;

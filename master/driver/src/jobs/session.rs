@@ -1,12 +1,13 @@
-//! The I/O around [`caprock_jobs::session`]. Each step takes requests and events, writes records,
-//! and then makes calls and claims.
+//! The I/O around [`caprock_job_runner::session`]. Each step takes requests and events, writes
+//! records, and then makes calls and claims.
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use caprock_jobs::session::{self, Intervals};
-use caprock_jobs::{Jobs, QueueLimits, Record, RestoreError};
+use caprock_job_runner::session::{self, Intervals};
+use caprock_job_runner::{Jobs, RestoreError};
+use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
 use caprock_model::{FrameworkId, Millis};
 use caprock_process::{clock, pauses, threads};
@@ -256,7 +257,7 @@ impl<'a> Session<'a> {
         }
         if !effects.records.is_empty() {
             self.master.jobs.waiters.notify();
-            let mut pieces = caprock_jobs::split_write(effects.records);
+            let mut pieces = caprock_job_runner::split_write(effects.records);
             let last = pieces.pop().unwrap_or_default();
             for records in pieces {
                 let audit = std::mem::take(&mut audit);

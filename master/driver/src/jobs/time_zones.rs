@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use caprock_jobs::zones::{Database, Release};
+use caprock_jobs::spec::zones::{Database, Release};
 use caprock_model::Millis;
 use caprock_process::{clock, threads};
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_jobs::hold::{self, Restart};
+use caprock_job_runner::quarantine;
+use caprock_jobs::view::quarantine::Restart;
 use caprock_master_state::machine::RegistryMachine;
 use caprock_master_state::published::Published;
 use caprock_raft_store::{ApplyError, Committed, FrozenState, StateMachine};
@@ -21,7 +22,7 @@ impl StateMachine for Holding {
 
     fn freeze(&self) -> Box<dyn FrozenState> {
         let mut registry = Registry::clone(&self.1.registry());
-        hold::begin(&mut registry, Restart::Recovery);
+        quarantine::begin(&mut registry, Restart::Recovery);
         RegistryMachine::frozen(registry, Arc::clone(&self.1))
     }
 

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_http::{Reply, reply};
+use caprock_job_runner::access::owns_environment;
 use caprock_jobs::Spec;
-use caprock_jobs::access::owns_environment;
-use caprock_jobs::slurm::{ENVIRONMENT_PREFIX, check_environment, environment_file};
+use caprock_jobs::spec::slurm::{ENVIRONMENT_PREFIX, check_environment, environment_file};
 use caprock_master_state::machine::Leading;
 use caprock_master_state::secret_names::is_environment;
 use caprock_process::clock;

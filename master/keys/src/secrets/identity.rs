@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_auth::jwt::{BadKey, KeySet, SigningKey};
-use caprock_jobs::identity::Algorithm;
+use caprock_jobs::spec::identity::Algorithm;
 use caprock_login::{ClusterKey, Refusal};
 use caprock_master_state::machine::Leading;
 use caprock_master_state::secret_names::{ALGORITHMS, secret_name};

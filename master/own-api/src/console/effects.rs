@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use caprock_http::{Reply, reply};
-use caprock_jobs::access::Forecast;
-use caprock_jobs::{Displaced, Fate};
+use caprock_job_runner::access::Forecast;
+use caprock_job_runner::{Displaced, Fate};
 use caprock_master_access::reads::Snapshot;
 use caprock_model::{AgentId, FrameworkId, Resource, team};
 use caprock_registry::{Agent, Framework};

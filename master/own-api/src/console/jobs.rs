@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use caprock_health::{is_degraded, is_troubled};
 use caprock_http::{Reply, reply};
-use caprock_jobs::access::Guarded;
+use caprock_job_runner::access::Guarded;
 use caprock_jobs::view::{State, Summary, Task};
 use caprock_jobs::{JobId, Spec};
 use caprock_master_access::owners;

@@ -1,6 +1,7 @@
 //! Describes the actions on a job.
 
-use caprock_jobs::{Action, JobId};
+use caprock_job_runner::Action;
+use caprock_jobs::JobId;
 
 /// Returns the text of the audit record.
 pub(super) fn describe(action: Action, job: JobId) -> String {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use caprock_jobs::drains::Drains;
+use caprock_jobs::view::drains::Drains;
 use caprock_master_access::Caller;
 
 use super::JobContext;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use caprock_auth::policy::Denied;
 use caprock_http::reply;
-use caprock_jobs::hold::{self, Item, Kind, Resolution, Status};
+use caprock_job_runner::quarantine;
+use caprock_jobs::view::quarantine::{Item, Kind, Resolution, Status};
 use caprock_leader::Reply as Verdict;
 use caprock_master_access::Caller;
 use caprock_master_driver::Answer;
@@ -57,7 +58,7 @@ pub(crate) async fn carry_out(
 }
 
 fn status(master: &JobContext, resolved: Vec<Item>) -> Json<Status> {
-    let held = hold::list(&master.published.registry_to_keep());
+    let held = quarantine::list(&master.published.registry_to_keep());
     Json::of(&Status { held, resolved })
 }
 
@@ -67,7 +68,7 @@ async fn resolve(
     Resolution { items, discard }: Resolution,
 ) -> Result<Vec<Item>, Failure> {
     let chosen = BTreeSet::from_iter(items);
-    let mut items = hold::list(&master.published.registry_to_keep());
+    let mut items = quarantine::list(&master.published.registry_to_keep());
     items.retain(|it| chosen.contains(&it.item));
     let (mut of_jobs, mut dropped, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
     // Drains and kills come first, so that no released job starts only to be killed.

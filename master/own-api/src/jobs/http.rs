@@ -13,10 +13,11 @@ use std::sync::Arc;
 
 use caprock_http::problem::ErrorCode;
 use caprock_http::{Reply, reply};
-use caprock_jobs::access::{Edit, Guarded, Rejection};
+use caprock_job_runner::Refusal;
+use caprock_job_runner::access::{Edit, Guarded, Rejection};
 use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::view::Queue;
-use caprock_jobs::{JobId, Refusal, Rules};
+use caprock_jobs::{JobId, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_driver::jobs::{LastKnown, Trace};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::plan::Plan;
+use caprock_jobs::view::dry_run::Plan;
 use caprock_master_access::Caller;
 use caprock_model::AgentId;
 use futures::future::join_all;

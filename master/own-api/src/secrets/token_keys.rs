@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_http::{Reply, reply};
-use caprock_jobs::identity::Algorithm;
+use caprock_jobs::spec::identity::Algorithm;
 use caprock_master_keys::secrets::identity::keys::CACHE_SECONDS;
 use caprock_master_keys::secrets::identity::{published_keys, tokens};
 use caprock_master_keys::secrets::{SecretError, SecretStore};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{anyhow, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::slurm::{Slurm, Warning};
 use caprock_jobs::spec::Megabytes;
+use caprock_jobs::spec::slurm::{Slurm, Warning};
 
 use super::allocation::Allocation;
 use super::environment::Export;

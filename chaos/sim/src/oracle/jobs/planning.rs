@@ -1,7 +1,8 @@
 //! Promises about holds, constraints and time limits: a job starts no task while it is on hold, or
 //! on an agent that it excludes. Otherwise it finishes, unless maintenance leaves it no agent.
 
-use caprock_jobs::{Action, Spec};
+use caprock_job_runner::Action;
+use caprock_jobs::Spec;
 use caprock_leader::{JobCall, Stock};
 
 use super::{JOBS, JobHistory, parse};

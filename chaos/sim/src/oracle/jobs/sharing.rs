@@ -2,9 +2,10 @@
 //! has a running task, and usage is in the log. A task is evicted only with consent, and for a
 //! waiting job that has precedence and can run.
 
+use caprock_job_runner::Jobs;
 use caprock_jobs::changes::{Change, Write};
 use caprock_jobs::view::{Detail, State};
-use caprock_jobs::{Jobs, Order, Record, Spec};
+use caprock_jobs::{Order, Record, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{Millis, marks};
 use caprock_proto::mesos::v1::TaskInfo;

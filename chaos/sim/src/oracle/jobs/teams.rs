@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::{JobId, Jobs, Spec};
+use caprock_job_runner::Jobs;
+use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
 use caprock_model::task::label_of;
 use caprock_model::team;

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use caprock_auth::jwt::{KeySet, SigningKey};
-use caprock_jobs::identity::Identity;
+use caprock_jobs::spec::Identity;
 use serde::{Deserialize, Serialize};
 
 /// How long a verifier may cache the key set.

@@ -9,7 +9,7 @@ use caprock_auth::acl::{Common, Owner};
 use caprock_auth::jwt::{self, Expected, KeySet, Rejected, SigningKey};
 use caprock_auth::{credentials, names};
 use caprock_http::{Reply, reply};
-use caprock_jobs::identity::{Algorithm, Grant, OWN_AUDIENCE};
+use caprock_jobs::spec::identity::{Algorithm, Grant, OWN_AUDIENCE};
 use caprock_login::Refusal;
 use caprock_model::secrets::{IDENTITY_VARIABLE, TOKEN_FILE};
 use caprock_model::{AgentId, team};

@@ -1,7 +1,8 @@
 //! Requests that change an existing job: cancellation and actions.
 
+use caprock_job_runner::Action;
+use caprock_jobs::JobId;
 use caprock_jobs::api::{Affected, Amendment, Cancelled, Detach, Move, Rollback, Scale};
-use caprock_jobs::{Action, JobId};
 
 use super::{Request, Target, parse};
 use crate::api::{Answer, Body, Json, OptionalBody};

@@ -1,0 +1,172 @@
+//! Records the finished attempts of a job, and derives why the runner has stopped a task.
+
+use std::ops::Deref;
+
+use caprock_jobs::Index;
+use caprock_jobs::timeline::{Cause, EndReason, Ended, Redeployment};
+use caprock_model::{DurationMs, Millis};
+
+use super::{Eviction, Job, Live, Phase};
+
+/// The runs of a job keep about this many attempts together, each of them within these bounds.
+const PER_JOB: usize = 100;
+const PER_RUN_MIN: usize = 6;
+const PER_RUN_MAX: usize = 20;
+/// A service is crashing if it has failed this often within [`CRASH_WINDOW`].
+const CRASHES_MIN: usize = 3;
+pub(crate) const CRASH_WINDOW: DurationMs = DurationMs::from_secs(15 * 60);
+
+/// The most recent attempts of one run. The last one explains the run while it has no task.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Attempts(Vec<Ended>);
+
+impl Deref for Attempts {
+    type Target = [Ended];
+
+    fn deref(&self) -> &[Ended] {
+        &self.0
+    }
+}
+
+impl FromIterator<Ended> for Attempts {
+    fn from_iter<T: IntoIterator<Item = Ended>>(attempts: T) -> Self {
+        Self(attempts.into_iter().collect())
+    }
+}
+
+impl Attempts {
+    /// Returns the attempt behind a run's count of failures. A replaced instance may have exited
+    /// since.
+    pub(crate) fn last_failure(&self) -> Option<&Ended> {
+        self.iter().rfind(|it| it.is_crash()).or(self.last())
+    }
+
+    pub(crate) fn last_mut(&mut self) -> Option<&mut Ended> {
+        self.0.last_mut()
+    }
+
+    fn insert(&mut self, position: usize, attempt: Ended, runs: usize) {
+        // Most runs have a single attempt, and there may be 100,000 of them.
+        self.0.reserve_exact(1);
+        self.0.insert(position, attempt);
+        let limit = (PER_JOB / runs).clamp(PER_RUN_MIN, PER_RUN_MAX);
+        self.0.drain(..self.0.len().saturating_sub(limit));
+    }
+}
+
+impl Job {
+    /// Returns all finished attempts that the job remembers.
+    pub fn attempts(&self) -> impl Iterator<Item = &Ended> {
+        let of_runs = self.runs.iter().flat_map(|run| run.attempts.iter());
+        self.timeline.removed.iter().chain(of_runs)
+    }
+
+    /// Records the end of a run's main task.
+    pub(crate) fn record_attempt(&mut self, index: Index, attempt: Ended) {
+        let runs = self.runs.len();
+        if let Some(run) = self.runs.get_mut(index.position()) {
+            run.attempts.0.retain(|it| it.task != attempt.task);
+            run.attempts.insert(run.attempts.len(), attempt, runs);
+        }
+    }
+
+    /// Records the end of any other task, unless it is known. It does not hide the failure for
+    /// which a run waits.
+    pub(crate) fn record_other_attempt(&mut self, index: Index, attempt: Ended) {
+        let runs = self.runs.len();
+        if let Some(run) = self.runs.get_mut(index.position())
+            && run.attempts.iter().all(|it| it.task != attempt.task)
+        {
+            let waits = run.live.is_none() && run.attempts.last().is_some_and(Ended::is_crash);
+            let position = run.attempts.len() - usize::from(waits);
+            run.attempts.insert(position, attempt, runs);
+        }
+    }
+
+    /// Returns the current version of a service, and the highest one.
+    pub(crate) fn version_numbers(&self) -> (u32, u32) {
+        (self.version, self.versions)
+    }
+
+    /// Records the request that has just changed the version of a service from `before`, if it has.
+    pub(crate) fn note_redeployment(&mut self, before: (u32, u32), cause: Cause) {
+        let versions = self.version_numbers();
+        if versions != before {
+            self.timeline.redeployment = Some(Redeployment { versions, cause });
+        }
+    }
+
+    /// Returns why the runner stops a task, if the job shows a reason. Evictions and time limits
+    /// have their own.
+    pub(crate) fn why_stopped(&self, index: Index, task: &Live) -> Option<Cause> {
+        let requested = |reason, by: &Option<String>| Cause::requested(reason, by.as_deref());
+        let run = self.runs.get(index.position());
+        if let Some(run) = run.filter(|run| run.is_cancelled) {
+            return Some(requested(EndReason::Cancel, &run.cancelled_by));
+        }
+        Some(match () {
+            () if matches!(self.phase, Phase::Cancelling | Phase::Cancelled) => {
+                requested(EndReason::Cancel, &self.timeline.cancelled_by)
+            }
+            () if !self.is_service() => return None,
+            () if task.overdue => EndReason::LostAgent.into(),
+            () if self.is_surplus(index) && task.version <= self.version => {
+                requested(EndReason::Scale, &self.timeline.scaled_by)
+            }
+            () if task.version != self.goal(index).1 => self.why_outdated(task),
+            () if task.draining => EndReason::Drain.into(),
+            () if task.lost_since().is_some() => EndReason::LostAgent.into(),
+            () => return None,
+        })
+    }
+
+    fn why_outdated(&self, task: &Live) -> Cause {
+        let submitter = self.principal.as_deref();
+        match &self.timeline.redeployment {
+            Some(last) if last.versions == self.version_numbers() => last.cause.clone(),
+            _ if task.version <= self.version => Cause::requested(EndReason::Update, submitter),
+            _ if self.update_failed.is_empty() => Cause::requested(EndReason::Rollback, submitter),
+            // No user has asked for the rollback of an update that failed.
+            _ => EndReason::Rollback.into(),
+        }
+    }
+
+    /// Returns whether an attempt is a failure of a version that the service should run.
+    pub(super) fn is_current_crash(&self, attempt: &Ended) -> bool {
+        attempt.is_crash() && [self.version, self.proven().1].contains(&attempt.version)
+    }
+
+    /// Returns the number of recent failures of a service and the last one, if it keeps failing.
+    /// Scattered failures among many instances do not count.
+    pub(crate) fn crashes(&self, now: Millis) -> Option<(usize, &Ended)> {
+        if !self.is_service() || self.phase != Phase::Active {
+            return None;
+        }
+        // The clock of the previous leader may have been ahead by any amount.
+        let is_recent = |it: &Ended| (now - it.ended_at).0.abs() < CRASH_WINDOW.0;
+        let (mut all, mut most) = (Vec::new(), 0);
+        for (_, run) in self.used_runs() {
+            let before = all.len();
+            let recent = run.attempts.iter().filter(|it| is_recent(it));
+            all.extend(recent.filter(|it| self.is_current_crash(it)));
+            most = most.max(all.len() - before);
+        }
+        let is_widespread = all.len() >= CRASHES_MIN.max(self.width() / 2);
+        let last = all.iter().copied().max_by_key(|it| it.ended_at)?;
+        (most >= CRASHES_MIN || is_widespread).then_some((all.len(), last))
+    }
+}
+
+impl From<&Eviction> for Cause {
+    fn from(eviction: &Eviction) -> Self {
+        Self {
+            reason: match eviction.is_preemption() {
+                true => EndReason::Eviction,
+                false => EndReason::Gang,
+            },
+            by: None,
+            for_job: eviction.for_job,
+            for_role: eviction.for_role.clone(),
+        }
+    }
+}

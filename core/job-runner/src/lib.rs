@@ -1,0 +1,39 @@
+//! The job runner behind `caprock job`: a queue for batch jobs, and a supervisor for services.
+//!
+//! It is a part of the leader, written as a pure state machine. Time, status updates and the
+//! allocator's [`Supply`](caprock_leader::Supply) are inputs, and each step produces [`Effects`]:
+//! records for the replicated log, then claims and calls. `master/driver` adds the I/O. To
+//! operators its tasks belong to the framework `jobs`, which receives no offers.
+//!
+//! ```text
+//!   submit, cancel ──┐                 ┌──► records ──► the log, on all members
+//!   supply, updates ─┼──► Jobs ────────┤
+//!   time ────────────┘   jobs, runs    └──► claims and calls, once the records are written
+//! ```
+//!
+//! State that must survive a failover is written before the runner acts on it. Launches are not
+//! recorded here, because the registry already has them: a new leader reads the records and then
+//! adopts the registry's tasks ([`Jobs::reconcile`]). A terminal status is acknowledged only after
+//! its record is written, so every task is always in the registry or in a record.
+//!
+//! [`caprock_jobs`] defines what a job is. Reading order here: [`job`] (its state in memory),
+//! `task` (its Mesos tasks), `runner` (the state machine, with the queue, services, schedules and
+//! history), [`session`] (its steps in a leader).
+
+pub mod bare;
+mod cluster;
+mod faults;
+pub mod job;
+pub mod quarantine;
+mod runner;
+pub mod session;
+mod task;
+
+pub use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
+
+pub use job::Phase;
+pub use runner::{
+    Action, Availability, Booking, Displaced, Effects, Fate, Jobs, KnownTask, Obstacle, Outlook,
+    Refusal, RestoreError, Submission, access, split_write,
+};
+pub use task::is_instance;

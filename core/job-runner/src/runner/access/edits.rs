@@ -1,0 +1,245 @@
+//! The requests that change jobs. Each is authorized and carried out in one step of the runner, so
+//! nothing can change in between.
+
+use caprock_access::Action as AclAction;
+use caprock_jobs::JobId;
+use caprock_jobs::api::{Affected, Cancelled, Precondition, Submitted};
+use caprock_jobs::queue::Rules;
+use caprock_jobs::spec::{IndexSet, Spec};
+use caprock_jobs::timeline::{Cause, EndReason};
+use caprock_jobs::view::dry_run::CountChange;
+use caprock_jobs::view::quarantine::Item;
+use caprock_model::Millis;
+
+use super::change::Request;
+use super::{Guarded, Rejection};
+use crate::job::{Job, Phase};
+use crate::runner::{Action, Submission};
+
+/// What all edits have in common.
+#[derive(Clone, Debug, Default)]
+pub struct Edit {
+    pub precondition: Precondition,
+    /// The idempotency key. If it is empty, every attempt counts as a new request.
+    pub key: String,
+}
+
+/// Each edit fails with a [`Rejection`], and has then changed nothing.
+impl Guarded<'_> {
+    /// Submits jobs in the name of the caller.
+    pub fn submit(
+        &mut self,
+        now: Millis,
+        specs: Vec<Spec>,
+        edit: &Edit,
+    ) -> Result<Submitted, Rejection> {
+        let principal = self.judge().rights.principal().map(str::to_owned);
+        let mut jobs = self.permit(Request::Submit(&specs))?;
+        // The receipt of a late retry has expired. Others may have changed its jobs since.
+        let is_retry = jobs.preconditions().has_submitted(&edit.key)
+            || jobs.jobs.repeated(&specs, &edit.key).is_some();
+        if !is_retry {
+            jobs.preconditions()
+                .check_submission(&specs, &edit.precondition)?;
+        }
+        let count_changes: Vec<CountChange> = specs
+            .iter()
+            .filter_map(|it| jobs.jobs.count_change(it))
+            .collect();
+        let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
+        let submitter = principal.clone();
+        let ids = jobs.submit(
+            now,
+            Submission {
+                specs,
+                principal,
+                key,
+            },
+        )?;
+        for change in count_changes.iter().filter(|_| !is_retry) {
+            (jobs.jobs[&change.id].timeline.scaled_by).clone_from(&submitter);
+        }
+        let outdated = ids
+            .iter()
+            .flat_map(|id| jobs.secrets.notes(&jobs.jobs[id], &jobs.clock));
+        let warnings = Vec::from_iter(warning.into_iter().chain(outdated));
+        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+        let is_lasting = |spec: &Spec| spec.service.is_some() || spec.schedule.is_some();
+        let lasting = ids
+            .iter()
+            .filter(|id| !is_retry && jobs.spec(**id).is_some_and(is_lasting));
+        let revisions = lasting
+            .filter_map(|id| jobs.preconditions().revision(*id))
+            .collect();
+        let deployments = ids
+            .iter()
+            .filter_map(|id| jobs.jobs[id].deployment_of(&edit.key));
+        Ok(Submitted {
+            deployments: deployments.collect(),
+            ids,
+            count_changes,
+            revisions,
+            warning,
+        })
+    }
+
+    /// Cancels a job and, if `with_runs` is set, the unfinished runs of a schedule.
+    pub fn cancel(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        with_runs: bool,
+        precondition: &Precondition,
+    ) -> Result<Cancelled, Rejection> {
+        let principal = self.judge().rights.principal();
+        let mut jobs = self.permit(Request::Cancel(id))?;
+        jobs.preconditions().check_change(id, precondition, "")?;
+        let already_finished = jobs.state(id).filter(|state| state.is_finished());
+        let runs = jobs.schedules.runs_of(id).filter(|_| with_runs);
+        for id in runs.chain([id]).collect::<Vec<_>>() {
+            let job = jobs.jobs.get_mut(&id);
+            if let Some(job) = job.filter(|it| matches!(it.phase, Phase::Blocked | Phase::Active)) {
+                job.timeline.cancelled_by = principal.map(str::to_owned);
+            }
+        }
+        jobs.cancel_id(now, id, with_runs);
+        let kept_volumes = jobs.volumes_of_service(id).len();
+        Ok(Cancelled {
+            id,
+            kept_volumes,
+            already_finished,
+        })
+    }
+
+    /// Applies an action.
+    pub fn act(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        action: Action,
+        edit: &Edit,
+    ) -> Result<Affected, Rejection> {
+        let principal = self.judge().rights.principal();
+        let mut jobs = self.permit(Request::Act(id, action))?;
+        let versions = jobs.jobs.get(&id).map(Job::version_numbers);
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
+        let is_retry = jobs.preconditions().has_acted(&edit.key);
+        let had_pending = jobs.jobs.get(&id).is_some_and(|job| job.pending.is_some());
+        let mut answer = Affected {
+            id: jobs.act(now, id, action, &edit.key)?,
+            version: None,
+            restores: None,
+            revision: jobs.preconditions().revision(id).filter(|_| !is_retry),
+            deployment: None,
+            warning: None,
+        };
+        if action.deployment().is_some() {
+            answer.deployment = jobs.jobs[&id].deployment_of(&edit.key).map(|it| it.number);
+        }
+        if let Some((job, before)) = jobs.jobs.get_mut(&id).zip(versions).filter(|_| !is_retry) {
+            let cause = |reason| Cause::requested(reason, principal);
+            match action {
+                Action::Scale(_) => job.timeline.scaled_by = principal.map(str::to_owned),
+                Action::Restart => job.note_redeployment(before, cause(EndReason::Restart)),
+                Action::Rollback(_) => job.note_redeployment(before, cause(EndReason::Rollback)),
+                _ => {}
+            }
+        }
+        if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
+            answer.warning = jobs.jobs[&id].note_on_earlier_limits();
+        }
+        if let Action::Rollback(requested) = action
+            && let Some((version, original)) = jobs.deployed_version(id)
+        {
+            answer.version = Some(version);
+            answer.restores = requested.or(original).or(Some(version));
+            answer.warning = (had_pending && !is_retry).then(|| {
+                format!(
+                    "the update that was waiting for other jobs is discarded, and the service runs \
+                     version {version}; those jobs keep running"
+                )
+            });
+        }
+        Ok(answer)
+    }
+
+    /// Cancels some tasks of a batch job, and returns those that had not finished.
+    pub fn cancel_tasks(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        indexes: &IndexSet,
+        edit: &Edit,
+    ) -> Result<Option<IndexSet>, Rejection> {
+        let principal = self.judge().rights.principal();
+        let mut jobs = self.permit(Request::Cancel(id))?;
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
+        let cancelled = jobs.cancel_tasks(now, id, indexes, &edit.key)?;
+        for index in cancelled.iter().flat_map(IndexSet::iter) {
+            if let Some(index) = jobs.jobs[&id].spec.run_of(index) {
+                jobs.jobs[(id, index)].cancelled_by = principal.map(str::to_owned);
+            }
+        }
+        Ok(cancelled)
+    }
+
+    /// Runs tasks of a batch job again, and returns them.
+    pub fn retry(
+        &mut self,
+        id: JobId,
+        indexes: Option<&IndexSet>,
+        edit: &Edit,
+    ) -> Result<Option<IndexSet>, Rejection> {
+        let mut jobs = self.permit(Request::Retry(id))?;
+        jobs.preconditions()
+            .check_change(id, &edit.precondition, &edit.key)?;
+        Ok(jobs.retry(id, indexes, &edit.key)?)
+    }
+
+    /// Moves a service or a schedule to another team. That takes an administrator, because it takes
+    /// the job's routes and data from one team and gives them to another.
+    pub fn move_to(
+        &mut self,
+        now: Millis,
+        (id, team): (JobId, &str),
+        precondition: &Precondition,
+        renames_volumes: &dyn Fn(&str) -> bool,
+    ) -> Result<Affected, Rejection> {
+        let cause = Cause::requested(EndReason::Update, self.judge().rights.principal());
+        let jobs = self.permit(Request::Administer(AclAction::ManageTeams))?;
+        let moved = jobs.moved_spec(id, team)?;
+        let mut jobs = self.permit(Request::Move(id, &moved))?;
+        jobs.preconditions().check_change(id, precondition, "")?;
+        let next = jobs.jobs.next_deployment(id);
+        let versions = jobs.jobs[&id].version_numbers();
+        jobs.move_job(now, id, moved, renames_volumes)?;
+        jobs.jobs[&id].note_redeployment(versions, cause);
+        Ok(Affected {
+            id,
+            version: None,
+            restores: None,
+            revision: jobs.preconditions().revision(id),
+            deployment: jobs.jobs[&id].deployments.get(next).map(|it| it.number),
+            warning: None,
+        })
+    }
+
+    /// Changes the policy of the queue.
+    pub fn set_rules(&mut self, rules: Rules) -> Result<(), Rejection> {
+        let mut jobs = self.permit(Request::Administer(AclAction::UpdateJobQueue))?;
+        Ok(jobs.set_rules(rules)?)
+    }
+
+    /// Carries out or discards what a restore holds back.
+    pub fn resolve_held(
+        &mut self,
+        now: Millis,
+        items: &[Item],
+        discard: bool,
+    ) -> Result<(), Rejection> {
+        let mut jobs = self.permit(Request::Administer(AclAction::ManageMembers))?;
+        Ok(jobs.resolve_held(now, items, discard)?)
+    }
+}

@@ -1,0 +1,352 @@
+//! The requests that read jobs. They return only what the caller may see, with the reasons written
+//! for that caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use caprock_access::{Action, Owner, Rights};
+use caprock_jobs::JobId;
+use caprock_jobs::api::Precondition;
+use caprock_jobs::spec::Spec;
+use caprock_jobs::usage::{Day, Ledger, Query, Report};
+use caprock_jobs::view::dry_run::Plan;
+use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, Summary};
+use caprock_leader::LeaderView;
+use caprock_model::{Millis, account, team};
+use caprock_registry::Registry;
+
+use super::change::Request;
+use super::{Forbidden, Guarded, Judge, Rejection};
+use crate::runner::dry_run::Simulation;
+use crate::runner::registry::AgentTracker;
+use crate::runner::view::reason::Reader;
+use crate::runner::{Displaced, Jobs, Refusal};
+
+impl Guarded<'_> {
+    fn reader(&self) -> Reader<'_> {
+        Reader::Caller(self.judge().rights)
+    }
+
+    /// Finds a job by its ID or its qualified name. Users of the default team share its names, so
+    /// the caller's own jobs come first, and then those that it may see.
+    ///
+    /// # Errors
+    /// There is no such job, or the caller may not see it.
+    pub fn find(&self, name: &str) -> Result<Visible<'_>, Rejection> {
+        let (jobs, judge) = (self.jobs(), self.judge());
+        self.check_team_of_name(name, Action::ViewTasks)?;
+        let own = jobs
+            .jobs
+            .find_where(name, |spec| judge.may_change(spec) && judge.sees(spec));
+        if let Some(id) = own.or_else(|| jobs.jobs.find_where(name, |spec| judge.sees(spec))) {
+            let rights = judge.rights;
+            return Ok(Visible { jobs, rights, id });
+        }
+        let id = jobs.find(name)?;
+        self.check_team_is_known(id)?;
+        let team = jobs.spec(id).and_then(Spec::team);
+        Err(Forbidden::Denied(judge.rights.denial(Action::ViewTasks, team)).into())
+    }
+
+    /// Finds the job that the caller means to change.
+    ///
+    /// # Errors
+    /// There is no such job, or the caller may not even cancel it.
+    pub fn find_to_change(&self, name: &str) -> Result<JobId, Rejection> {
+        let (jobs, judge) = (self.jobs(), self.judge());
+        self.check_team_of_name(name, Action::RunTasks)?;
+        let own = jobs
+            .jobs
+            .find_to_change_where(name, |spec| judge.may_change(spec));
+        let id = own.map_or_else(|| jobs.find_to_cancel(name), Ok)?;
+        self.check_team_is_known(id)?;
+        judge.authorize(jobs, Request::Cancel(id))?;
+        Ok(id)
+    }
+
+    /// Refuses a job of a team that is hidden from the caller. Other refusals name the team, so
+    /// trying one ID after another would list all teams.
+    fn check_team_is_known(&self, id: JobId) -> Result<(), Forbidden> {
+        let judge = self.judge();
+        let spec = self.jobs().spec(id);
+        let spec =
+            spec.filter(|it| it.team().is_some() && !judge.sees(it) && !judge.may_change(it));
+        match spec.and_then(|it| judge.rights.teams().get(it.team())) {
+            Some(team) if !judge.rights.sees_team(team) => Err(Forbidden::OfOtherTeam(id)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Finds the job that the caller means to move to a team.
+    ///
+    /// # Errors
+    /// As for [`Self::find_to_change`]. If the job seems to have moved already, the error says so.
+    pub fn find_to_move(&self, name: &str, team: &str) -> Result<JobId, Rejection> {
+        let (found, jobs) = (self.find_to_change(name), &self.jobs().jobs);
+        let is_missing = match &found {
+            Ok(id) => jobs.get(id).is_some_and(|job| !job.is_updatable()),
+            Err(rejection) => matches!(rejection, Rejection::Refused(Refusal::Unknown(_))),
+        };
+        let (plain, _) = team::split(name);
+        let moved = jobs.updatable_named(&team::qualify(plain, team::stored(team)));
+        match moved.filter(|job| is_missing && self.judge().sees(&job.spec)) {
+            Some(job) => Err(Refusal::Conflict(format!(
+                "there is nothing to move: '{plain}' is already in the team '{team}', as job {}",
+                job.id
+            ))
+            .into()),
+            None => found,
+        }
+    }
+
+    /// Returns the user of the service or schedule with a qualified name, which an update keeps if
+    /// it names no user.
+    pub fn user_to_keep(&self, name: &str) -> Option<String> {
+        let (spec, judge) = (&self.jobs().jobs.updatable_named(name)?.spec, self.judge());
+        let team = judge.rights.teams().get(spec.team());
+        let is_allowed = team.is_none_or(|team| team.users.contains(&spec.user));
+        (is_allowed && judge.may_change(spec)).then(|| spec.user.clone())
+    }
+
+    /// Checks the team of a name before the name, so that the response does not reveal which names
+    /// the team has.
+    fn check_team_of_name(&self, name: &str, action: Action) -> Result<(), Forbidden> {
+        let judge = self.judge();
+        match team::split(name).1 {
+            None if name.parse::<JobId>().is_ok() || judge.rights.may_use_default_team() => Ok(()),
+            None => Err(Forbidden::DefaultTeam(judge.own_teams())),
+            team if judge.rights.allows_in(action, team, None) => Ok(()),
+            team => Err(Forbidden::Denied(judge.rights.denial(action, team))),
+        }
+    }
+
+    /// Returns a page of the jobs whose team passes `is_listed`.
+    pub fn select(
+        &self,
+        filter: &Filter,
+        is_listed: impl Fn(Option<&str>) -> bool,
+    ) -> Vec<Summary> {
+        let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
+        let mut jobs = self.jobs().select_for(self.reader(), filter, is_shown);
+        self.jobs().add_outlooks(self.reader(), &mut jobs);
+        jobs
+    }
+
+    /// Returns the jobs that have details, and whose team passes `is_listed`.
+    pub fn list(&self, is_listed: impl Fn(Option<&str>) -> bool) -> Vec<Summary> {
+        let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
+        let mut jobs = self.jobs().list_for(self.reader(), true, is_shown);
+        self.jobs().add_outlooks(self.reader(), &mut jobs);
+        jobs
+    }
+
+    /// Returns the queue with the usage of the caller, and of the users whose jobs the caller sees.
+    pub fn queue(&self) -> Queue {
+        let (mut queue, rights) = (self.jobs().queue(), self.judge().rights);
+        queue.usage.retain(|user, _| {
+            let team = account::team_of(user);
+            rights.principal() == Some(user.as_str()) || rights.sees_job(Owner { team, user })
+        });
+        queue
+    }
+
+    /// Returns the totals of some days.
+    pub fn usage(&self, now: Millis, days: &RangeInclusive<Day>) -> Usage {
+        let (totals, rights) = (
+            self.jobs().usage_totals(now, days),
+            self.judge().rights.clone(),
+        );
+        Usage { totals, rights }
+    }
+
+    /// Returns which unfinished jobs use which secrets.
+    pub fn secret_uses(&self) -> SecretUses {
+        let (specs, rights) = (
+            self.jobs().jobs.unfinished_specs(),
+            self.judge().rights.clone(),
+        );
+        SecretUses { specs, rights }
+    }
+
+    /// Returns the names of the visible services whose instances have an earlier value of a secret,
+    /// by the secret's qualified name.
+    pub fn outdated_services(&self) -> BTreeMap<String, Vec<String>> {
+        let jobs = self.jobs();
+        let mut services = BTreeMap::<String, Vec<String>>::new();
+        for job in jobs
+            .services
+            .all(&jobs.jobs)
+            .filter(|it| self.judge().sees(&it.spec))
+        {
+            for name in jobs.secrets.outdated(job, &jobs.clock).into_keys() {
+                let names = services.entry(job.spec.qualified_secret(name)).or_default();
+                names.push(job.spec.name.clone());
+            }
+        }
+        services
+    }
+
+    /// Returns a copy of the runner, on which another thread can try a change.
+    pub fn forecast(&self, now: Millis) -> Forecast {
+        let judge = self.judge();
+        Forecast {
+            jobs: self.jobs().clone(),
+            now,
+            rights: judge.rights.clone(),
+            root_submissions: judge.root_submissions,
+        }
+    }
+}
+
+/// A job that the caller may see.
+#[derive(Debug)]
+pub struct Visible<'a> {
+    jobs: &'a Jobs,
+    rights: &'a Rights,
+    id: JobId,
+}
+
+impl Visible<'_> {
+    /// Returns the job with its tasks.
+    ///
+    /// # Errors
+    /// The job does not exist.
+    pub fn detail(&self) -> Result<Detail, Refusal> {
+        (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string())
+    }
+
+    /// Adds the job's place in the queue to its summary.
+    pub fn with_outlook(&self, mut summary: Summary) -> Summary {
+        let summaries = std::slice::from_mut(&mut summary);
+        (self.jobs).add_outlooks(Reader::Caller(self.rights), summaries);
+        summary
+    }
+
+    /// Returns where a log is. The proxy to agents checks the owner of a sandbox. Until there is
+    /// one, the job's owner decides.
+    ///
+    /// # Errors
+    /// The caller may not read the job's sandboxes.
+    pub fn log_source(&self, name: &LogName) -> Result<Result<LogSource, NoLog>, Forbidden> {
+        let (source, action) = (self.jobs.log_source(self.id, name), Action::AccessSandboxes);
+        let owner = self.jobs.spec(self.id).map(Spec::owner);
+        match owner.filter(|owner| !self.rights.allows_on(action, *owner)) {
+            Some(owner) if !matches!(source, Ok(LogSource::File(_))) => {
+                Err(Forbidden::Denied(self.rights.denial(action, owner.team)))
+            }
+            _ => Ok(source),
+        }
+    }
+}
+
+/// What the tasks of jobs were allocated and have used.
+#[derive(Debug)]
+pub struct Usage {
+    totals: Ledger,
+    rights: Rights,
+}
+
+impl Usage {
+    /// Adds up the rows that the caller may see, and whose team passes `is_listed`.
+    pub fn report(&self, query: &Query, is_listed: impl Fn(Option<&str>) -> bool) -> Report {
+        self.totals.report(query, |team, user| {
+            // A person who has left a team sees nothing of it.
+            let is_own = team.is_none() && self.rights.principal() == Some(user);
+            is_listed(team) && (is_own || self.rights.sees_job(Owner { team, user }))
+        })
+    }
+}
+
+/// The definitions with which unfinished jobs may still start tasks.
+#[derive(Debug)]
+pub struct SecretUses {
+    specs: Vec<(JobId, Arc<Spec>)>,
+    rights: Rights,
+}
+
+impl SecretUses {
+    /// Returns the IDs and names of the visible jobs that use each visible secret, by its qualified
+    /// name. The set is empty if only hidden jobs use the secret.
+    pub fn by_secret(&self) -> BTreeMap<String, BTreeSet<(JobId, &str)>> {
+        let mut users = BTreeMap::<String, BTreeSet<(JobId, &str)>>::new();
+        for (id, spec) in &self.specs {
+            for (_, name) in spec.secret_names() {
+                let jobs = users.entry(spec.qualified_secret(name)).or_default();
+                if self.rights.sees_job(spec.owner()) {
+                    jobs.insert((*id, &spec.name));
+                }
+            }
+        }
+        users.retain(|name, _| self.rights.sees_secret(name));
+        users
+    }
+}
+
+/// A copy of the runner that predicts the effects of one change for a caller.
+#[derive(Debug)]
+pub struct Forecast {
+    jobs: Jobs,
+    now: Millis,
+    rights: Rights,
+    root_submissions: bool,
+}
+
+impl Forecast {
+    /// Describes what submitting these jobs would do.
+    ///
+    /// # Errors
+    /// The submission would be rejected.
+    pub fn plan(
+        mut self,
+        cluster: (&Registry, &LeaderView),
+        specs: Vec<Spec>,
+        precondition: &Precondition,
+    ) -> Result<Vec<Plan>, Rejection> {
+        self.refresh(cluster);
+        let Self {
+            jobs,
+            now,
+            rights,
+            root_submissions,
+        } = self;
+        let judge = Judge {
+            rights: &rights,
+            registry: cluster.0,
+            root_submissions,
+        };
+        judge.authorize(&jobs, Request::Submit(&specs))?;
+        jobs.preconditions()
+            .check_submission(&specs, precondition)?;
+        let replaces_hidden = |spec: &Spec| {
+            let (mut users, team) = (jobs.users_of_replaced(spec).into_iter(), spec.team());
+            users.any(|user| !rights.sees_job(Owner { team, user }))
+        };
+        let hidden: Vec<bool> = specs.iter().map(replaces_hidden).collect();
+        let mut plans = Simulation::new(jobs, now).plan(now, &rights, specs)?;
+        for (plan, _) in plans.iter_mut().zip(hidden).filter(|(_, hidden)| *hidden) {
+            plan.changes.clear();
+            plan.notes
+                .push("the changes are hidden by the ACL action 'view_tasks'".to_owned());
+        }
+        Ok(plans)
+    }
+
+    /// Describes what emptying an agent would do to the jobs that the caller may see.
+    pub fn drain(mut self, cluster: (&Registry, &LeaderView), agent: &str) -> Vec<Displaced> {
+        self.refresh(cluster);
+        let reader = Reader::Caller(&self.rights);
+        let mut displaced =
+            Simulation::new(self.jobs, self.now).plan_drain(reader, self.now, agent);
+        displaced.retain(|job| {
+            let (team, user) = (job.team.as_deref(), job.user.as_str());
+            self.rights.sees_job(Owner { team, user })
+        });
+        displaced
+    }
+
+    /// An idle runner does not track which agents are silent.
+    fn refresh(&mut self, cluster: (&Registry, &LeaderView)) {
+        AgentTracker::default().refresh(&mut self.jobs, cluster, self.now);
+    }
+}

@@ -1,0 +1,12 @@
+//! What happens to a task after its launch, and what follows for its run and its job: status
+//! updates, lost agents, evictions, retries and completion.
+
+mod agents;
+pub(super) mod end;
+pub(super) mod eviction;
+mod gangs;
+pub(super) mod live;
+pub(super) mod phases;
+mod rank_zero;
+pub(super) mod reconcile;
+mod status;

@@ -1,0 +1,223 @@
+//! Reacts to changes of agents: lost contact, drains, and services that run on every agent.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::record::Key;
+use caprock_jobs::spec::COUNT_MAX;
+use caprock_jobs::spec::constraint::Constraints;
+use caprock_jobs::{Index, JobId};
+use caprock_model::exit::Consumption;
+use caprock_model::{DurationMs, Millis};
+use caprock_proto::mesos::v1::TaskState;
+use caprock_registry::readiness::SILENT_REVISION;
+
+use super::end::End;
+use super::live::LiveRuns;
+use crate::cluster::Host;
+use crate::job::{Job, Live, Outcome, Phase};
+use crate::runner::services::Services;
+use crate::runner::{JobTable, Jobs};
+
+/// The default values of `lost_after`.
+const LOST_AFTER: DurationMs = DurationMs::from_secs(10 * 60);
+const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
+/// The same for a task of a gang that was stopped. It can achieve nothing without its peers, and
+/// the next attempt waits for it.
+const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
+
+impl LiveRuns {
+    /// Returns the draining agents that run tasks of jobs without `every_agent`, each with whether
+    /// any of those belongs to a service.
+    fn busy_draining_agents<'a>(
+        &self,
+        jobs: &'a JobTable,
+        services: &Services,
+    ) -> BTreeMap<&'a str, bool> {
+        let with_tasks = self.iter().map(|(id, _)| id);
+        let ids: BTreeSet<&JobId> = with_tasks.chain(services.ids()).collect();
+        let jobs = ids.into_iter().filter_map(|id| jobs.get(id));
+        let mut busy = BTreeMap::new();
+        for job in jobs.filter(|job| !job.spec.every_agent) {
+            for task in job.live().filter(|task| task.draining) {
+                *busy.entry(task.agent.id.as_str()).or_default() |= job.is_service();
+            }
+        }
+        busy
+    }
+}
+
+impl Jobs {
+    /// Returns the agents that run instances of services, or `None` until the tasks are known.
+    pub(crate) fn agents_of_services(&self) -> Option<BTreeSet<&str>> {
+        let tasks = self.services.all(&self.jobs).flat_map(Job::live);
+        let tasks = tasks.filter(|task| task.unreachable_since.is_none());
+        let agents = tasks.map(|task| task.agent.id.as_str());
+        self.hosts.are_known.then(|| agents.collect())
+    }
+
+    /// Returns the agents whose instances are withdrawn from service discovery.
+    pub(crate) fn withdrawn_agents(&self) -> &BTreeSet<String> {
+        self.services.withdrawn()
+    }
+
+    /// Withdraws the instances on exactly these agents. Every master learns that from the log.
+    pub(crate) fn withdraw_agents(&mut self, mut agents: BTreeSet<String>) {
+        // A leader of an older release would never delete the records.
+        if !self.mode.supports(SILENT_REVISION) {
+            agents.clear();
+        }
+        self.hosts.have_changed |= self.services.withdraw(agents, &mut self.changed);
+    }
+
+    /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
+    pub(crate) fn review_agents(&mut self, now: Millis) {
+        (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
+        self.queue.wake();
+        (self.services.volumes).review(&self.hosts, false, &mut self.changed);
+        // After a restore, a job with a task can fail for its dependency, and be deleted.
+        let with_tasks = self.live.iter().map(|(id, _)| *id);
+        let with_tasks = with_tasks.filter(|id| self.jobs.contains_key(id));
+        let ids: BTreeSet<JobId> = with_tasks
+            .chain(self.services.ids().iter().copied())
+            .collect();
+        for id in ids {
+            for index in self.jobs.indexes(id) {
+                self.review_run(now, id, index);
+            }
+            self.review_uncounted_failure(now, id);
+            self.enforce_shortened_limit(now, id);
+            self.wake_service(id);
+            self.settle(now, id);
+        }
+    }
+
+    fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
+        // Nothing could replace the task, and after a restore its agent may only be late.
+        let is_kept = self.hold.awaits_operator(id);
+        let job = &self.jobs[&id];
+        let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
+        let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
+            Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
+            None => lost_after(job),
+        };
+        let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
+        let waits_for_agent = keeps_lost && job.goal(index).0.is_stateful();
+        for task in self.jobs[(id, index)].tasks_mut() {
+            let host = self.hosts.get(&task.agent.id);
+            // A removed agent leaves the supply before its tasks are reported as lost.
+            task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
+            task.is_withdrawn = self.services.withdrawn().contains(task.agent.id.as_str());
+            task.draining = host.is_some_and(Host::is_draining);
+            let since = task.lost_since().filter(|_| !is_kept);
+            let deadline = since.map(|since| since + timeout + self.clock.paused());
+            task.overdue = deadline.is_some_and(|deadline| deadline <= now);
+            let next = deadline.filter(|_| !task.overdue).into_iter();
+            self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
+        }
+        self.forget_lost_kills(now, id, index);
+        let run = &mut self.jobs[(id, index)];
+        let lost = run
+            .live
+            .as_ref()
+            .filter(|live| !(waits_for_agent && live.has_volumes));
+        let Some(is_killed) = lost.filter(|it| it.overdue).map(|it| it.killed.is_some()) else {
+            return;
+        };
+        // The rollout replaces a lost instance, and keeps it in case its agent returns first.
+        if let Some(live) = run.live.take_if(|_| is_killed || !keeps_lost) {
+            self.live.remove(&(id, index));
+            self.outbox.kill(&live.task, &live.agent.id);
+            let message = format!("its agent was unreachable for {timeout}");
+            let end = End::unreported(TaskState::TaskUnreachable, message);
+            self.task_ended(now, id, index, &live, &end);
+        }
+    }
+
+    /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
+    fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
+        while let Some(run) = self.jobs.run_mut(id, index)
+            && let Some(at) = run.stopping.iter().position(|it| it.lost_since().is_some())
+        {
+            let task = run.stopping.remove(at);
+            run.ended = run.ended.max(task.number);
+            self.changed.insert(Key::Run(id, index));
+            let until = self.downtime.held_until(now, &task, None);
+            self.count_attempt(until, (id, index), &task, Consumption::default());
+            self.jobs[&id].note_lost_kill(now, index, &task);
+        }
+    }
+
+    /// Gives a service with `every_agent` one run for each matching agent.
+    pub(crate) fn pin_to_agents(&mut self, id: JobId) {
+        let job = &self.jobs[&id];
+        if !job.spec.every_agent || !self.hosts.are_known {
+            return;
+        }
+        let constraints = Constraints::of(&job.spec.constraints);
+        let mut pins = job.pins.clone();
+        let busy = OnceCell::new();
+        let is_needed = |live: &Live, host: Host<'_>| {
+            let busy =
+                busy.get_or_init(|| self.live.busy_draining_agents(&self.jobs, &self.services));
+            // A task without the label postpones the kills of batch tasks and other frameworks.
+            match (busy.get(live.agent.id.as_str()), live.drains_last) {
+                (has_services, false) => has_services == Some(&true),
+                (has_services, true) => has_services.is_some() || host.stock.is_shared,
+            }
+        };
+        for (agent, run) in pins.iter_mut().zip(&job.runs) {
+            let keeps = self.hosts.get(agent.as_str()).is_some_and(|host| {
+                let keeps_task = run
+                    .live
+                    .as_ref()
+                    .is_some_and(|live| !host.is_draining() || is_needed(live, host));
+                constraints.matches(&host.stock.info) && (host.accepts_tasks() || keeps_task)
+            });
+            if !keeps {
+                agent.clear();
+            }
+        }
+        let pinned: BTreeSet<String> = pins.iter().cloned().collect();
+        let mut unpinned = self.hosts.iter().filter_map(|host| {
+            let is_wanted = host.accepts_tasks() && constraints.matches(&host.stock.info);
+            (is_wanted && !pinned.contains(host.id.as_str())).then(|| host.id.to_string())
+        });
+        for pin in pins.iter_mut().filter(|pin| pin.is_empty()) {
+            *pin = unpinned.next().unwrap_or_default();
+        }
+        let room = (COUNT_MAX as usize).saturating_sub(pins.len());
+        pins.extend(unpinned.take(room));
+        if pins != job.pins {
+            self.repin(id, &pins);
+        }
+    }
+
+    fn repin(&mut self, id: JobId, pins: &[String]) {
+        let job = &mut self.jobs[&id];
+        let old = std::mem::replace(&mut job.pins, pins.to_vec());
+        self.changed.insert(Key::Job(id));
+        for (index, (old, new)) in Index::all().zip(old.iter().zip(pins)) {
+            if old == new {
+                continue;
+            }
+            self.dequeue(id, index);
+            self.stop_live(id, index);
+            self.stop_previous(id, index);
+            if let Some(run) = self.jobs.run_mut(id, index) {
+                (run.failures, run.not_before, run.joined) = (0, None, 0);
+                run.outcome = new.is_empty().then_some(Outcome::Cancelled);
+                self.changed.insert(Key::Run(id, index));
+            }
+        }
+        self.resize(id);
+    }
+}
+
+fn lost_after(job: &Job) -> DurationMs {
+    match (job.spec.lost_after, job.is_service()) {
+        (Some(timeout), _) => timeout.0,
+        (None, true) => SERVICE_LOST_AFTER,
+        (None, false) => LOST_AFTER,
+    }
+}

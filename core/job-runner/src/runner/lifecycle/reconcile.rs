@@ -1,0 +1,319 @@
+//! Reconciles the runs with the registry's tasks: after a failover, and periodically to repair the
+//! effects of lost calls and events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use caprock_jobs::ids::main_task;
+use caprock_jobs::timeline::{Agent, Cause};
+use caprock_jobs::{Index, JobId};
+use caprock_model::exit::ExitReport;
+use caprock_model::task::is_terminal;
+use caprock_model::{Millis, Resources};
+use caprock_proto::mesos::v1::{TaskInfo, TaskState};
+
+use super::end::End;
+use crate::faults::{self, Fault};
+use crate::job::{Killed, Live, Phase};
+use crate::runner::outbox::Outbox;
+use crate::runner::{Changed, JobTable, Jobs};
+use crate::task::{self, Place};
+
+/// A task of this framework, as the registry has it.
+#[derive(Clone, Debug)]
+pub struct KnownTask {
+    pub info: Arc<TaskInfo>,
+    pub agent: Agent,
+    /// The latest state, or `TASK_KILLING` if a kill is pending.
+    pub state: TaskState,
+    /// The message of the latest status.
+    pub message: String,
+    pub exit: ExitReport,
+    /// Why it is terminal, as far as its status and the registry say.
+    pub cause: Cause,
+    pub launched_at: Millis,
+    pub running_since: Option<Millis>,
+    /// The time of its terminal status.
+    pub ended_at: Option<Millis>,
+    pub healthy: Option<bool>,
+    /// Whether a restore or a recovery has lost the entry that launched it.
+    pub has_lost_launch: bool,
+}
+
+impl KnownTask {
+    fn live(&self, place: &Place, sidecars: &Resources, running: Millis) -> Live {
+        Live {
+            state: self.state,
+            running_since: self.running_since,
+            healthy: self.healthy,
+            unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(running),
+            killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),
+            seen_whole: false,
+            ..task::live(
+                (&self.info, sidecars),
+                place,
+                self.agent.clone(),
+                self.launched_at,
+            )
+        }
+    }
+
+    fn end(&self) -> End {
+        let (cause, message) = (self.cause.clone(), self.message.clone());
+        End::reported(self.state, cause, message, self.exit, self.ended_at)
+    }
+}
+
+/// Returns what the sidecars among some tasks use, by their main task.
+fn sidecar_resources<'a>(
+    tasks: impl Iterator<Item = &'a KnownTask>,
+) -> BTreeMap<String, Resources> {
+    let mut by_main: BTreeMap<String, Resources> = BTreeMap::new();
+    for task in tasks {
+        if let Some(main) = main_task(&task.info.task_id.value) {
+            // The executor's resources count with the main task.
+            let own = Resources::from_protos(&task.info.resources).unwrap_or_default();
+            *by_main.entry(main.to_owned()).or_default() += own;
+        }
+    }
+    by_main
+}
+
+impl Outbox {
+    /// Kills the sidecars whose main task has finished, which agents up to 0.3.0 leave running.
+    fn kill_stray_sidecars(&mut self, tasks: &[KnownTask]) {
+        let live = tasks.iter().filter(|task| !is_terminal(task.state));
+        let ids: BTreeSet<&str> = live
+            .clone()
+            .map(|it| it.info.task_id.value.as_str())
+            .collect();
+        for task in live {
+            let id = &task.info.task_id.value;
+            if main_task(id).is_some_and(|main| !ids.contains(main)) {
+                self.kill(id, &task.agent.id);
+            }
+        }
+    }
+}
+
+impl JobTable {
+    /// Returns the terminal tasks that are not in the usage totals, oldest first.
+    fn missed_attempts(
+        &self,
+        now: Millis,
+        tasks: &[KnownTask],
+    ) -> Vec<((JobId, Index), Live, KnownTask)> {
+        let (sidecars, none) = (sidecar_resources(tasks.iter()), Resources::new());
+        let terminal = tasks.iter().filter(|task| is_terminal(task.state));
+        let missed = terminal.filter_map(|task| {
+            let place = self.place(&task.info.task_id.value)?;
+            self.run(place.job, place.index)
+                .filter(|run| run.has_missed(place.number))?;
+            let sidecars = sidecars.get(&task.info.task_id.value).unwrap_or(&none);
+            Some((
+                (place.job, place.index),
+                task.live(&place, sidecars, now),
+                task.clone(),
+            ))
+        });
+        let mut missed: Vec<_> = missed.collect();
+        missed.sort_by_key(|(_, live, _)| live.number);
+        missed
+    }
+
+    /// Returns the tasks of runs that are not among `seen`.
+    fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
+        let mut missing = Vec::new();
+        for job in self.unfinished() {
+            for (index, run) in Index::all().zip(&job.runs) {
+                let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
+                missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
+            }
+        }
+        missing
+    }
+
+    /// Reserves the number of a task whose instance was removed before the runner learned of the
+    /// task, so that a later scale-up does not reuse the task ID.
+    fn reserve_number(&mut self, place: &Place, changed: &mut Changed) {
+        if let Some(job) = self.get_mut(&place.job)
+            && place.index.position() >= job.runs.len()
+            && place.number > job.number_floor
+        {
+            job.number_floor = place.number;
+            changed.insert(caprock_jobs::record::Key::Job(place.job));
+        }
+    }
+}
+
+impl Jobs {
+    /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
+    pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+        // The last demand may not have reached the leader.
+        self.queue.open();
+        self.hosts.are_known = true;
+        self.outbox.kill_stray_sidecars(&tasks);
+        self.hold.clear_strays();
+        let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
+        let missed = self.jobs.missed_attempts(now, &tasks);
+        let mut seen = BTreeSet::new();
+        let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
+        let running = tasks.iter().filter(|it| it.state == TaskState::TaskRunning);
+        let checked = running.filter(|it| it.info.health_check.is_some());
+        let checked: Vec<KnownTask> = checked.cloned().collect();
+        let mut placed: Vec<(Place, KnownTask)> = tasks
+            .into_iter()
+            .filter_map(|task| Some((self.jobs.place(&task.info.task_id.value)?, task)))
+            .collect();
+        // The newest task of a run is its live task, until a service has sorted its tasks.
+        placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
+        for (place, task) in placed {
+            self.jobs.reserve_number(&place, &mut self.changed);
+            if is_terminal(task.state) {
+                let run = (place.job, place.index);
+                terminal.entry(run).or_insert((place, task));
+            } else {
+                seen.insert(task.info.task_id.value.clone());
+                let sidecars = sidecars.get(&task.info.task_id.value).cloned();
+                if !self.keep_as_stray(&place, &task) {
+                    self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
+                }
+            }
+        }
+        self.hold.record_strays(&self.jobs, &mut self.changed);
+        for task in checked {
+            self.note_check(&task.info.task_id.value, task.healthy, &task.message);
+        }
+        for (id, index, task) in self.jobs.missing(&seen) {
+            let end = match terminal.get(&(id, index)) {
+                Some((_, known)) if known.info.task_id.value == task => known.end(),
+                _ => End::unreported(
+                    TaskState::TaskLost,
+                    "the master no longer knows the task".to_owned(),
+                ),
+            };
+            self.record_end(now, id, index, &task, &end);
+        }
+        for (run, live, task) in missed {
+            let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
+            let ended_at = self.downtime.held_until(now, &live, ended_at).min(now);
+            self.count_attempt(ended_at, run, &live, task.exit.used);
+            self.jobs[&run.0].note_other_end(ended_at, run.1, &live, &task.end());
+        }
+        for (place, task) in terminal.into_values() {
+            self.record_missed_end(now, &place, &task);
+        }
+        self.repeat_kills(now);
+        self.repeat_task_cancellations(now);
+        self.resume_evictions(now);
+        self.stop_partial_gangs(now);
+        let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
+        self.queue.wake_if(has_changed);
+        self.review_agents(now);
+    }
+
+    fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask, sidecars: &Resources) {
+        if faults::is(Fault::LaunchAgain) {
+            return;
+        }
+        let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
+        let running = self.clock.running_time(now);
+        self.add_surplus_run(id, index);
+        let mut live = task.live(place, sidecars, running);
+        let is_lost_version = task.has_lost_launch && self.hold.is_lost_version(id, live.version);
+        let Some(job) = self
+            .jobs
+            .get_mut(&id)
+            .filter(|job| !job.phase.is_finished())
+        else {
+            return self.outbox.kill(task_id, &task.agent.id);
+        };
+        let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
+        let pin = job.pins.get(index.position());
+        let is_misplaced = pin.is_some_and(|agent| *agent != task.agent.id);
+        let Some(run) = job.runs.get_mut(index.position()) else {
+            return self.outbox.kill(task_id, &task.agent.id);
+        };
+        if let Some(known) = run.tasks_mut().find(|known| known.task == *task_id) {
+            // A task that returns with its agent may send no status update.
+            if known.state == TaskState::TaskUnreachable && task.state != known.state {
+                (known.state, known.unreachable_since) = (task.state, None);
+            }
+            return;
+        }
+        if is_lost_version {
+            // No version has this number, so the instance is replaced.
+            live.version = 0;
+        }
+        self.evictions.note_task(id, &live);
+        let claim = self.services.volumes.get(&spec.qualified_name(), index);
+        let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
+        // A service may have an old instance that keeps running after newer attempts have ended.
+        let is_abandoned =
+            place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
+        // With `stop_first`, no replacement may start before a killed instance has exited.
+        let stops_first = spec
+            .service
+            .as_ref()
+            .is_none_or(|service| service.stop_first || live.has_volumes);
+        if is_abandoned {
+            self.outbox.kill(task_id, &task.agent.id);
+        } else if run.outcome.is_some()
+            || is_misplaced
+            || is_detached
+            || (live.killed.is_some() && !stops_first)
+        {
+            self.stop(id, index, live);
+        } else if run.live.is_none() {
+            run.live = Some(live);
+            self.dequeue(id, index);
+            self.live.insert((id, index));
+        } else if is_service && live.killed.is_none() {
+            run.previous.push(live);
+        } else if is_service {
+            self.stop(id, index, live);
+        } else {
+            self.outbox.kill(task_id, &task.agent.id);
+        }
+    }
+
+    /// Records a terminal status that needed no acknowledgement and is therefore not sent again.
+    fn record_missed_end(&mut self, now: Millis, place: &Place, task: &KnownTask) {
+        let (id, index, running) = (place.job, place.index, self.clock.running_time(now));
+        let Some(run) = self.jobs.run_mut(id, index) else {
+            return;
+        };
+        if place.number <= run.ended || run.outcome.is_some() {
+            return self.accept_late_success(now, place, &task.end());
+        }
+        if run.live.is_some() {
+            // Record the task number so that it is not reused.
+            run.ended = place.number;
+            self.changed
+                .insert(caprock_jobs::record::Key::Run(id, index));
+            return;
+        }
+        let live = task.live(place, &Resources::new(), running);
+        self.dequeue(id, index);
+        self.task_ended(now, id, index, &live, &task.end());
+        self.instance_ended(now, id, index, &live);
+    }
+
+    /// Repeats the kills that have had no effect yet, because the calls may have been lost.
+    fn repeat_kills(&mut self, now: Millis) {
+        let replaced = self.jobs.values().flat_map(|job| job.live());
+        let replaced = replaced.filter(|live| live.killed == Some(Killed::Replaced));
+        let tasks: Vec<(String, String)> = replaced
+            .map(|live| (live.task.clone(), live.agent.id.clone()))
+            .collect();
+        for (task, agent) in tasks {
+            self.outbox.kill(&task, &agent);
+        }
+        let cancelling = self.jobs.values();
+        let cancelling = cancelling.filter(|job| job.phase == Phase::Cancelling);
+        let ids: Vec<JobId> = cancelling.map(|job| job.id).collect();
+        for id in ids {
+            self.cancel_runs(now, id);
+        }
+    }
+}

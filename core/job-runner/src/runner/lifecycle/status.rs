@@ -1,0 +1,180 @@
+//! Status updates from the master, and killing tasks.
+
+use caprock_jobs::ids::main_task;
+use caprock_jobs::timeline::{self, Cause, EndReason};
+use caprock_jobs::{Index, JobId};
+use caprock_model::Millis;
+use caprock_model::task::is_terminal;
+use caprock_proto::mesos::v1::task_status::Reason;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+
+use super::end::End;
+use crate::job::{Job, Killed, Live, Run};
+use crate::runner::{JobTable, Jobs};
+
+impl Job {
+    /// Returns why the runner is about to kill an instance. The service may have changed again by
+    /// the time the instance exits. A batch job cannot, and is explained then.
+    fn cause_of_kill(&self, index: Index, task: &Live) -> Option<Box<Cause>> {
+        let decide = || {
+            // An earlier leader may have had a reason that this one does not see yet.
+            let own = task.killed.is_none().then(|| EndReason::Replacement.into());
+            self.why_stopped(index, task).or(own).map(Box::new)
+        };
+        (task.stop.clone()).or_else(|| self.is_service().then(decide)?)
+    }
+}
+
+impl JobTable {
+    /// Records that an operator was the first to kill a task.
+    pub(crate) fn note_killer(&mut self, id: &str, cause: Cause) {
+        let run = self.place(id).and_then(|it| self.run_mut(it.job, it.index));
+        if let Some(task) = run.and_then(|run| run.tasks_mut().find(|it| it.task == id)) {
+            task.stop = Some(Box::new(cause));
+        }
+    }
+}
+
+impl Jobs {
+    /// Handles a status update. It is acknowledged after its consequences are written.
+    pub fn update(&mut self, now: Millis, status: &TaskStatus) {
+        self.apply_status(now, status);
+        self.outbox.acknowledge(status);
+    }
+
+    fn apply_status(&mut self, now: Millis, status: &TaskStatus) {
+        let running = self.clock.running_time(now);
+        let id = status.task_id.value.as_str();
+        let state = status.state();
+        if state == TaskState::TaskRunning {
+            self.note_check(id, status.healthy, status.message());
+        }
+        let Some(place) = self.jobs.place(id) else {
+            return;
+        };
+        let (job, index) = (place.job, place.index);
+        // The master reports TASK_UNKNOWN for a task that never started or is long gone.
+        let has_ended = is_terminal(state) || state == TaskState::TaskUnknown;
+        let run = self.jobs.run_mut(job, index);
+        let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
+            // The task was replaced while its agent was unreachable, or its job was deleted.
+            if has_ended {
+                let was_stray = self
+                    .hold
+                    .stray_ended((job, id), &self.jobs, &mut self.changed);
+                self.queue.wake_if(was_stray);
+                self.accept_late_success(now, &place, &End::of_status(status));
+            } else if state != TaskState::TaskUnreachable && !self.hold.is_stray(job, id) {
+                let agent = status.agent_id.as_ref();
+                self.outbox
+                    .kill(id, agent.map_or("", |agent| agent.value.as_str()));
+            }
+            return;
+        };
+        live.state = state;
+        live.healthy = status.healthy.or(live.healthy);
+        if state == TaskState::TaskRunning {
+            live.running_since.get_or_insert(now);
+        }
+        live.unreachable_since = match state {
+            TaskState::TaskUnreachable => live.unreachable_since.or(Some(running)),
+            _ => None,
+        };
+        if !live.is_healthy() {
+            (live.healthy_since, live.stable) = (None, false);
+        }
+        self.hosts.have_changed |= state == TaskState::TaskUnreachable;
+        self.wake_service(job);
+        if status.reason == Some(Reason::ContainerPreempted as i32) {
+            self.evicted_by_agent(now, &place, &timeline::describe(status));
+        }
+        if has_ended {
+            self.record_end(now, job, index, id, &End::of_status(status));
+        }
+    }
+
+    /// Records the result of the health check of a running task or sidecar.
+    pub(crate) fn note_check(&mut self, id: &str, healthy: Option<bool>, message: &str) {
+        let main = main_task(id).unwrap_or(id);
+        let Some(place) = self.jobs.place(main) else {
+            return;
+        };
+        let run = self.jobs.run_mut(place.job, place.index);
+        if let Some(live) = run.and_then(|run| run.tasks_mut().find(|it| it.task == main)) {
+            live.note_check(id, healthy, message);
+            if !live.failing_sidecars.is_empty() {
+                (live.healthy_since, live.stable) = (None, false);
+            }
+            self.wake_service(place.job);
+        }
+    }
+
+    /// Handles the termination of any task of a run.
+    pub(crate) fn record_end(
+        &mut self,
+        now: Millis,
+        job: JobId,
+        index: Index,
+        task: &str,
+        end: &End,
+    ) {
+        self.queue.wake();
+        // The instances of `every_agent` services wait for the other tasks of a draining agent.
+        let is_draining = |run: &Run| run.tasks().any(|it| it.task == task && it.draining);
+        self.hosts.have_changed |= self.jobs.run(job, index).is_some_and(is_draining);
+        let Some(run) = self.jobs.run_mut(job, index) else {
+            return;
+        };
+        let is_this = |other: &mut Live| other.task == task;
+        if let Some(live) = run.live.take_if(is_this) {
+            self.live.remove(&(job, index));
+            self.task_ended(now, job, index, &live, end);
+            return self.instance_ended(now, job, index, &live);
+        }
+        let previous = run.previous.extract_if(.., is_this).next();
+        let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
+        if let Some(replaced) = replaced {
+            let until = self
+                .downtime
+                .held_until(now, &replaced, end.exited_at(now, &replaced));
+            self.count_attempt(until, (job, index), &replaced, end.exit.used);
+            self.jobs[&job].note_other_end(now, index, &replaced, end);
+            self.other_task_ended(now, (job, index), &replaced, end);
+        }
+    }
+
+    /// Kills the live task of a run. The run continues only when that task is terminal.
+    pub(crate) fn kill_live(&mut self, id: JobId, index: Index, why: Killed) {
+        let live = self.jobs.run(id, index).and_then(|run| run.live.as_ref());
+        let stop = live.and_then(|live| self.jobs[&id].cause_of_kill(index, live));
+        let run = self.jobs.run_mut(id, index);
+        if let Some(live) = run.and_then(|run| run.live.as_mut()) {
+            (live.killed, live.stop, live.stable) = (Some(why), stop, false);
+            let (task, agent) = (live.task.clone(), live.agent.id.clone());
+            self.outbox.kill(&task, &agent);
+        }
+    }
+
+    /// Kills the live task of a run, and allows its successor to start immediately.
+    pub(crate) fn stop_live(&mut self, id: JobId, index: Index) {
+        if let Some(live) = self.jobs.run_mut(id, index).and_then(|run| run.live.take()) {
+            self.live.remove(&(id, index));
+            self.stop(id, index, live);
+        }
+    }
+
+    pub(crate) fn stop_previous(&mut self, id: JobId, index: Index) {
+        let run = self.jobs.run_mut(id, index);
+        for previous in run.map_or_else(Vec::new, |run| std::mem::take(&mut run.previous)) {
+            self.stop(id, index, previous);
+        }
+    }
+
+    pub(crate) fn stop(&mut self, id: JobId, index: Index, mut task: Live) {
+        self.outbox.kill(&task.task, &task.agent.id);
+        self.hosts.have_changed |= task.lost_since().is_some();
+        task.stop = self.jobs[&id].cause_of_kill(index, &task);
+        (task.killed, task.stable) = (Some(Killed::Replaced), false);
+        self.jobs[(id, index)].stopping.push(task);
+    }
+}

@@ -1,0 +1,306 @@
+//! The queue: the runs that wait, the indexes that let a round stop long before its end, the
+//! estimates by which it is ordered, and the memory of its plan.
+
+pub(super) mod backfill;
+mod classes;
+pub(super) mod estimates;
+pub(super) mod fairness;
+mod lanes;
+mod launch;
+pub(super) mod need;
+pub(super) mod outlook;
+pub(super) mod round;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_allocator::Booked;
+use caprock_jobs::record::Key;
+use caprock_jobs::{Index, JobId};
+use caprock_leader::Demand;
+use caprock_model::{AgentId, DurationMs, Millis, Quantities, Role, Scalar};
+
+use super::roles::Roles;
+use super::{Changed, JobTable, Jobs, runs_of};
+use crate::faults::{self, Fault};
+use crate::job::{Job, Live};
+use crate::task;
+use backfill::Agenda;
+use classes::{Class, Classes};
+use estimates::Estimates;
+use lanes::Lanes;
+
+/// The resources by which a round tells that an agent is full.
+const BOUNDED: [&str; 2] = ["cpus", "mem"];
+
+/// The waiting runs, and what one round passes on to the next.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Queue {
+    /// The runs that wait for resources. Those of a gang are here during its backoff too, so that
+    /// it keeps its room.
+    pub ready: BTreeSet<(JobId, Index)>,
+    /// The runs that wait for the end of a backoff.
+    pub delayed: BTreeSet<(Millis, JobId, Index)>,
+    /// The batch jobs with runs in `ready`, by the role that they name.
+    pub(crate) batch: BTreeMap<Option<String>, BatchJobs>,
+    pub(crate) estimates: Estimates,
+    pub(crate) agenda: Agenda,
+    /// Whether the runner is subscribed and knows its tasks.
+    is_open: bool,
+    /// Whether the next tick has to place the queue.
+    is_due: bool,
+    /// What the leader was last told; `None` if that is not known.
+    demand: Option<Demand>,
+}
+
+/// The ready batch jobs of one role.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BatchJobs {
+    pub lanes: Lanes,
+    pub classes: Classes,
+    /// The jobs by their need of each of the [`BOUNDED`] resources.
+    sizes: [BTreeSet<(Scalar, JobId)>; 2],
+}
+
+impl BatchJobs {
+    fn insert(&mut self, job: &Job, is_measured: bool) {
+        self.classes.insert(job, Class::of(job, is_measured));
+        self.lanes.insert(job, is_measured);
+        let demand = task::demand(&job.spec);
+        for (sizes, name) in self.sizes.iter_mut().zip(BOUNDED) {
+            sizes.insert((demand.get(name), job.id));
+        }
+    }
+
+    fn remove(&mut self, job: &Job) {
+        self.lanes.remove(job);
+        self.classes.remove(job);
+        let demand = task::demand(&job.spec);
+        for (sizes, name) in self.sizes.iter_mut().zip(BOUNDED) {
+            sizes.remove(&(demand.get(name), job.id));
+        }
+    }
+
+    /// Returns amounts that every job needs.
+    fn smallest(&self) -> Quantities {
+        let first = |sizes: &BTreeSet<(Scalar, JobId)>| sizes.first().map(|(size, _)| *size);
+        let sizes = BOUNDED.iter().zip(&self.sizes);
+        sizes
+            .filter_map(|(name, sizes)| Some(((*name).into(), first(sizes)?)))
+            .collect()
+    }
+}
+
+impl Queue {
+    pub fn has_ready(&self, id: JobId) -> bool {
+        self.ready.range(runs_of(id)).next().is_some()
+    }
+
+    /// Lets rounds begin. The leader is told the demand again.
+    pub fn open(&mut self) {
+        (self.is_open, self.is_due, self.demand) = (true, true, None);
+    }
+
+    pub fn close(&mut self) {
+        self.is_open = false;
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Makes a round due.
+    pub fn wake(&mut self) {
+        self.is_due = true;
+    }
+
+    pub fn wake_if(&mut self, has_changed: bool) {
+        self.is_due |= has_changed;
+    }
+
+    pub fn needs_round(&self) -> bool {
+        self.is_due && self.is_open
+    }
+
+    /// Records whether another round has to follow at once.
+    pub fn set_due(&mut self, is_due: bool) {
+        self.is_due = is_due;
+    }
+
+    /// Adds a run that has no task.
+    pub fn insert(&mut self, job: &Job, index: Index) {
+        let is_first = !self.has_ready(job.id);
+        self.ready.insert((job.id, index));
+        self.is_due = true;
+        if job.is_service() {
+            return;
+        }
+        let batch = self.batch.entry(job.spec.role.clone()).or_default();
+        if is_first {
+            batch.insert(job, self.estimates.measured(job).is_some());
+        }
+        if (job.runs.get(index.position())).is_some_and(|run| !run.failed_on.is_empty()) {
+            batch.classes.insert(job, Class::Alone(job.id));
+        }
+    }
+
+    /// Removes a run if it is ready.
+    pub fn remove(&mut self, jobs: &JobTable, id: JobId, index: Index) {
+        if !self.ready.remove(&(id, index)) {
+            return;
+        }
+        self.agenda.forget(id, index);
+        if self.has_ready(id) {
+            return;
+        }
+        // The job may have held back others.
+        self.is_due = true;
+        let job = &jobs[&id];
+        if let Some(batch) = self.batch.get_mut(&job.spec.role) {
+            batch.remove(job);
+            if batch.classes.iter().len() == 0 {
+                self.batch.remove(&job.spec.role);
+            }
+        }
+    }
+
+    /// Learns from a batch task that has succeeded, if this leader has seen all of it.
+    pub fn learn(
+        &mut self,
+        jobs: &JobTable,
+        (id, task): (JobId, &Live),
+        ended_at: Millis,
+        changed: &mut Changed,
+    ) {
+        let is_timed = task.seen_whole && task.running_since.is_some();
+        let Some(name) = estimates::name(&jobs[&id]).filter(|_| is_timed) else {
+            return;
+        };
+        if self.estimates.get(&name).is_none() {
+            self.regroup(jobs, &name, true);
+        }
+        let took = task.ran_for(ended_at);
+        if let Some(forgotten) = self.estimates.learn(&name, took, ended_at) {
+            self.regroup(jobs, &forgotten, false);
+            changed.insert(Key::Learnt(forgotten));
+        }
+        changed.insert(Key::Learnt(name));
+    }
+
+    /// Regroups the ready jobs of a name whose measured duration is new, or was forgotten.
+    fn regroup(&mut self, jobs: &JobTable, name: &str, is_measured: bool) {
+        for batch in self.batch.values_mut() {
+            for (id, is_shared) in batch.classes.with_name(name) {
+                let job = &jobs[&id];
+                batch.lanes.insert(job, is_measured);
+                if is_shared {
+                    batch.classes.insert(job, Class::of(job, is_measured));
+                }
+            }
+        }
+    }
+
+    /// Returns the amounts that the leader was last told to keep from frameworks.
+    pub fn booked(&self) -> BTreeMap<AgentId, Vec<Booked>> {
+        (self.demand.as_ref()).map_or_else(BTreeMap::new, |it| it.booked.clone())
+    }
+
+    /// Returns the demand that the leader has to be told, unless it knows it. `seen` is the supply
+    /// on which the whole queue was placed, if any.
+    pub fn announce(
+        &mut self,
+        roles: BTreeSet<Role>,
+        mut booked: BTreeMap<AgentId, Vec<Booked>>,
+        seen: Option<u64>,
+    ) -> Option<Demand> {
+        let seen = seen.or(self.demand.as_ref().map(|before| before.seen));
+        let seen = seen.filter(|_| !roles.is_empty()).unwrap_or(0);
+        if roles.is_empty() {
+            booked.clear();
+        }
+        if faults::is(Fault::KeepAgents) {
+            booked.extend(self.booked());
+        }
+        let demand = Some(Demand {
+            roles,
+            booked,
+            seen,
+        });
+        if demand == self.demand {
+            return None;
+        }
+        self.demand.clone_from(&demand);
+        demand
+    }
+
+    /// Returns the likely duration of a job's runs.
+    pub fn expected(&self, job: &Job) -> Option<DurationMs> {
+        self.estimates.expected(job)
+    }
+
+    /// Returns the ready batch jobs of a role.
+    pub(crate) fn batch_in<'a>(
+        &'a self,
+        role: &str,
+        roles: &Roles,
+    ) -> impl Iterator<Item = &'a BatchJobs> {
+        let all = self.batch.iter();
+        all.filter(move |(named, _)| named.as_deref().unwrap_or(roles.default_role()) == role)
+            .map(|(_, batch)| batch)
+    }
+
+    /// Returns amounts that every ready run needs.
+    pub(crate) fn smallest_demand<'a>(
+        &self,
+        services: impl Iterator<Item = &'a Job>,
+    ) -> Quantities {
+        let services = services.flat_map(Job::specs);
+        let batch = self.batch.values().map(BatchJobs::smallest);
+        let all = batch.chain(services.map(|spec| task::demand(spec)));
+        all.reduce(|one, other| one.least(&other))
+            .unwrap_or_default()
+    }
+}
+
+impl Jobs {
+    pub(crate) fn make_ready(&mut self, id: JobId, index: Index) {
+        if self
+            .jobs
+            .run(id, index)
+            .is_some_and(|run| run.live.is_none())
+            && !self.hold.holds(&self.jobs[&id])
+        {
+            self.queue.insert(&self.jobs[&id], index);
+        }
+    }
+
+    pub(crate) fn ready_services(&self) -> impl Iterator<Item = &Job> {
+        let ids = self.services.ids().iter();
+        ids.filter(|id| self.queue.has_ready(**id))
+            .map(|id| &self.jobs[id])
+    }
+
+    /// Returns the ready runs of a job that are in this role and that `max_running` and
+    /// `stop_first` allow to start. The first run of a gang stands for all of them.
+    pub(crate) fn startable<'a>(
+        &'a self,
+        job: &'a Job,
+        role: &'a str,
+    ) -> impl Iterator<Item = Index> + 'a {
+        let ready = self.queue.ready.range(runs_of(job.id)).map(|it| it.1);
+        let ready = ready.filter(move |index| self.roles.role_of(job.target(*index).0) == role);
+        let is_held = self.jobs.waits_for_exits(job);
+        let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
+        let why = move |index| {
+            self.hold
+                .why_instance_is_held((job, index), &self.services, &self.hosts)
+        };
+        let ready = ready.filter(move |index| why(*index).is_none());
+        let lack = self.sizes.lack_of_space(job);
+        let slots = match lack.stops_all() {
+            true => 0,
+            false => self.live.free_slots(job),
+        };
+        let ready = ready.filter(move |index| lack.of_run(job, *index).is_none());
+        ready.take(if job.spec.gang { slots.min(1) } else { slots })
+    }
+}

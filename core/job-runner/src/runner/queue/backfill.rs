@@ -1,0 +1,96 @@
+//! What the plan remembers from one round to the next.
+//!
+//! Each round derives the plan from the queue and the tasks. This memory only keeps it steady: a
+//! booking that changed its agents or lost its turn in every round would never collect its room.
+//! Nothing here is stored, so a new leader plans afresh.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::{Index, JobId};
+use caprock_model::{AgentId, Millis, Role};
+
+/// The room that a waiting run has booked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Booking {
+    pub job: JobId,
+    /// Its expected start; `None` if it waits for a task whose end is unknown.
+    pub from: Option<Millis>,
+    /// The number of its tasks on each agent. It is empty while the run waits for its role's limit.
+    pub agents: Vec<(AgentId, usize)>,
+}
+
+/// A booking and its history.
+#[derive(Clone, Debug)]
+pub(crate) struct Memo {
+    pub booking: Booking,
+    /// When the run was first booked, and when all agents were last compared for it.
+    pub since: Millis,
+    pub searched_at: Millis,
+    /// The roles of the frameworks that have come before it so far, and of those that it binds.
+    pub ahead: BTreeSet<Role>,
+    pub behind: BTreeSet<Role>,
+    /// Whether it collects resources that are offered to frameworks.
+    pub gathers: bool,
+    /// Whether the last round has made it. A round on a full cluster may need no plan.
+    pub is_current: bool,
+}
+
+/// The part of a round's result that the next one needs.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    pub memos: BTreeMap<(JobId, Index), Memo>,
+    pub senior: Option<JobId>,
+    /// The jobs that wait for resources that are offered to a framework.
+    pub outbid: BTreeSet<JobId>,
+    /// The jobs that have taken such offers, and so begin to wait again.
+    pub rescinding: BTreeSet<JobId>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Agenda {
+    memos: BTreeMap<(JobId, Index), Memo>,
+    /// The first job of the plan. Its role stays first until it has started, whatever the shares
+    /// do.
+    senior: Option<JobId>,
+    outbid_since: BTreeMap<JobId, Millis>,
+}
+
+impl Agenda {
+    pub fn memo(&self, id: JobId, index: Index) -> Option<&Memo> {
+        self.memos.get(&(id, index))
+    }
+
+    pub fn senior(&self) -> Option<JobId> {
+        self.senior
+    }
+
+    /// Returns since when a job has waited for resources that are offered to a framework.
+    pub fn outbid_since(&self, id: JobId) -> Option<Millis> {
+        self.outbid_since.get(&id).copied()
+    }
+
+    /// Returns the bookings of the last round.
+    pub fn bookings(&self) -> impl Iterator<Item = &Booking> {
+        let current = self.memos.values().filter(|memo| memo.is_current);
+        current.map(|memo| &memo.booking)
+    }
+
+    /// Forgets a run that has left the queue.
+    pub fn forget(&mut self, id: JobId, index: Index) {
+        self.memos.remove(&(id, index));
+    }
+
+    /// Takes the notes of a round. One that was cut short has not seen the whole queue.
+    pub fn adopt(&mut self, now: Millis, mut notes: Notes, is_cut: bool) {
+        let still_waits = |id: &JobId| notes.outbid.contains(id) && !notes.rescinding.contains(id);
+        self.outbid_since.retain(|id, _| still_waits(id));
+        for id in notes.outbid {
+            self.outbid_since.entry(id).or_insert(now);
+        }
+        if !is_cut {
+            self.senior = notes.senior;
+            self.memos.values_mut().for_each(|it| it.is_current = false);
+        }
+        self.memos.append(&mut notes.memos);
+    }
+}

@@ -1,0 +1,260 @@
+//! Runs a round when one is due, and turns its decisions into claims, evictions and a demand.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use caprock_allocator::Booked;
+use caprock_jobs::spec::prologue::slurm::node_name;
+use caprock_jobs::timeline::Agent;
+use caprock_jobs::{Index, JobId};
+use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
+use caprock_model::{AgentId, Millis, Resources, Role, sizes};
+use caprock_proto::mesos::v1::offer::{Operation, operation};
+
+use super::need::Allotment;
+use super::round::{self, Start};
+use crate::cluster::Silence;
+use crate::faults::{self, Fault};
+use crate::runner::Jobs;
+use crate::task::{self, Place};
+
+impl Jobs {
+    /// Sets the agents and the quotas.
+    pub fn set_supply(&mut self, supply: Arc<Supply>) {
+        let before = std::mem::replace(&mut self.hosts.supply, supply);
+        self.hosts.have_changed |= before.revision != self.hosts.supply.revision;
+        self.queue
+            .wake_if(before.serial != self.hosts.supply.serial);
+    }
+
+    /// Sets the agents without contact. The caller does that regularly, so it also makes a round
+    /// due for whatever depends on the time alone.
+    pub fn set_silence(&mut self, silence: Silence) {
+        self.hosts.have_changed |= self.hosts.silence != silence;
+        self.hosts.silence = silence;
+        self.queue.wake();
+    }
+
+    /// Returns whether waiting runs have not seen this supply.
+    pub(crate) fn waits_for(&self, supply: &Supply) -> bool {
+        self.queue.is_open()
+            && !self.queue.ready.is_empty()
+            && supply.serial != self.hosts.supply.serial
+    }
+
+    /// Places the queue if anything has changed since the last round.
+    pub(crate) fn place_queue(&mut self, now: Millis) {
+        if !self.queue.needs_round() {
+            return;
+        }
+        if self.queue.ready.is_empty() && self.evictions.lowest_priority().is_none() {
+            self.queue.set_due(false);
+            return self.announce(BTreeMap::new(), true);
+        }
+        let decisions = round::run(self, now);
+        let mut is_complete = !decisions.is_cut;
+        (self.queue.agenda).adopt(now, decisions.notes, decisions.is_cut);
+        let mut claims = Claims::default();
+        for start in decisions.starts {
+            let first = self.jobs.get(&start.job).zip(start.tasks.first());
+            if first.is_some_and(|(job, task)| self.sizes.may_launch_now(job, task.0)) {
+                self.launch(now, start, &mut claims);
+            } else {
+                is_complete = false;
+                break;
+            }
+        }
+        self.outbox
+            .claims
+            .extend(claims.all.into_iter().map(JobCall::Claim));
+        let mut booked = decisions.booked;
+        if decisions.is_cut {
+            self.evictions.claimants.extend(decisions.claimants);
+            booked.extend(self.queue.booked());
+        } else {
+            self.evictions.claimants = decisions.claimants;
+        }
+        // A role that the framework does not have yet is placed when it has been added.
+        let lacks_roles = self.add_roles();
+        self.queue.set_due(!is_complete || lacks_roles);
+        self.announce(booked, is_complete);
+        for (run, eviction) in decisions.evictions {
+            self.evict_with_gang(now, run, &eviction);
+        }
+    }
+
+    /// Tells the leader what the queue waits for, unless it knows that.
+    fn announce(&mut self, booked: BTreeMap<AgentId, Vec<Booked>>, has_seen_all: bool) {
+        let (roles, seen) = (self.waiting_roles(), self.hosts.supply.serial);
+        let demand = (self.queue).announce(roles, booked, has_seen_all.then_some(seen));
+        self.outbox.claims.extend(demand.map(JobCall::Demand));
+    }
+
+    fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
+        let job = &mut self.jobs[&start.job];
+        let (is_gang, mut variables) = (job.spec.gang, Vec::new());
+        if is_gang {
+            let number = job.attempt().number;
+            job.runs.iter_mut().for_each(|run| run.ended = number);
+            let hosts = start.tasks.iter().filter_map(|it| self.hosts.get(&it.1));
+            let hosts: Vec<&str> = hosts.map(|host| host.address()).collect();
+            let ports = start
+                .tasks
+                .iter()
+                .filter_map(|it| task::first_port(&job.spec, &it.2.resources));
+            let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
+            variables.push(("CAPROCK_GANG_HOSTS", hosts.join(",")));
+            variables.push(("CAPROCK_GANG_PORTS", ports.join(",")));
+        }
+        let count = start.tasks.len() - usize::from(is_gang && faults::is(Fault::SplitGangs));
+        let claim = claims.of(&start, is_gang);
+        for (index, agent, allotment) in start.tasks.into_iter().take(count) {
+            let share = claim.shares.entry(agent.clone()).or_default();
+            self.launch_task(
+                now,
+                (start.job, index),
+                (&agent, share),
+                allotment,
+                &variables,
+            );
+        }
+    }
+
+    /// Adds the task of a run to the share of its agent, with these further environment variables.
+    fn launch_task(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        (agent, share): (&AgentId, &mut Share),
+        allotment: Allotment,
+        variables: &[(&str, String)],
+    ) {
+        let (job, run) = (&self.jobs[&id], &self.jobs[(id, index)]);
+        let host = self.hosts.get(agent).expect("the round has chosen it");
+        let spec = Arc::clone(job.target(index).0);
+        let place = Place {
+            job: id,
+            index,
+            number: run.next_number().max(self.hold.first_number(id)),
+        };
+        let at = Agent {
+            id: agent.to_string(),
+            address: host.stock.address.to_string(),
+        };
+        let Allotment {
+            claimed,
+            resources,
+            volumes,
+        } = allotment;
+        let mut info = task::info(job, &place, agent, &resources);
+        task::add_variables(&mut info, variables);
+        self.secrets.stamp(&spec, &mut info);
+        if spec.slurm.is_some() {
+            task::add_variables(&mut info, &[node_name(host.hostname())]);
+        }
+        let (live, operation) = if spec.sidecars.is_empty() {
+            info.resources.extend(volumes.resources);
+            self.sizes.count_launch(job, sizes::of(&info));
+            let live = task::live((&info, &Resources::new()), &place, at, now);
+            let task_infos = vec![info];
+            (live, launch(operation::Launch { task_infos }))
+        } else {
+            let run = (job, &place, self.framework_id());
+            let group = task::group::launch(run, info, &resources, volumes.resources);
+            let Some(group) = group else { return };
+            let Some((main, sidecars)) = group.task_group.tasks.split_last() else {
+                return;
+            };
+            let sidecars =
+                (sidecars.iter()).fold(Resources::new(), |sum, it| sum + &task::resources_of(it));
+            let live = task::live((main, &sidecars), &place, at, now);
+            self.sizes.count_launch(job, sizes::of(&group));
+            (live, launch_group(group))
+        };
+        share.resources += claimed;
+        share.operations.extend(volumes.operations);
+        share.operations.push(operation);
+        if spec.is_stateful() {
+            let instance = (&*spec, index, self.roles.role_of(&spec));
+            (self.services.volumes).claim_agent(&self.hosts, instance, agent, &mut self.changed);
+        }
+        self.dequeue(id, index);
+        self.live.insert((id, index));
+        self.evictions.note_task(id, &live);
+        let run = &mut self.jobs[(id, index)];
+        (run.live, run.not_before) = (Some(live), None);
+    }
+
+    /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so
+    /// their IDs stay unused. The next round waits until the supply has changed.
+    pub fn claim_refused(&mut self, tasks: &[String]) {
+        let was_due = self.queue.needs_round();
+        for id in tasks
+            .iter()
+            .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))
+        {
+            let Some(Place { job, index, .. }) = self.jobs.place(id) else {
+                continue;
+            };
+            self.wake_service(job);
+            let Some(run) = self.jobs.run_mut(job, index) else {
+                continue;
+            };
+            run.previous.retain(|it| it.task != *id);
+            if run.live.take_if(|it| it.task == *id).is_some() {
+                self.live.remove(&(job, index));
+                self.make_ready(job, index);
+            }
+        }
+        self.announce(self.queue.booked(), true);
+        self.queue.set_due(was_due);
+    }
+}
+
+/// The claims of one round. Single tasks share one with the others of their role on their agent.
+#[derive(Default)]
+struct Claims {
+    all: Vec<ResourceClaim>,
+    shared: BTreeMap<(Role, AgentId), usize>,
+}
+
+impl Claims {
+    fn of(&mut self, start: &Start, is_gang: bool) -> &mut ResourceClaim {
+        let agent = start
+            .tasks
+            .first()
+            .filter(|_| !is_gang && !start.takes_any_offer)
+            .map(|it| it.1.clone());
+        let at = match agent {
+            Some(agent) => *self
+                .shared
+                .entry((start.role.clone(), agent))
+                .or_insert(self.all.len()),
+            None => self.all.len(),
+        };
+        if at == self.all.len() {
+            self.all.push(ResourceClaim {
+                role: start.role.clone(),
+                shares: BTreeMap::new(),
+                takes_any_offer: start.takes_any_offer,
+            });
+        }
+        &mut self.all[at]
+    }
+}
+
+fn launch(launch: operation::Launch) -> Operation {
+    Operation {
+        r#type: Some(operation::Type::Launch as i32),
+        launch: Some(launch),
+        ..Operation::default()
+    }
+}
+
+fn launch_group(group: operation::LaunchGroup) -> Operation {
+    Operation {
+        r#type: Some(operation::Type::LaunchGroup as i32),
+        launch_group: Some(group),
+        ..Operation::default()
+    }
+}

@@ -1,0 +1,129 @@
+//! What a waiting job can expect: its place in the queue, its start, and what is in its way.
+//!
+//! The starts come from a *forecast*: a round that is not carried out, and that books room for the
+//! runs behind the first ones too. It is made only on request.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use caprock_jobs::JobId;
+use caprock_model::{Millis, Role};
+
+use super::round::{self, Forecast, Key};
+use crate::job::Job;
+use crate::runner::{Booking, Explainer, Jobs, runs_of};
+
+/// What a waiting job can expect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outlook {
+    /// Its place among the waiting jobs of its role. 1 is the next.
+    pub position: usize,
+    /// When its next task is expected to start, on the steady clock. It is `None` if that depends
+    /// on a task whose end is unknown, or if the job is too far back.
+    pub expected_start: Option<Millis>,
+    /// Whether it is the first job of the plan, which only work that outranks it can delay.
+    pub is_first: bool,
+    pub obstacle: Option<Obstacle>,
+}
+
+/// What keeps a job from starting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A job that is ahead of it has booked the room.
+    Ahead(JobId),
+    /// It waits for a task of this job to end.
+    Running(JobId),
+    /// The quota limit of this role.
+    Limit(Role),
+    /// The guarantee of this role.
+    Guarantee(Role),
+    /// The maintenance window of the agent with this host name.
+    Maintenance(String),
+    /// It waits for the tasks or the offers of frameworks.
+    Frameworks,
+}
+
+/// Gives the outlook of any number of jobs, and makes each part of it at most twice.
+pub(crate) struct Outlooks<'a> {
+    jobs: &'a Jobs,
+    /// The keys of the waiting jobs of each role, in order.
+    orders: RefCell<BTreeMap<&'a str, Vec<Key>>>,
+    keys: RefCell<Option<round::Keys<'a>>>,
+    forecast: RefCell<Option<Forecast>>,
+}
+
+impl<'a> Outlooks<'a> {
+    pub fn new(jobs: &'a Jobs) -> Self {
+        Self {
+            jobs,
+            orders: RefCell::default(),
+            keys: RefCell::default(),
+            forecast: RefCell::default(),
+        }
+    }
+
+    pub fn of(&self, id: JobId) -> Option<Outlook> {
+        let (jobs, now) = (self.jobs, self.jobs.clock.now());
+        let (_, index) = jobs.queue.ready.range(runs_of(id)).next()?;
+        let job: &'a Job = &jobs.jobs[&id];
+        let role = jobs.roles.role_of(job.target(*index).0);
+        let (mut keys, mut orders) = (self.keys.borrow_mut(), self.orders.borrow_mut());
+        let keys = keys.get_or_insert_with(|| round::Keys::new(jobs, now));
+        let order = orders.entry(role).or_insert_with(|| keys.order_of(role));
+        let own = keys.of(job, *index).of_job();
+        let position = 1 + order.partition_point(|key| *key < own);
+        let mut outlook = Outlook {
+            position,
+            expected_start: None,
+            is_first: false,
+            obstacle: None,
+        };
+        let mut forecast = self.forecast.borrow_mut();
+        if position <= round::FORECAST_DEPTH && jobs.queue.is_open() {
+            // The first forecast ends at its job, because most requests are about one job.
+            match &*forecast {
+                None => *forecast = Some(round::forecast(jobs, now, Some(id))),
+                Some(it) if it.is_partial && !it.starts.contains_key(&id) => {
+                    *forecast = Some(round::forecast(jobs, now, None));
+                }
+                Some(_) => {}
+            }
+        }
+        match forecast
+            .as_ref()
+            .and_then(|it| Some((it, it.starts.get(&id)?)))
+        {
+            Some((forecast, (start, obstacle))) => {
+                (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());
+                // Behind runs that wait for a limit, rounds may have put another job first.
+                let senior = jobs.queue.agenda.senior();
+                outlook.is_first = forecast.senior == Some(id) && senior.is_none_or(|it| it == id);
+            }
+            None => outlook.obstacle = self.first_booked(order, own).map(Obstacle::Ahead),
+        }
+        Some(outlook)
+    }
+
+    /// Returns the job that the forecast's end is behind: the first of the plan, or of the role.
+    fn first_booked(&self, order: &[Key], own: Key) -> Option<JobId> {
+        let (queue, first) = (&self.jobs.queue, order.first().filter(|key| **key < own)?);
+        let senior = queue.agenda.senior();
+        let senior = senior.filter(|id| *id != own.job && queue.has_ready(*id));
+        Some(senior.unwrap_or(first.job))
+    }
+}
+
+impl Jobs {
+    /// Returns the outlook of every job that waits for resources.
+    pub fn outlooks(&self) -> BTreeMap<JobId, Outlook> {
+        let explainer = Explainer::new(self);
+        let each = self.jobs.values();
+        each.filter_map(|job| Some((job.id, explainer.outlook(job)?)))
+            .collect()
+    }
+
+    /// Returns the plan of the last round.
+    pub fn bookings(&self) -> impl Iterator<Item = &Booking> {
+        self.queue.agenda.bookings()
+    }
+}

@@ -1,0 +1,438 @@
+//! Books the earliest room for a run that cannot start, so that it does not starve.
+//!
+//! The run needs its quota and its agents at the same time. One that waits for its own role's limit
+//! books only that limit, so that it keeps nothing from other roles. One that would not fit even
+//! after all batch tasks books nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::{Index, JobId};
+use caprock_model::{DurationMs, Millis};
+
+use super::Round;
+use super::amounts::Amounts;
+use super::profile::{Ask, Profile};
+use super::search::Search;
+use super::timetable::{Entry, Pool, Reserved, UNKNOWN};
+use crate::cluster::Host;
+use crate::job::Job;
+use crate::runner::queue::backfill::Memo;
+use crate::runner::queue::classes::Class;
+use crate::runner::queue::need::{Form, Need};
+use crate::runner::{Booking, Obstacle};
+use crate::task;
+
+/// How often a booking is compared with all other agents. In a larger cluster the interval grows
+/// with each agent, so that the cost of a waiting queue does not.
+const SEARCH_INTERVAL: DurationMs = DurationMs::from_secs(1);
+const SEARCH_MS_PER_AGENT: i64 = 5;
+/// A round searches all agents for no further run once it has examined this many.
+const EXAMINATIONS_MAX: usize = 60_000;
+
+/// Runs of one shape compete for the same room. Only the first of them books any, because the
+/// others cannot start before it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape<'a> {
+    role: &'a str,
+    priority: i32,
+    is_preemptible: bool,
+    demand: Amounts,
+    constraints: &'a [String],
+    /// The job if it is unlike any other, and the run if that is tied to an agent.
+    special: Option<(JobId, Option<Index>)>,
+}
+
+/// Why a run books room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It waits for tasks to end, or briefly for an offer.
+    Wait,
+    /// It waits for tasks to end, because a framework keeps the offer that it could have used.
+    Bypass,
+    /// It needs the offers of frameworks, which are never all answered at the same time.
+    Gather,
+    /// It is a gang whose next attempt is due at this time.
+    Retry(Millis),
+}
+
+/// The earliest time at which an agent may have room, whether its GPUs would be stranded, and its
+/// ID. Further bookings only make these times later, so the next run of a shape can reuse them.
+pub(super) type Prospects<'a> = BTreeMap<Shape<'a>, BTreeSet<(Millis, bool, &'a str)>>;
+
+/// The agents for a run, each with its number of tasks.
+struct Choice<'a> {
+    at: Millis,
+    agents: Vec<(Host<'a>, usize)>,
+    /// Whether the time follows from time limits alone.
+    is_certain: bool,
+}
+
+impl Choice<'_> {
+    fn without_agents(at: Millis) -> Self {
+        Self {
+            at,
+            agents: Vec::new(),
+            is_certain: at < UNKNOWN,
+        }
+    }
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn shape(&self, job: &'a Job, index: Index) -> Shape<'a> {
+        let spec = job.target(index).0;
+        let is_special = job.is_service() || Class::is_special(spec);
+        Shape {
+            role: self.jobs.roles.role_of(spec),
+            priority: spec.priority,
+            is_preemptible: spec.preemptible,
+            demand: Amounts::of(&task::demand(spec)),
+            constraints: &spec.constraints,
+            special: is_special.then(|| (job.id, self.jobs.pin(job, index).map(|_| index))),
+        }
+    }
+
+    /// Books room for a run, and returns whether there is any.
+    pub(super) fn book(&mut self, search: &Search<'a>, purpose: Purpose) -> bool {
+        let (need, party, jobs) = (&search.need, &search.party, self.jobs);
+        let memo = jobs.queue.agenda.memo(need.job.id, need.index);
+        let (demand, form) = (Amounts::of(&need.demand), self.form_to_book(search));
+        let mut ask = Ask {
+            need,
+            party,
+            demand,
+            offers: (purpose == Purpose::Bypass).then_some(&search.yielding),
+            form,
+            not_before: self.now,
+        };
+        if let Purpose::Retry(at) = purpose {
+            ask.not_before = at.max(self.now);
+        }
+        let total = demand.times(need.tasks);
+        let pools = if form == Form::Borrowed {
+            Vec::new()
+        } else {
+            self.pools(party)
+        };
+        let (mut is_limited, mut cause) = (false, None);
+        for (pool, profile) in &pools {
+            let entries = self
+                .timetable
+                .pools
+                .get(pool)
+                .map_or(&[][..], Vec::as_slice);
+            let first =
+                (self.openings((profile, entries), None, (party, form, total), self.now)).next();
+            let Some((at, _)) = first else {
+                self.foretell(search, None, self.obstacle_in(pool));
+                return false;
+            };
+            is_limited |= at > self.now && matches!(pool, Pool::Limit(_));
+            if at > ask.not_before {
+                (ask.not_before, cause) = (at.min(UNKNOWN), self.obstacle_in(pool));
+            }
+        }
+        // Later runs of its role may have filled the limit, but only until the time that it booked.
+        let has_agents = !is_limited || memo.is_some_and(|it| !it.booking.agents.is_empty());
+        let chosen = match has_agents {
+            true => self.choose_agents(&ask, memo),
+            false => {
+                let fits =
+                    self.fits_at_last(need, |host| self.attainable_beside_services(need, host));
+                fits.then(|| (Choice::without_agents(ask.not_before), self.now))
+            }
+        };
+        let Some((choice, searched_at)) = chosen else {
+            self.foretell(search, None, None);
+            return false;
+        };
+        let from = choice.at.min(UNKNOWN);
+        let profiles = choice
+            .agents
+            .iter()
+            .map(|(host, _)| self.profile(&ask, *host));
+        let profiles: Vec<Profile> = profiles.flatten().collect();
+        if choice.at > ask.not_before {
+            let mut agents = choice.agents.iter().zip(&profiles);
+            let last = agents.find_map(|((host, _), it)| self.cause_on(*host, it, choice.at));
+            cause = last.or(cause);
+        }
+        cause = cause.or((purpose == Purpose::Gather).then_some(Obstacle::Frameworks));
+
+        let agents = choice.agents;
+        let booking = self.timetable.bookings.len();
+        let mut all = profiles
+            .iter()
+            .chain(pools.iter().map(|(_, profile)| profile));
+        self.timetable.bookings.push(Reserved {
+            party: party.clone(),
+            form,
+            from,
+            is_overdue: from == UNKNOWN && all.any(|it| it.is_overdue),
+            fixed_ports: need.fixed_ports.clone(),
+        });
+        let entry = |amounts, profile: &Profile| Entry {
+            booking,
+            amounts,
+            margin: profile.at(from) - amounts,
+        };
+        for ((host, tasks), profile) in agents.iter().zip(&profiles) {
+            let amounts = demand.times(*tasks);
+            self.charge_agent((party, form), (*host, from), |_| amounts);
+            let entries = self.timetable.agents.entry(host.id.as_str()).or_default();
+            entries.push(entry(amounts, profile));
+        }
+        if form == Form::Regular {
+            self.charge_pools(party, from, total);
+        }
+        let mut headroom = Amounts::default();
+        for (pool, profile) in pools {
+            if matches!(pool, Pool::Headroom(_)) {
+                // The allocator keeps the unmet guarantee of the run's own role anyway.
+                let owed = Amounts::of(&self.accounts.missing(&need.role));
+                headroom = (total - owed - profile.released_until(from)).positive();
+            }
+            if has_agents || matches!(pool, Pool::Limit(_)) {
+                let entries = self.timetable.pools.entry(pool).or_default();
+                entries.push(entry(total, &profile));
+            }
+        }
+        let is_retry = matches!(purpose, Purpose::Retry(_));
+        if !jobs.rules().backfill && !need.job.is_service() && !is_retry {
+            self.keep_strict_order(booking, need);
+        }
+        if has_agents {
+            self.decisions.notes.senior.get_or_insert(need.job.id);
+            if self.has_rival_roles {
+                let planned = self.planned.get_or_insert_with(|| self.accounts.clone());
+                planned.expect(&need.role, &need.total());
+            }
+        }
+        self.foretell(search, Some(from), cause);
+        let agents = agents.iter().map(|(host, tasks)| (host.id.clone(), *tasks));
+        let mut memo = Memo {
+            booking: Booking {
+                job: need.job.id,
+                from: (from < UNKNOWN).then_some(from),
+                agents: agents.collect(),
+            },
+            since: memo.map_or(self.now, |it| it.since),
+            searched_at,
+            ahead: memo.map(|it| it.ahead.clone()).unwrap_or_default(),
+            behind: memo.map(|it| it.behind.clone()).unwrap_or_default(),
+            gathers: purpose == Purpose::Gather,
+            is_current: true,
+        };
+        if form == Form::Regular && self.forecast.is_none() {
+            self.bind_frameworks(search, &mut memo, is_retry, headroom);
+        }
+        (self.decisions.notes.memos).insert((need.job.id, need.index), memo);
+        true
+    }
+
+    /// Returns `Borrowed` if quota leaves a run only the idle resources that agents lend.
+    fn form_to_book(&self, search: &Search<'a>) -> Form {
+        let (need, mut hosts) = (&search.need, self.jobs.hosts.iter());
+        let shortages = || {
+            self.accounts
+                .shortages(&need.role, &need.total(), &search.yielding)
+        };
+        let borrows = need.job.forms().contains(&Form::Borrowed)
+            && !shortages().is_empty()
+            && *(self.lends).get_or_init(|| hosts.any(|it| it.stock.vacancy.lending.lends_idle));
+        if borrows {
+            Form::Borrowed
+        } else {
+            Form::Regular
+        }
+    }
+
+    fn obstacle_in(&self, pool: &Pool) -> Option<Obstacle> {
+        match pool {
+            Pool::Limit(role) => Some(Obstacle::Limit(role.clone())),
+            Pool::Headroom(own) => {
+                let mut others = self.accounts.guaranteed().map(|(role, _)| role);
+                let owed = others.find(|it| *it != own && !self.accounts.missing(it).is_empty());
+                owed.cloned().map(Obstacle::Guarantee)
+            }
+        }
+    }
+
+    fn cause_on(&self, host: Host<'_>, profile: &Profile, at: Millis) -> Option<Obstacle> {
+        let window = self.window_of(host).filter(|(_, until)| *until == at);
+        let window = window.map(|_| Obstacle::Maintenance(host.hostname().to_owned()));
+        window.or_else(|| profile.cause(at))
+    }
+
+    /// Lets no later batch run of the role use an agent that this one could use.
+    fn keep_strict_order(&mut self, booking: usize, need: &Need<'a>) {
+        let shape = self.shape(need.job, need.index);
+        let mut strict = std::mem::take(&mut self.timetable.strict);
+        match strict
+            .iter_mut()
+            .find(|(_, it)| self.shape(it.job, it.index) == shape)
+        {
+            Some((earlier, _)) => *earlier = booking,
+            None => strict.push((booking, Need::new(self.jobs, need.job, need.index))),
+        }
+        self.timetable.strict = strict;
+    }
+
+    /// Returns the agents for a run, and when all agents were last compared for it.
+    fn choose_agents(
+        &mut self,
+        ask: &Ask<'_, 'a>,
+        memo: Option<&Memo>,
+    ) -> Option<(Choice<'a>, Millis)> {
+        let (hosts, now) = (&self.jobs.hosts, self.now);
+        let before = memo.and_then(|memo| {
+            let agents = memo
+                .booking
+                .agents
+                .iter()
+                .filter_map(|(id, _)| hosts.get(id));
+            Some((self.gather(ask, agents)?, memo))
+        });
+        let is_exhausted = self.examinations.get() > EXAMINATIONS_MAX;
+        let Some((before, memo)) = before else {
+            return (!is_exhausted)
+                .then(|| self.search_agents(ask))?
+                .map(|it| (it, now));
+        };
+        let has_slipped = memo
+            .booking
+            .from
+            .is_some_and(|from| before.at > from.max(now));
+        let interval = DurationMs(SEARCH_MS_PER_AGENT * hosts.supply.agents.size() as i64);
+        let is_due = now >= memo.searched_at + interval.max(SEARCH_INTERVAL);
+        if is_exhausted || !(has_slipped || is_due) {
+            return Some((before, memo.searched_at));
+        }
+        // A move gives up the room that the run has collected. On estimates, it therefore has to
+        // gain more the longer the run has waited, so that wrong ones cannot move it for ever.
+        let wait = |at: Millis| at.since(if at < UNKNOWN { now } else { UNKNOWN }).0;
+        let is_better = |other: &Choice<'_>| {
+            let gain = wait(before.at) - wait(other.at);
+            other.at < before.at && (other.is_certain || gain > now.since(memo.since).0 / 2)
+        };
+        let better = self.search_agents(ask).filter(is_better);
+        Some((better.unwrap_or(before), now))
+    }
+
+    /// Returns the agents that have room for a run first.
+    fn search_agents(&mut self, ask: &Ask<'_, 'a>) -> Option<Choice<'a>> {
+        let (need, hosts) = (ask.need, &self.jobs.hosts);
+        if let Some(only) = need.only {
+            return self.gather(ask, hosts.get(only).into_iter());
+        }
+        if need.tasks > 1 {
+            return self.gather(ask, hosts.iter());
+        }
+        let shape = self.shape(need.job, need.index);
+        let mut prospects = self.prospects.remove(&shape).unwrap_or_else(|| {
+            let prospect = |host: Host<'a>| {
+                let at = self.profile(ask, host)?.first_fit(ask.demand)?;
+                let strands_gpus = need.spec.gpus == 0 && !host.stock.total.gpus().is_zero();
+                Some((at, strands_gpus, host.id.as_str()))
+            };
+            hosts.iter().filter_map(prospect).collect()
+        });
+        let (mut best, mut examined): (Option<Choice<'a>>, _) = (None, Vec::new());
+        while let Some((at, strands_gpus, id)) = prospects.first().copied()
+            && best
+                .as_ref()
+                .is_none_or(|best| at.max(ask.not_before) < best.at)
+        {
+            prospects.pop_first();
+            let host = hosts.get(id);
+            let profile = host.and_then(|host| self.profile(ask, host));
+            let at = profile.and_then(|it| it.first_fit(ask.demand));
+            examined.extend(at.map(|at| (at, strands_gpus, id)));
+            let here = self.gather(ask, host.into_iter());
+            best = best.into_iter().chain(here).min_by_key(|choice| choice.at);
+        }
+        prospects.extend(examined);
+        self.prospects.insert(shape, prospects);
+        best
+    }
+
+    /// Returns the first time at which these agents have room for all tasks of a run.
+    fn gather(
+        &self,
+        ask: &Ask<'_, 'a>,
+        hosts: impl Iterator<Item = Host<'a>>,
+    ) -> Option<Choice<'a>> {
+        let need = ask.need;
+        let most = if need.is_exclusive() { 1 } else { need.tasks };
+        let (mut agents, mut changes) = (Vec::new(), Vec::new());
+        for host in hosts {
+            let Some(profile) = self.profile(ask, host) else {
+                continue;
+            };
+            let (room, run) = (
+                (&profile, self.entries_on(host)),
+                (ask.party, ask.form, ask.demand),
+            );
+            let openings = self.openings(room, Some(host), run, ask.not_before);
+            // A single task takes the first opening.
+            let openings = openings.take(if need.tasks == 1 { 1 } else { usize::MAX });
+            changes.extend(openings.map(|(at, slots)| (at, agents.len(), slots.min(most))));
+            agents.push((host, profile.is_certain));
+        }
+        changes.sort_unstable();
+        // This has the number of tasks that fit on each agent, and since when any has.
+        let (mut open, mut sum) = (BTreeMap::<usize, (usize, Millis)>::new(), 0);
+        let mut groups = changes.chunk_by(|one, other| one.0 == other.0);
+        let last = groups.find(|group| {
+            for (at, agent, slots) in group.iter().copied() {
+                let (before, since) = open.remove(&agent).unwrap_or((0, at));
+                sum = sum - before + slots;
+                open.extend((slots > 0).then_some((agent, (slots, since))));
+            }
+            sum >= need.tasks
+        })?;
+        let mut open = Vec::from_iter(open);
+        open.sort_by_key(|(agent, (_, since))| (need.penalty(agents[*agent].0).failed, *since));
+        let mut choice = Choice::without_agents(last[0].0);
+        let mut missing = need.tasks;
+        for (agent, (slots, _)) in open {
+            let (tasks, (host, is_certain)) = (slots.min(missing), agents[agent]);
+            if tasks > 0 {
+                choice.agents.push((host, tasks));
+                (choice.is_certain, missing) = (choice.is_certain && is_certain, missing - tasks);
+            }
+        }
+        Some(choice)
+    }
+
+    /// Returns whether a run could book agents, at much less cost than booking them.
+    pub(super) fn could_book(&self, job: &'a Job, index: Index) -> bool {
+        let agenda = &self.jobs.queue.agenda;
+        let has_agents = |memo: &Memo| !memo.booking.agents.is_empty();
+        if agenda.senior() == Some(job.id) && agenda.memo(job.id, index).is_some_and(has_agents) {
+            return true;
+        }
+        let (need, offers) = (Need::new(self.jobs, job, index), BTreeSet::new());
+        let shortages = self.accounts.shortages(&need.role, &need.total(), &offers);
+        if shortages.iter().any(|it| it.is_limit)
+            || (job.spec.gang && !self.jobs.queue.is_assembled(job))
+        {
+            return false;
+        }
+        self.fits_at_last(&need, |host| self.attainable(&need, host))
+    }
+
+    /// Returns whether all tasks of a run fit, if each agent has these amounts.
+    fn fits_at_last(&self, need: &Need<'_>, amounts: impl Fn(Host<'_>) -> Amounts) -> bool {
+        let (demand, mut slots) = (Amounts::of(&need.demand), 0);
+        let most = if need.is_exclusive() { 1 } else { need.tasks };
+        let mut hosts = self
+            .jobs
+            .hosts
+            .iter()
+            .filter(|it| it.is_usable() && need.suits(*it));
+        hosts.any(|host| {
+            slots += amounts(host).slots(demand).min(most);
+            slots >= need.tasks
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! When the tasks of jobs give their resources back.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use caprock_model::{DurationMs, Millis, Resources};
+
+use super::timetable::{NEVER, Party, UNKNOWN};
+use crate::cluster::Host;
+use crate::job::{Job, Live};
+use crate::runner::Jobs;
+use crate::runner::queue::estimates::{Length, grace};
+
+/// What is known about the end of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Basis {
+    Certain,
+    Estimated,
+    /// It has exceeded its estimate.
+    Overdue,
+}
+
+/// A task and its end.
+#[derive(Debug)]
+pub(super) struct Holding<'a> {
+    pub job: &'a Job,
+    pub resources: Cow<'a, Resources>,
+    pub end: Millis,
+    pub basis: Basis,
+    pub is_killed: bool,
+    /// Whether this round has placed it, so that the supply does not show it.
+    pub is_new: bool,
+}
+
+/// Returns a time that stands for an unknown end. Such times only rank the agents that a run could
+/// wait for: a task that has run, or been overdue, for long is likely to take long.
+pub(super) fn guess(age: DurationMs) -> Millis {
+    UNKNOWN + DurationMs(1) + age
+}
+
+/// The tasks on each agent.
+pub(super) struct Ends<'a> {
+    jobs: &'a Jobs,
+    now: Millis,
+    /// The running tasks. They are sorted by agent when a run first books room.
+    running: OnceCell<BTreeMap<&'a str, Vec<Holding<'a>>>>,
+    new: BTreeMap<&'a str, Vec<Holding<'a>>>,
+}
+
+impl<'a> Ends<'a> {
+    pub fn new(jobs: &'a Jobs, now: Millis) -> Self {
+        Self {
+            jobs,
+            now,
+            running: OnceCell::new(),
+            new: BTreeMap::new(),
+        }
+    }
+
+    pub fn on(&self, host: Host<'_>) -> impl Iterator<Item = &Holding<'a>> + Clone + use<'_, 'a> {
+        let [running, new] = [self.running(), &self.new].map(|all| all.get(host.id.as_str()));
+        running.into_iter().chain(new).flatten()
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Holding<'a>> {
+        self.running().values().chain(self.new.values()).flatten()
+    }
+
+    /// Adds a task that the round has placed.
+    pub fn add(&mut self, start: Millis, run: &Party<'a>, host: Host<'a>, claimed: &Resources) {
+        let end = match run.length.span() {
+            _ if run.job.is_service() => NEVER,
+            Some(span) => start + span,
+            None => guess(DurationMs::ZERO),
+        };
+        self.new.entry(host.id.as_str()).or_default().push(Holding {
+            job: run.job,
+            resources: Cow::Owned(claimed.clone()),
+            end,
+            basis: basis(run.length),
+            is_killed: false,
+            is_new: true,
+        });
+    }
+
+    fn running(&self) -> &BTreeMap<&'a str, Vec<Holding<'a>>> {
+        self.running.get_or_init(|| {
+            let jobs = self.jobs;
+            let batch = jobs
+                .live
+                .batch_tasks(&jobs.jobs)
+                .map(|(job, _, task)| (job, task));
+            let services = jobs.services.ids().iter().map(|id| &jobs.jobs[id]);
+            let instances = services.flat_map(|job| job.live().map(move |task| (job, task)));
+            let mut running: BTreeMap<&'a str, Vec<Holding<'a>>> = BTreeMap::new();
+            for (job, task) in batch.chain(instances) {
+                let holding = self.holding(job, task);
+                running.entry(&task.agent.id).or_default().push(holding);
+            }
+            running
+        })
+    }
+
+    fn holding(&self, job: &'a Job, task: &'a Live) -> Holding<'a> {
+        let (now, estimates) = (self.now, &self.jobs.queue.estimates);
+        let length = estimates.length_within(job, job.time_limit_of(task));
+        let (mut end, mut basis) = match (length.end_of(task), basis(length)) {
+            _ if job.is_service() => (NEVER, Basis::Certain),
+            (Some(end), basis) if end >= now || basis == Basis::Certain => (end.max(now), basis),
+            (Some(end), _) => (guess(now - end), Basis::Overdue),
+            (None, basis) => (guess(now.since(task.launched_at)), basis),
+        };
+        if task.killed.is_some() && end > now + grace(&job.spec) {
+            (end, basis) = (now + grace(&job.spec), Basis::Certain);
+        }
+        Holding {
+            job,
+            resources: Cow::Borrowed(&task.resources),
+            end,
+            basis,
+            is_killed: task.killed.is_some(),
+            is_new: false,
+        }
+    }
+}
+
+fn basis(length: Length) -> Basis {
+    match length {
+        Length::Limited(_) => Basis::Certain,
+        Length::Declared(_) | Length::Measured(_) | Length::Unknown => Basis::Estimated,
+    }
+}

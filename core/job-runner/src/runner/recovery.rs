@@ -1,0 +1,6 @@
+//! How a new leader continues from the records, also after a downtime or a restore.
+
+pub(super) mod downtime;
+mod last_known;
+pub(super) mod load;
+pub(super) mod quarantine;

@@ -1,0 +1,10 @@
+//! The requests that submit and change jobs. [`super::access`] has authorized them.
+
+pub(super) mod actions;
+mod after;
+mod arrays;
+pub(super) mod assignments;
+mod names;
+mod private_locks;
+pub(super) mod submit;
+mod warnings;

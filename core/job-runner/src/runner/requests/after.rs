@@ -1,0 +1,171 @@
+//! Finds the jobs that a submitted job waits for.
+
+use std::collections::BTreeMap;
+
+use caprock_jobs::JobId;
+use caprock_jobs::spec::{Awaited, Spec};
+use caprock_model::team;
+
+use super::submit::invalid;
+use crate::job::{Dependency, Job, Phase, Readiness};
+use crate::runner::{JobTable, Refusal};
+
+/// The jobs of a submission, which can wait for each other.
+pub(crate) struct Siblings<'a> {
+    pub specs: &'a [Spec],
+    pub ids: &'a [JobId],
+    /// The positions of the jobs, by qualified name.
+    pub positions: &'a BTreeMap<String, Vec<usize>>,
+    pub principal: Option<&'a str>,
+}
+
+impl Siblings<'_> {
+    /// Returns the nearest earlier job with a name, or else the next one.
+    fn find(&self, at: usize, name: &str) -> Option<usize> {
+        let all = (self.positions).get(&team::resolve(name, self.specs[at].team()))?;
+        let (earlier, later) = all.split_at(all.partition_point(|other| *other < at));
+        let next = later.iter().find(|other| **other != at);
+        earlier.last().or(next).copied()
+    }
+}
+
+impl JobTable {
+    /// Resolves the dependencies of all jobs of a submission.
+    pub(crate) fn dependencies(
+        &self,
+        siblings: &Siblings<'_>,
+    ) -> Result<Vec<Vec<Dependency>>, Refusal> {
+        let all = (0..siblings.specs.len()).map(|at| self.resolve(at, siblings));
+        let all: Vec<Vec<Dependency>> = all.collect::<Result<_, _>>()?;
+        if let Some(at) = find_cycle(siblings.ids, &all) {
+            let text = "the dependencies form a cycle, so it could never start; remove one of them";
+            return Err(invalid(&siblings.specs[at], "after", text.to_owned()));
+        }
+        Ok(all)
+    }
+
+    /// Returns the number of the deployment that the next change of a service begins.
+    pub(crate) fn next_deployment(&self, id: JobId) -> u32 {
+        self.get(&id).map_or(1, |job| job.deployments.next_number())
+    }
+
+    /// Resolves the `after` field of one job. A name means a job of the same submission, or else
+    /// the newest job that already exists.
+    fn resolve(&self, at: usize, siblings: &Siblings<'_>) -> Result<Vec<Dependency>, Refusal> {
+        let Siblings { specs, ids, .. } = *siblings;
+        let spec = &specs[at];
+        let mut found = self.namesakes(spec, siblings.principal, specs[..at].iter().zip(ids));
+        for (name, awaited) in spec.awaited() {
+            let any = matches!(awaited, Awaited::Any | Awaited::Failure);
+            let unless_succeeded = awaited == Awaited::Failure;
+            let existing = self.find_awaited(spec, name).and_then(|id| self.get(&id));
+            let (job, other, phase, readiness) = match (siblings.find(at, name), existing) {
+                (Some(sibling), _) => {
+                    let readiness = Readiness::Deployment(self.next_deployment(ids[sibling]));
+                    (ids[sibling], &specs[sibling], Phase::Active, readiness)
+                }
+                (None, Some(job)) => (job.id, &*job.spec, job.phase, job.readiness_to_await()),
+                (None, None) => {
+                    return Err(Refusal::UnknownAwaited {
+                        name: spec.name.clone(),
+                        awaited: name.to_owned(),
+                    });
+                }
+            };
+            let is_service = other.service.is_some();
+            let obstacle = match phase {
+                Phase::Succeeded if unless_succeeded => Some("has succeeded;"),
+                _ if any => None,
+                Phase::Failed => Some("has failed; submit it again, or"),
+                Phase::Cancelling | Phase::Cancelled => Some("was cancelled; submit it again, or"),
+                _ if other.schedule.is_some() => Some("is a schedule, which never succeeds;"),
+                _ if awaited == Awaited::Ready && !is_service => {
+                    Some("is not a service; omit ':ready' to wait for its success, or")
+                }
+                _ => None,
+            };
+            if let Some(obstacle) = obstacle {
+                let text = format!("job '{name}' {obstacle} remove it from 'after'");
+                return Err(invalid(spec, "after", text));
+            }
+            found.push(Dependency {
+                job,
+                any,
+                unless_succeeded,
+                readiness: (is_service && !any).then_some(readiness),
+            });
+        }
+        Ok(found)
+    }
+
+    /// Returns the batch jobs of the same name that a job must not overlap with, including the
+    /// `earlier` ones of its submission.
+    pub(crate) fn namesakes<'a>(
+        &'a self,
+        spec: &Spec,
+        principal: Option<&str>,
+        earlier: impl Iterator<Item = (&'a Spec, &'a JobId)>,
+    ) -> Vec<Dependency> {
+        let is_exclusive = spec.overlap == Some(false) && spec.is_batch();
+        let is_singleton = spec.slurm.as_ref().is_some_and(|it| it.singleton);
+        if !is_exclusive && !is_singleton {
+            return Vec::new();
+        }
+        // Those who share the default team must not be able to hold up each other's jobs.
+        let is_own = |job: &Job| {
+            spec.team().is_some()
+                || job.spec.user == spec.user
+                || job.principal.as_deref() == principal
+        };
+        let open = self.named(&spec.qualified_name());
+        let open = open.filter(|job| !job.phase.is_finished() && is_own(job));
+        let all = open.map(|job| (&*job.spec, &job.id)).chain(earlier);
+        let same = all.filter(|(other, _)| {
+            let is_same = match is_exclusive {
+                true => other.name == spec.name,
+                false => other.slurm_name() == spec.slurm_name() && other.user == spec.user,
+            };
+            is_same && other.team() == spec.team() && other.is_batch()
+        });
+        let dependency = |(_, job): (&Spec, &JobId)| Dependency {
+            job: *job,
+            any: true,
+            unless_succeeded: false,
+            readiness: None,
+        };
+        same.map(dependency).collect()
+    }
+}
+
+/// Returns the position of a job on a dependency cycle. The search keeps its own stack, because a
+/// chain of dependencies can be as long as the queue.
+fn find_cycle(ids: &[JobId], dependencies: &[Vec<Dependency>]) -> Option<usize> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum Mark {
+        New,
+        OnPath,
+        Done,
+    }
+    let positions: BTreeMap<JobId, usize> = ids.iter().copied().zip(0..).collect();
+    let mut marks = vec![Mark::New; ids.len()];
+    for start in 0..ids.len() {
+        if marks[start] != Mark::New {
+            continue;
+        }
+        let mut path = vec![(start, 0)];
+        while let Some((at, next)) = path.pop() {
+            let Some(dependency) = dependencies[at].get(next) else {
+                marks[at] = Mark::Done;
+                continue;
+            };
+            marks[at] = Mark::OnPath;
+            path.push((at, next + 1));
+            match positions.get(&dependency.job).map(|to| (*to, marks[*to])) {
+                Some((to, Mark::OnPath)) => return Some(to),
+                Some((to, Mark::New)) => path.push((to, 0)),
+                Some((_, Mark::Done)) | None => {}
+            }
+        }
+    }
+    None
+}

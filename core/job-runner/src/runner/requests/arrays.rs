@@ -1,0 +1,300 @@
+//! Requests that change single tasks of a batch job: cancelling them, and running them again.
+
+use caprock_jobs::record::Key;
+use caprock_jobs::spec::IndexSet;
+use caprock_jobs::{Index, JobId};
+use caprock_model::Millis;
+
+use crate::job::{Job, Killed, Outcome, Phase, Readiness, Run};
+use crate::runner::limits::time_limits::check_team_maximum;
+use crate::runner::{Changed, JobTable, Jobs, Refusal};
+
+/// The first log revision whose leaders know that a task was cancelled by itself.
+const SINGLE_TASKS_REVISION: u32 = 8;
+
+impl JobTable {
+    /// Returns a batch job that still has its tasks.
+    pub(crate) fn batch_job(&self, id: JobId) -> Result<&Job, Refusal> {
+        let job = self.get(&id);
+        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let obstacle = match () {
+            () if job.is_service() => "is a service: scale it or restart it instead",
+            () if job.is_scheduled() => "is a schedule: name one of its runs by its ID",
+            () if job.expired.is_some() => {
+                "has finished, and only its outcome is still known: submit it again"
+            }
+            () => return Ok(job),
+        };
+        Err(job.conflict(obstacle))
+    }
+}
+
+impl Jobs {
+    /// Cancels some tasks of a batch job, and returns those that had not finished. Repeating the
+    /// call with the same non-empty `key` has no further effect.
+    ///
+    /// # Errors
+    /// The job is no batch job, is a gang, or lacks one of the indexes.
+    pub fn cancel_tasks(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        indexes: &IndexSet,
+        key: &str,
+    ) -> Result<Option<IndexSet>, Refusal> {
+        self.mode
+            .require_revision(SINGLE_TASKS_REVISION, "cancelling single tasks")?;
+        self.mode.require_enabled()?;
+        let job = self.jobs.batch_job(id)?;
+        if job.spec.gang {
+            return Err(job.conflict("is a gang, whose tasks stop together: cancel the whole job"));
+        }
+        let mut runs = job.runs_with(indexes)?;
+        let is_open = |run: &Run| run.outcome.is_none() && !run.is_cancelled;
+        runs.retain(|index| is_open(&job.runs[index.position()]));
+        if runs.is_empty() || job.repeats_action(key) {
+            return Ok(None);
+        }
+        let cancelled = job.indexes_of(&runs);
+        let is_whole = runs.len() == job.runs.iter().filter(|run| is_open(run)).count();
+        let is_blocked = job.phase == Phase::Blocked;
+        self.jobs[&id].note_action(key, &mut self.changed);
+        for index in runs {
+            self.jobs[(id, index)].is_cancelled = true;
+            self.changed.insert(Key::Run(id, index));
+            self.cancel_run(id, index);
+        }
+        if is_blocked && is_whole {
+            self.cancel_id(now, id, false);
+        }
+        self.settle(now, id);
+        Ok(cancelled)
+    }
+
+    /// Kills the task of a run, or finishes the run if it has none.
+    pub(crate) fn cancel_run(&mut self, id: JobId, index: Index) {
+        self.dequeue(id, index);
+        self.kill_live(id, index, Killed::Cancelled);
+        self.stop_previous(id, index);
+        let run = self.jobs.run(id, index);
+        if run.is_some_and(|run| run.outcome.is_none() && run.live.is_none()) {
+            self.close_run(id, index, Outcome::Cancelled);
+        }
+    }
+
+    /// Continues the cancellations of single tasks, whose kills may have been lost.
+    pub(crate) fn repeat_task_cancellations(&mut self, now: Millis) {
+        let mut open = Vec::new();
+        for job in self.jobs.values().filter(|job| job.phase == Phase::Active) {
+            let runs = Index::all().zip(&job.runs);
+            let runs = runs.filter(|(_, run)| run.is_cancelled && run.outcome.is_none());
+            open.extend(runs.map(|(index, _)| (job.id, index)));
+        }
+        for (id, index) in open {
+            self.cancel_run(id, index);
+            self.settle(now, id);
+        }
+    }
+
+    /// Queues tasks of a batch job again with all of their retries, and returns them. By default
+    /// these are the failed ones. A finished job becomes unfinished, and keeps its ID. Repeating
+    /// the call with the same non-empty `key` has no further effect.
+    ///
+    /// # Errors
+    /// A task has neither failed nor been cancelled, or the job could not be submitted now.
+    pub fn retry(
+        &mut self,
+        id: JobId,
+        indexes: Option<&IndexSet>,
+        key: &str,
+    ) -> Result<Option<IndexSet>, Refusal> {
+        self.mode
+            .require_revision(SINGLE_TASKS_REVISION, "running tasks again")?;
+        self.mode.require_enabled()?;
+        let job = self.jobs.batch_job(id)?;
+        if job.repeats_action(key) {
+            return Ok(None);
+        }
+        let runs = job.runs_to_retry(indexes)?;
+        let retried = job.indexes_of(&runs);
+        if job.phase.is_finished() {
+            let phase = self.check_reopening(job)?;
+            self.sizes.take_to_reopen(job)?;
+            self.reopen(id, phase);
+        }
+        self.jobs[&id].note_action(key, &mut self.changed);
+        for index in runs {
+            let run = &mut self.jobs[(id, index)];
+            // A run that was cancelled right after a failover may have had a task of which the
+            // runner never learned. Its number must not be used again.
+            let may_have_task = run.outcome == Some(Outcome::Cancelled);
+            run.ended = run.ended.saturating_add(may_have_task.into());
+            (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
+            run.cancelled_by = None;
+            self.changed.insert(Key::Run(id, index));
+        }
+        self.enqueue(id);
+        Ok(retried)
+    }
+
+    /// Checks a finished job like a new one, and returns the phase in which it continues.
+    fn check_reopening(&self, job: &Job) -> Result<Phase, Refusal> {
+        self.roles.check(
+            &self.jobs,
+            std::slice::from_ref(&*job.spec),
+            job.principal.as_deref(),
+        )?;
+        self.check_limits(&job.owner(), 1, job.runs.len())?;
+        check_team_maximum(&job.spec, &self.teams)?;
+        let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
+        let exclusive = schedule.filter(|it| it.spec.overlap != Some(true));
+        if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
+            return Err(job.conflict(&format!(
+                "must not overlap with job {other} of the same schedule: wait for that job"
+            )));
+        }
+        let principal = job.principal.as_deref();
+        let namesakes = (self.jobs).namesakes(&job.spec, principal, std::iter::empty());
+        if let Some(other) = namesakes.first() {
+            let text = format!(
+                "is a singleton: wait for job {} of the same name",
+                other.job
+            );
+            return Err(job.conflict(&text));
+        }
+        // The dependencies of a job that has had a task were satisfied.
+        let has_started = job.runs.iter().any(|run| !run.attempts.is_empty());
+        let mut phase = Phase::Active;
+        for dependency in job.after.iter().filter(|_| !has_started) {
+            if dependency.readiness == Some(Readiness::Reached) {
+                continue;
+            }
+            let other = dependency.job;
+            let obstacle = match self.jobs.get(&other).map(|it| it.phase) {
+                Some(it) if !it.is_finished() => {
+                    phase = Phase::Blocked;
+                    continue;
+                }
+                Some(Phase::Succeeded) if dependency.unless_succeeded => {
+                    "which had to fail and has succeeded: submit it without that dependency"
+                }
+                Some(Phase::Succeeded) => continue,
+                Some(_) if dependency.any => continue,
+                Some(_) => "which has not succeeded: retry that job first",
+                None if dependency.any && !dependency.unless_succeeded => continue,
+                None => "which is no longer known: submit it again",
+            };
+            return Err(job.conflict(&format!("waits for job {other}, {obstacle}")));
+        }
+        Ok(phase)
+    }
+
+    /// Makes a finished job unfinished.
+    fn reopen(&mut self, id: JobId, phase: Phase) {
+        let mut job = self.jobs.remove(id);
+        self.history.remove(&job);
+        (job.phase, job.ended_at) = (phase, None);
+        job.reason.clear();
+        job.timeline.cancelled_by = None;
+        // The deployment that it has waited for may have failed, and been corrected since.
+        for dependency in &mut job.after {
+            let service = self.jobs.get(&dependency.job);
+            let unmet = (dependency.readiness.as_mut()).filter(|it| **it != Readiness::Reached);
+            if let Some((readiness, service)) = unmet.zip(service) {
+                *readiness = service.readiness_to_await();
+            }
+        }
+        self.insert(job);
+        // Jobs that still wait for others wait for this one again, as they would after a failover.
+        let names_it = |job: &&Job| job.id == id || job.after.iter().any(|it| it.job == id);
+        let waiting = self.jobs.values().filter(names_it).map(|job| job.id);
+        for id in waiting.collect::<Vec<_>>() {
+            self.dependents.link(&mut self.jobs, id);
+        }
+        self.services.wake_awaited(&mut self.jobs, id);
+    }
+}
+
+impl Job {
+    pub(crate) fn conflict(&self, text: &str) -> Refusal {
+        Refusal::Conflict(format!("job {} ({}) {text}", self.id, self.spec.name))
+    }
+
+    fn repeats_action(&self, key: &str) -> bool {
+        !key.is_empty() && self.action_key == key
+    }
+
+    fn indexes_of(&self, runs: &[Index]) -> Option<IndexSet> {
+        IndexSet::of(runs.iter().map(|run| self.spec.task_index(*run)).collect())
+    }
+
+    fn runs_with(&self, indexes: &IndexSet) -> Result<Vec<Index>, Refusal> {
+        let find = |index| {
+            let run = self.spec.run_of(index);
+            run.filter(|run| run.position() < self.runs.len())
+                .ok_or_else(|| {
+                    self.conflict(&format!(
+                        "has no task with the index {index}: see 'caprock job status {}'",
+                        self.id
+                    ))
+                })
+        };
+        indexes.iter().map(find).collect()
+    }
+
+    fn runs_to_retry(&self, indexes: Option<&IndexSet>) -> Result<Vec<Index>, Refusal> {
+        match self.phase {
+            Phase::Succeeded => return Err(self.conflict("has succeeded: submit it again")),
+            Phase::Cancelling => return Err(self.conflict("is being cancelled: wait for it")),
+            Phase::Blocked | Phase::Active if self.spec.gang => {
+                return Err(self.conflict("is a gang that has not finished: wait for it"));
+            }
+            Phase::Blocked | Phase::Active | Phase::Failed | Phase::Cancelled => {}
+        }
+        let runs = match indexes {
+            Some(indexes) => self.runs_with(indexes)?,
+            None => self.failed_runs(),
+        };
+        if runs.is_empty() {
+            return Err(self
+                .conflict("has no failed task: to run cancelled tasks again, name their indexes"));
+        }
+        if self.spec.gang {
+            return match indexes.is_none() || runs.len() == self.runs.len() {
+                true => Ok(Index::first(self.runs.len()).collect()),
+                false => Err(self.conflict("is a gang: name all of its tasks, or none")),
+            };
+        }
+        for index in &runs {
+            let run = &self.runs[index.position()];
+            let obstacle = match run.outcome {
+                Some(Outcome::Succeeded) => "has succeeded",
+                Some(_) if run.tasks().next().is_none() => continue,
+                Some(_) | None => "has not finished",
+            };
+            return Err(Refusal::Conflict(format!(
+                "task {} of job {} {obstacle}: name only tasks that have failed or were cancelled",
+                self.spec.task_index(*index),
+                self.id
+            )));
+        }
+        Ok(runs)
+    }
+
+    /// Returns the runs that have failed, or that never started because a dependency did.
+    fn failed_runs(&self) -> Vec<Index> {
+        let has_failed = |run: &Run| run.outcome == Some(Outcome::Failed);
+        let by_dependency = self.phase == Phase::Failed && !self.runs.iter().any(has_failed);
+        let runs = Index::all().zip(&self.runs);
+        let runs = runs.filter(|(_, run)| has_failed(run) || (by_dependency && !run.is_cancelled));
+        runs.map(|(index, _)| index).collect()
+    }
+
+    pub(crate) fn note_action(&mut self, key: &str, changed: &mut Changed) {
+        // The run of a schedule keeps the key that has started it, so that it starts once.
+        if self.started_by.is_none() || self.action_key.is_empty() {
+            key.clone_into(&mut self.action_key);
+        }
+        changed.insert(Key::Job(self.id));
+    }
+}

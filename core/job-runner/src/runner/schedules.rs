@@ -1,0 +1,279 @@
+//! Scheduled jobs: starting their runs, and recording the runs that are skipped or fail.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use caprock_jobs::record::Key;
+use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::cron::Timetable;
+use caprock_jobs::spec::zones::{Database, Zones, zone_of};
+use caprock_jobs::{JobId, Problem};
+use caprock_model::{DurationMs, Millis};
+use caprock_registry::JOB_VALUES_REVISION;
+
+use super::{Changed, JobTable, Jobs, Refusal, linked};
+use crate::job::{Job, Outcome, Phase};
+use crate::runner::limits::time_limits::within_team_limits;
+
+/// The reason why a run of a schedule cannot start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotStarted {
+    #[error("the schedule does not exist")]
+    NoSchedule,
+    #[error("the previous run, job {0}, has not finished")]
+    Overlap(JobId),
+    #[error("the queue is full")]
+    QueueFull,
+    #[error(transparent)]
+    NoSpace(#[from] Refusal),
+}
+
+/// The state of the schedules. Its times are those of the wall clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Schedules {
+    /// The next start of each schedule that is active and not paused.
+    starts: BTreeSet<(Millis, JobId)>,
+    /// Pairs of a schedule and an unfinished job that it started.
+    runs: BTreeSet<(JobId, JobId)>,
+    pub zones: Zones,
+}
+
+impl Schedules {
+    /// Computes the next start of a job, which has none unless it is a schedule.
+    pub fn plan(&mut self, job: &mut Job) {
+        if let Some(planned) = job.next_start.take() {
+            self.starts.remove(&(planned, job.id));
+        }
+        job.zone_rules = None;
+        if job.phase == Phase::Active && !job.schedule.paused {
+            job.zone_rules = job
+                .spec
+                .time_zone
+                .as_ref()
+                .and_then(|it| self.zones.adopt(it));
+            job.next_start = timetable(job).and_then(|times| times.after(job.scheduled_to?));
+            self.starts
+                .extend(job.next_start.map(|next| (next, job.id)));
+        }
+    }
+
+    /// Rejects a schedule in a zone whose rules this leader does not have.
+    pub fn check_zones(&self, specs: &[Spec]) -> Result<(), Refusal> {
+        for spec in specs {
+            if let Some(Err(error)) = spec.time_zone.as_deref().map(|it| self.zones.check(it)) {
+                let (field, text) = ("time_zone", error.to_string());
+                let (name, problem) = (spec.name.clone(), Problem { field, text });
+                return Err(Refusal::Invalid { name, problem });
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the next starts if there are newer rules for their time zones.
+    fn follow_zones(&mut self, jobs: &mut JobTable, changed: &mut Changed) {
+        if !self.zones.update() {
+            return;
+        }
+        for (_, id) in self.starts.clone() {
+            let job = &mut jobs[&id];
+            let old = timetable(job);
+            self.plan(job);
+            let Some(((old, new), handled)) = old.zip(timetable(job)).zip(job.scheduled_to) else {
+                continue;
+            };
+            // A new schedule has had no start that could repeat.
+            let has_started = old.last_until(handled) >= Some(job.submitted_at);
+            let moved = old.handed_over(handled, &new);
+            if has_started && moved != handled {
+                job.scheduled_to = Some(moved);
+                changed.insert(Key::Job(id));
+                self.plan(job);
+            }
+        }
+    }
+
+    pub fn next_start(&self) -> Option<Millis> {
+        self.starts.first().map(|(at, _)| *at)
+    }
+
+    /// Pauses or resumes a schedule. The runs that it has missed until `wall` do not start.
+    pub fn set_paused(&mut self, job: &mut Job, paused: bool, wall: Millis) {
+        if job.schedule.paused != paused {
+            job.schedule.paused = paused;
+            job.scheduled_to = job.scheduled_to.max(Some(wall));
+            self.plan(job);
+        }
+    }
+
+    /// Lets the schedules that are more than `tolerance` ahead of the clock continue from `wall`.
+    pub fn rewind(
+        &mut self,
+        (wall, tolerance): (Millis, DurationMs),
+        jobs: &mut JobTable,
+        changed: &mut Changed,
+    ) {
+        for (_, id) in self.starts.clone() {
+            let job = &mut jobs[&id];
+            if job.scheduled_to > Some(wall + tolerance) {
+                job.scheduled_to = Some(wall);
+                changed.insert(Key::Job(id));
+                self.plan(job);
+            }
+        }
+    }
+
+    /// Returns the unfinished runs of a schedule.
+    pub fn runs_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        linked(&self.runs, id)
+    }
+
+    /// Records an unfinished job, if a schedule has started it.
+    pub fn note_run(&mut self, job: &Job) {
+        self.runs
+            .extend(job.started_by.map(|parent| (parent, job.id)));
+    }
+
+    /// Records the result of a job in the schedule that has started it, if there is one. There it
+    /// outlives the history.
+    pub fn note_result(&mut self, id: JobId, jobs: &mut JobTable, changed: &mut Changed) {
+        let run = &jobs[&id];
+        let Some(parent) = run.started_by else {
+            return;
+        };
+        self.runs.remove(&(parent, id));
+        let failure = match run.phase {
+            Phase::Failed => Some(format!("job {id}: {}", run.reason)),
+            Phase::Succeeded => None,
+            _ => return,
+        };
+        // A run can outlive a schedule that was cancelled.
+        let Some(log) = jobs.get_mut(&parent).map(|job| &mut job.schedule) else {
+            return;
+        };
+        if failure.is_some() || log.failed > 0 {
+            log.failed = failure.as_ref().map_or(0, |_| log.failed + 1);
+            log.failure = failure.unwrap_or_default();
+            changed.insert(Key::Job(parent));
+        }
+    }
+}
+
+impl Jobs {
+    /// Supplies the time zones of this machine. They apply if they are newer than the cluster's.
+    pub fn set_time_zones(&mut self, database: Arc<Database>) {
+        self.schedules.zones.set_database(database);
+    }
+
+    /// Starts the schedules that are due. If several start times were missed, only one run starts.
+    pub(crate) fn start_scheduled(&mut self, now: Millis) {
+        let wall = self.clock.wall_time(now);
+        (self.schedules).follow_zones(&mut self.jobs, &mut self.changed);
+        if self.mode.supports(JOB_VALUES_REVISION) {
+            let zones = self.schedules.zones.take_unwritten();
+            self.changed.extend(zones.into_iter().map(Key::Zone));
+        }
+        while let Some((at, id)) = self.schedules.starts.first().copied()
+            && at <= wall
+        {
+            self.schedules.starts.pop_first();
+            let started = self.start_run(now, id);
+            let job = &mut self.jobs[&id];
+            let due = timetable(job).and_then(|times| times.last_until(wall));
+            job.scheduled_to = Some(due.unwrap_or(at).max(at));
+            job.note_start(&started);
+            self.changed.insert(Key::Job(id));
+            self.schedules.plan(job);
+        }
+    }
+
+    /// Replaces the runs of a changed schedule that have achieved nothing and only wait, with a run
+    /// of the new definition. If they could never start, they would block it permanently.
+    pub(crate) fn replace_waiting_runs(&mut self, now: Millis, id: JobId) {
+        // Before the runner knows its tasks, every run appears to wait.
+        let parent = self.jobs.get(&id).filter(|_| self.hosts.are_known);
+        let Some(spec) = parent.filter(|it| it.is_scheduled()).map(Job::spec_of_runs) else {
+            return;
+        };
+        let spec = within_team_limits(spec, &self.teams);
+        let is_waiting = |run: &&Job| {
+            run.phase == Phase::Active
+                && !run.is_on_hold
+                && *run.spec != spec
+                && run.live().next().is_none()
+                && run
+                    .runs
+                    .iter()
+                    .all(|it| it.outcome != Some(Outcome::Succeeded))
+        };
+        let runs = self.schedules.runs_of(id).map(|run| &self.jobs[&run]);
+        let waiting: Vec<JobId> = runs.filter(is_waiting).map(|run| run.id).collect();
+        if waiting.is_empty() {
+            return;
+        }
+        for run in waiting {
+            self.cancel_id(now, run, false);
+        }
+        self.make_up_for_run(now, id);
+    }
+
+    /// Starts a run in the place of one that has not happened, or records why it is skipped.
+    pub(crate) fn make_up_for_run(&mut self, now: Millis, id: JobId) {
+        let started = self.start_run(now, id);
+        if let Some(job) = self.jobs.get_mut(&id) {
+            job.note_start(&started);
+            self.changed.insert(Key::Job(id));
+        }
+    }
+
+    /// Starts one run of a schedule. Returns its ID, or the reason why it cannot start.
+    pub(crate) fn start_run(&mut self, now: Millis, id: JobId) -> Result<JobId, NotStarted> {
+        let parent = self.jobs.get(&id).ok_or(NotStarted::NoSchedule)?;
+        if let Some(running) = self.schedules.runs_of(id).next()
+            && parent.spec.overlap != Some(true)
+        {
+            return Err(NotStarted::Overlap(running));
+        }
+        let spec = within_team_limits(parent.spec_of_runs(), &self.teams);
+        let child = Job {
+            principal: parent.principal.clone(),
+            started_by: Some(id),
+            ..Job::new(Arc::new(spec), now)
+        };
+        if self.check_limits(&child.owner(), 1, child.width()).is_err() {
+            return Err(NotStarted::QueueFull);
+        }
+        self.sizes
+            .take_space(&self.jobs, &self.live, std::slice::from_ref(&child))?;
+        self.add(now, child);
+        Ok(self.common.last_id)
+    }
+}
+
+impl Job {
+    fn spec_of_runs(&self) -> Spec {
+        let mut spec = Spec::clone(&self.spec);
+        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, None);
+        spec.after.clear();
+        spec
+    }
+
+    fn note_start(&mut self, started: &Result<JobId, NotStarted>) {
+        let reason = started.as_ref().err().map(ToString::to_string);
+        self.schedule.skipped += u64::from(reason.is_some());
+        self.schedule.skip_reason = reason.unwrap_or_default();
+    }
+
+    /// Returns the next start times of a schedule.
+    pub(crate) fn next_starts(&self, count: usize) -> Vec<Millis> {
+        let times = timetable(self);
+        let starts = std::iter::successors(self.next_start, |at| times.as_ref()?.after(*at));
+        starts.take(count).collect()
+    }
+}
+
+fn timetable(job: &Job) -> Option<Timetable> {
+    let schedule = job.spec.schedule.as_deref()?;
+    // The expression and the zone were validated at submission.
+    let zone = zone_of(job.spec.time_zone.as_deref(), job.zone_rules.as_deref())?;
+    Timetable::parse(schedule, zone).ok()
+}

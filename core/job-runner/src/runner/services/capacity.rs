@@ -1,0 +1,103 @@
+//! Tells services whether another instance could start, before they stop or move one.
+
+use std::collections::BTreeMap;
+
+use caprock_allocator::{Accounts, Holder};
+use caprock_jobs::Index;
+use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::constraint::Constraints;
+use caprock_model::Resources;
+
+use crate::cluster::{Host, Hosts};
+use crate::job::{Job, Live};
+use crate::runner::Jobs;
+use crate::runner::queue::need::Need;
+use crate::task;
+
+/// The needs of one run, and the quotas.
+pub(crate) struct Capacity<'a> {
+    hosts: &'a Hosts,
+    need: Need<'a>,
+    accounts: Accounts,
+}
+
+impl<'a> Capacity<'a> {
+    pub fn new(jobs: &'a Jobs, job: &'a Job, index: Index) -> Self {
+        Self {
+            hosts: &jobs.hosts,
+            need: Need::new(jobs, job, index),
+            accounts: jobs.hosts.supply.accounts(),
+        }
+    }
+
+    /// Returns whether the run could start on an agent once the agent's `leaving` tasks had exited.
+    /// Offers count as room, because most are answered at once.
+    pub fn has_room(&self, host: Host<'_>, leaving: &[&Live]) -> bool {
+        let need = &self.need;
+        let freed: Resources = leaving.iter().map(|task| &task.resources).sum();
+        let mut vacancy = host.unused();
+        vacancy.give(&freed.unallocated(), Holder::Jobs);
+        let room = vacancy.regular(&need.role);
+        let charged = need.demand.clone() - &room.reserved().counts() - &freed.charged();
+        let holders = self.accounts.holders().iter().cloned().collect();
+        let mut neighbours = need.job.live().filter(|it| it.agent.id == **host.id);
+        host.accepts_tasks()
+            && need.suits(host)
+            && need.slots(&room) > 0
+            && (self.accounts.shortages(&need.role, &charged, &holders)).is_empty()
+            && (!need.spec.one_per_agent || neighbours.nth(leaving.len()).is_none())
+    }
+
+    /// Looks for room for the run, if necessary in the place of one of these tasks.
+    pub fn room_beside(&self, tasks: &BTreeMap<Index, &Live>) -> Room {
+        if self.hosts.iter().any(|host| self.has_room(host, &[])) {
+            return Room::Free;
+        }
+        if self.need.job.live().any(Live::is_exiting) {
+            return Room::Pending;
+        }
+        let mut by_agent: BTreeMap<&String, (Index, Vec<&Live>)> = BTreeMap::new();
+        for (index, task) in tasks {
+            let (highest, tasks) = by_agent.entry(&task.agent.id).or_default();
+            *highest = *index;
+            tasks.push(task);
+        }
+        let obstacle = by_agent.into_iter().find_map(|(agent, (highest, tasks))| {
+            let host = self.hosts.get(agent)?;
+            self.has_room(host, &tasks).then_some(highest)
+        });
+        obstacle.map_or(Room::Missing, Room::Behind)
+    }
+}
+
+/// Whether a waiting run of a service can start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Room {
+    Free,
+    /// Tasks of the service are exiting, and may free enough.
+    Pending,
+    /// The task of this run has to stop first.
+    Behind(Index),
+    Missing,
+}
+
+impl Hosts {
+    /// Returns the active agents that match a job, and on which no framework uses its fixed ports.
+    pub(crate) fn agents_for<'a>(
+        &'a self,
+        spec: &Spec,
+        role: &'a str,
+    ) -> impl Iterator<Item = Host<'a>> + use<'a> {
+        let (constraints, ports) = (Constraints::of(&spec.constraints), task::fixed_ports(spec));
+        self.iter().filter(move |host| {
+            let mut vacancy = match host.stock.is_shared && host.stock.is_offerable {
+                true => host.unused(),
+                false => host.empty(),
+            };
+            vacancy.give(&host.stock.used_by_jobs.unallocated(), Holder::Jobs);
+            host.accepts_tasks()
+                && constraints.matches(&host.stock.info)
+                && (vacancy.regular(role).ports()).contains(&ports)
+        })
+    }
+}

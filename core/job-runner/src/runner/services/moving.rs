@@ -1,0 +1,242 @@
+//! Moves a service or a schedule to another team.
+//!
+//! The job belongs to the new team at once, and its instances are replaced as in an update. There
+//! is no automatic rollback, which would give the job back to its former team. The volumes of each
+//! instance are renamed between its old and its new task, so that their role and their ID name the
+//! new team.
+
+use std::sync::Arc;
+
+use caprock_jobs::JobId;
+use caprock_jobs::deployment::DeploymentRequest;
+use caprock_jobs::spec::Spec;
+use caprock_leader::{JobCall, VolumeMove};
+use caprock_model::team::{self, Teams};
+use caprock_model::{Millis, Resource};
+use caprock_registry::OWNERS_REVISION;
+
+use super::volume_bindings::VolumeClaims;
+use super::{Origin, Services};
+use crate::cluster::Hosts;
+use crate::job::{Job, Phase};
+use crate::runner::limits::sizes::Change;
+use crate::runner::outbox::Outbox;
+use crate::runner::requests::assignments::check_assignments;
+use crate::runner::{Changed, Claim, FormerVolumes, JobTable, Jobs, Refusal};
+use crate::task::volumes;
+
+impl Services {
+    fn obstacle_to_move(&self, jobs: &JobTable, job: &Job, spec: &Spec) -> Option<String> {
+        let (name, team) = (spec.qualified_name(), spec.team().unwrap_or(team::DEFAULT));
+        let is_updating = job.fallback.is_some()
+            || job.pending.is_some()
+            || job
+                .live()
+                .any(|task| job.is_service() && task.version != job.version);
+        if !job.is_updatable() {
+            Some("only an unfinished service or schedule can move; submit it in the team".into())
+        } else if job.phase != Phase::Active || is_updating {
+            Some("it is being deployed; wait for that, or roll it back".to_owned())
+        } else if jobs.updatable_named(&name).is_some() {
+            Some(format!(
+                "the team '{team}' has a job of this name; cancel that first"
+            ))
+        } else if job.is_service() && self.volumes.of(&name).next().is_some() {
+            Some(format!(
+                "the team '{team}' has volumes of this name; destroy them first"
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+impl VolumeClaims {
+    fn obstacle_of_volumes(
+        &self,
+        hosts: &Hosts,
+        job: &Job,
+        role: &str,
+        renames_volumes: &dyn Fn(&str) -> bool,
+    ) -> Option<String> {
+        let claims = self.of(&job.spec.qualified_name());
+        let mut claims = claims.filter(|_| job.is_service());
+        claims.find_map(|(key, claim)| {
+            let (index, agent) = (key.1, &claim.hostname);
+            let host = hosts.get(&claim.agent);
+            let is_ready = claim.created && claim.former.is_none();
+            let Some(host) = host.filter(|it| is_ready && it.accepts_tasks()) else {
+                return Some(format!(
+                    "the volumes of instance {index} are not available on {agent}; wait for that \
+                     agent, or detach the instance"
+                ));
+            };
+            if !renames_volumes(&host.stock.address) {
+                return Some(format!(
+                    "the agent {agent} runs a release that cannot move volumes; upgrade it first"
+                ));
+            }
+            let mut volumes = claim.volumes_on(host, key);
+            let is_fixed = volumes.any(|(id, it)| volumes::renamed(it, role, id).is_none());
+            is_fixed.then(|| {
+                format!(
+                    "the disk of instance {index} on {agent} is reserved for the role '{}' by the \
+                     agent's flags; give that role to the team with 'caprock team update --roles'",
+                    claim.role
+                )
+            })
+        })
+    }
+
+    /// Stores the claims of a service under its new name, each with where its volumes still are.
+    fn hand_over(&mut self, job: &Job, (spec, role): (&Spec, &str), changed: &mut Changed) {
+        let claims = self.of(&job.spec.qualified_name());
+        let claims = claims.filter(|_| job.is_service());
+        let claims: Vec<_> = claims.map(|(key, it)| (key.clone(), it.clone())).collect();
+        for ((name, index), claim) in claims {
+            let former = FormerVolumes {
+                name: name.clone(),
+                role: claim.role.clone(),
+            };
+            let moved = Claim {
+                role: role.to_owned(),
+                former: Some(former),
+                ..claim
+            };
+            self.set((name, index), None, changed);
+            self.set((spec.qualified_name(), index), Some(moved), changed);
+        }
+    }
+
+    /// Renames the volumes of moved services that no task uses, and ends the moves that are done.
+    /// Returns whether any is.
+    pub fn rename_moved(
+        &mut self,
+        hosts: &Hosts,
+        outbox: &mut Outbox,
+        changed: &mut Changed,
+    ) -> bool {
+        let mut done = Vec::new();
+        for (key, claim) in self.moving() {
+            let Some(host) = hosts.get(&claim.agent) else {
+                continue;
+            };
+            let mut left = claim.former_volumes_on(host, key.1).peekable();
+            if left.peek().is_none() {
+                let mut claim = claim.clone();
+                claim.former = None;
+                done.push((key.clone(), claim));
+                continue;
+            }
+            let used = host.stock.used_by_jobs.persistent_volumes();
+            let is_unused = |from: &Resource| {
+                (used.iter()).all(|it| it.persistence_id() != from.persistence_id())
+            };
+            for (volume, from) in left.filter(|it| host.stock.is_offerable && is_unused(it.1)) {
+                let id = volumes::id_prefix(&key.0, key.1) + volume;
+                let moved = volumes::renamed(from, &claim.role, &id).map(|to| VolumeMove {
+                    agent: host.id.clone(),
+                    from: from.clone(),
+                    to,
+                });
+                outbox.claims.extend(moved.map(JobCall::MoveVolume));
+            }
+        }
+        let is_any_done = !done.is_empty();
+        for (key, claim) in done {
+            self.set(key, Some(claim), changed);
+        }
+        is_any_done
+    }
+}
+
+impl Jobs {
+    /// Returns the definition that a job would have in another team, with that team's first role.
+    pub(crate) fn moved_spec(&self, id: JobId, team: &str) -> Result<Spec, Refusal> {
+        let spec = self.spec(id);
+        let spec = spec.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let role = match team::stored(team) {
+            None => None,
+            name => {
+                let known = self.teams.get(name);
+                let known = known.ok_or_else(|| Refusal::Conflict(Teams::unknown(team).0))?;
+                if !known.users.contains(&spec.user) {
+                    return Err(Refusal::Conflict(format!(
+                        "'{}' runs as the user '{}', which the team '{team}' does not have: add it \
+                         with 'caprock team update {team} --users', or first submit the job with \
+                         one of [{}]",
+                        spec.name,
+                        spec.user,
+                        known.users.join(", ")
+                    )));
+                }
+                let is_own = |role: &&String| self.teams.of_role(role) == name;
+                let own = spec.role.as_ref().filter(is_own);
+                own.or(known.roles.first()).cloned()
+            }
+        };
+        Ok(Spec {
+            team: team::stored(team).map(str::to_owned),
+            role,
+            ..spec.clone()
+        })
+    }
+
+    /// Gives a job the definition from [`Self::moved_spec`]. `renames_volumes` tells whether the
+    /// agent at an address can do that.
+    pub(crate) fn move_job(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        spec: Spec,
+        renames_volumes: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Refusal> {
+        self.mode.require_enabled()?;
+        self.mode
+            .require_revision(OWNERS_REVISION, "moving a job to another team")?;
+        let job = &self.jobs[&id];
+        if job.spec.team() == spec.team() {
+            return Ok(());
+        }
+        let (volumes, role) = (&self.services.volumes, self.roles.role_of(&spec));
+        let obstacle = self.services.obstacle_to_move(&self.jobs, job, &spec);
+        let obstacle = obstacle
+            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role, renames_volumes));
+        if let Some(obstacle) = obstacle {
+            let text = format!("cannot move '{}': {obstacle}", spec.name);
+            return Err(Refusal::Conflict(text));
+        }
+        check_assignments(&spec, &self.teams)?;
+        self.roles
+            .check(&self.jobs, std::slice::from_ref(&spec), None)?;
+        self.sizes
+            .take_to_change(&self.jobs[&id], &self.live, &spec, Change::NewVersion)?;
+        (self.services.volumes).hand_over(job, (&spec, role), &mut self.changed);
+        self.hold.confirm_service(id, &mut self.changed);
+        // The queue and the table find a job by its role and its name, which both change.
+        for index in self.jobs.indexes(id) {
+            self.dequeue(id, index);
+        }
+        let before = self.jobs[&id].goals();
+        match self.jobs[&id].is_service() {
+            true => self.move_service(now, id, Arc::new(spec)),
+            false => {
+                let mut job = self.jobs.remove(id);
+                job.spec = Arc::new(spec);
+                self.jobs.insert(job);
+            }
+        }
+        self.roles.note(&self.jobs[&id]);
+        self.occupancy.note(&self.jobs[&id]);
+        self.begin_deployment(id, &before, Origin::new(DeploymentRequest::Move, ""));
+        Ok(())
+    }
+
+    fn move_service(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
+        let mut job = self.jobs.remove(id);
+        super::Versions::of(&mut job, &mut self.changed).start(now, spec);
+        (job.fallback, job.unpromoted) = (None, false);
+        self.jobs.insert(job);
+        self.restart_progress(id);
+    }
+}

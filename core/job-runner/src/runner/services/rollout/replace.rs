@@ -1,0 +1,200 @@
+//! Starts the tasks that the runs of a service lack, and stops those that they no longer need.
+
+use std::collections::BTreeMap;
+
+use caprock_jobs::{Index, JobId};
+use caprock_model::{DurationMs, Millis};
+
+use super::lineup::Lineup;
+use super::overlap::Overlap;
+use crate::faults::{self, Fault};
+use crate::job::{Job, Killed, Live, Run};
+use crate::runner::Jobs;
+use crate::runner::services::capacity::{Capacity, Room};
+
+/// How often an update checks whether a lost instance has found room, because other jobs free
+/// resources without waking the service.
+const ROOM_INTERVAL: DurationMs = DurationMs::from_secs(5);
+
+/// What one run does next.
+struct Step {
+    index: Index,
+    /// The numbers of the tasks that stay, the most important one first.
+    kept: Vec<u32>,
+    /// The first of these tasks is killed, and the run continues when it has exited.
+    stops_first: bool,
+    starts_goal: bool,
+    /// When the run may start the proven version beside the new one, if it has to.
+    cover_at: Option<Millis>,
+    was_cover_next: bool,
+}
+
+impl Step {
+    fn starts_cover(&self, now: Millis) -> bool {
+        self.cover_at.is_some_and(|at| at <= now)
+    }
+}
+
+impl Jobs {
+    pub(super) fn replace_instances(&mut self, now: Millis, id: JobId, parallel: usize) {
+        let job = &self.jobs[&id];
+        if is_steady(job) {
+            return;
+        }
+        let steps = steps(now, job, &Overlap::new(self, job), parallel);
+        let mut starting = Vec::new();
+        for step in steps {
+            let (index, starts_cover) = (step.index, step.starts_cover(now));
+            self.arrange(id, index, &step.kept, step.starts_goal || starts_cover);
+            self.jobs[(id, index)].cover.is_next = starts_cover;
+            if let Some(at) = step.cover_at.filter(|at| *at > now) {
+                self.services.wake_at(&mut self.jobs[&id], at);
+            }
+            if step.stops_first {
+                self.kill_live(id, index, Killed::Replaced);
+            } else if step.starts_goal || starts_cover {
+                starting.push(step);
+            }
+        }
+        let losses_go_first = self.make_room_for_losses(now, id, &starting);
+        for step in starting {
+            self.queue_step(now, id, &step, losses_go_first);
+        }
+    }
+
+    /// Stops the tasks of a run that are not among `kept`. The first of the others becomes the live
+    /// task, unless the run `starts` a new one.
+    pub(crate) fn arrange(&mut self, id: JobId, index: Index, kept: &[u32], starts: bool) {
+        let run = &mut self.jobs[(id, index)];
+        let mut others = std::mem::take(&mut run.previous);
+        others.extend(run.live.take());
+        for number in kept {
+            let found = others.extract_if(.., |it| it.number == *number);
+            run.previous.extend(found);
+        }
+        if starts || run.previous.is_empty() {
+            self.live.remove(&(id, index));
+        } else {
+            run.live = Some(run.previous.remove(0));
+            self.dequeue(id, index);
+            self.live.insert((id, index));
+        }
+        for task in others {
+            self.stop(id, index, task);
+        }
+    }
+
+    /// Frees resources for a lost instance by stopping one of another version that does not serve.
+    /// Returns whether the new version has to leave the free resources to lost instances.
+    fn make_room_for_losses(&mut self, now: Millis, id: JobId, starting: &[Step]) -> bool {
+        // An instance that is tied to its agent competes with no other one.
+        let is_movable = |job: &&Job| !job.spec.every_agent && !job.proven().0.is_stateful();
+        let job = self.jobs.get(&id).filter(is_movable);
+        let Some(job) = job.filter(|job| job.fallback.is_none() || job.has_working_fallback())
+        else {
+            return false;
+        };
+        let proven = job.proven().1;
+        // A version that keeps failing must not take the room of the update that corrects it.
+        let is_loss = |index: &Index| {
+            let failures = self
+                .jobs
+                .run(id, *index)
+                .map(|run| match run.cover.is_next {
+                    true => run.cover.failures,
+                    false => run.failures,
+                });
+            job.target(*index).1 == proven && failures.is_some_and(|it| it <= 1)
+        };
+        let Some(lost) = starting.iter().map(|step| step.index).find(is_loss) else {
+            return false;
+        };
+        let is_idle = |it: &&Live| it.version != proven && !it.may_serve() && !it.overdue;
+        let runs = job.used_runs();
+        let idle = runs.filter_map(|(index, run)| Some((index, run.kept().find(is_idle)?)));
+        let idle: BTreeMap<Index, &Live> = idle.collect();
+        if job.fallback.is_none() && idle.is_empty() {
+            return false;
+        }
+        let room = Capacity::new(self, job, lost).room_beside(&idle);
+        if let Room::Behind(index) = room {
+            let tasks = self.jobs.run(id, index).into_iter().flat_map(Run::kept);
+            let others = tasks.filter(|it| !is_idle(it));
+            let kept: Vec<u32> = others.map(|it| it.number).collect();
+            self.arrange(id, index, &kept, true);
+            self.wake_service(id);
+        }
+        (self.services).wake_at(&mut self.jobs[&id], now + ROOM_INTERVAL);
+        room != Room::Missing
+    }
+
+    /// Queues a run for one of the tasks that it lacks.
+    fn queue_step(&mut self, now: Millis, id: JobId, step: &Step, losses_go_first: bool) {
+        let index = step.index;
+        let has_joined = self.jobs[&id].has_joined(index);
+        let is_cover = step.starts_cover(now) && (losses_go_first || !step.starts_goal);
+        let run = &mut self.jobs[(id, index)];
+        run.cover.is_next = is_cover;
+        let at = run.not_before.filter(|_| !is_cover).unwrap_or(now);
+        let is_queued = self.queue.ready.contains(&(id, index));
+        if has_joined && !is_cover && losses_go_first {
+            self.dequeue(id, index);
+        } else if !is_queued || at > now || is_cover != step.was_cover_next {
+            self.dequeue(id, index);
+            self.wait_until(id, index, at, now);
+        }
+    }
+}
+
+/// Returns whether a service has nothing to replace. Its runs without a task are queued already.
+fn is_steady(job: &Job) -> bool {
+    let is_current = |(index, run): (Index, &Run)| {
+        run.previous.is_empty() && !run.live.iter().any(|it| job.is_obsolete(index, it))
+    };
+    job.fallback.is_none() && job.used_runs().all(is_current)
+}
+
+fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> Vec<Step> {
+    let lineups: Vec<Lineup<'_>> = Lineup::all(job).collect();
+    let mut busy = lineups.iter().filter(|it| !it.is_settled()).count();
+    let has_working_fallback = job.has_working_fallback();
+    let mut steps = Vec::new();
+    for lineup in lineups {
+        let (index, run) = (lineup.index, lineup.run);
+        // Nothing could start in the place of an instance that serves its draining agent.
+        let is_exiting = |it: &Live| it.killed.is_some() || (job.spec.every_agent && it.draining);
+        if run.live.as_ref().is_some_and(is_exiting) {
+            continue;
+        }
+        let obstacle = lineup.tasks().find(|it| overlap.must_stop_first(index, it));
+        // Replacing an instance that is down, or starting a replacement before a draining instance
+        // stops, does not reduce availability and so need not wait. A drain also has a deadline.
+        let is_useful = |it: &Live| match obstacle {
+            Some(_) => it.may_serve() || it.lost_since().is_some(),
+            None => it.may_serve() && !it.draining,
+        };
+        let has_begun = run.live.is_none() || lineup.has_turn();
+        let mut starts_goal = lineup.needs_goal();
+        if starts_goal && !has_begun && lineup.tasks().any(is_useful) {
+            starts_goal = busy < parallel || faults::is(Fault::IgnoreParallel);
+            busy += usize::from(starts_goal && lineup.is_settled());
+        }
+        let obstacle = obstacle.filter(|_| starts_goal);
+        let may_stay = |it: &&Live| obstacle.is_none() || !overlap.must_stop_first(index, it);
+        let kept = obstacle.into_iter().chain(lineup.tasks().filter(may_stay));
+        let needs_cover = lineup.needs_cover()
+            && obstacle.is_none()
+            && has_working_fallback
+            && job.had_instance(index)
+            && overlap.allows_cover(index);
+        steps.push(Step {
+            index,
+            kept: kept.map(|it| it.number).collect(),
+            stops_first: obstacle.is_some(),
+            starts_goal: starts_goal && obstacle.is_none(),
+            cover_at: needs_cover.then(|| run.cover.not_before.unwrap_or(now)),
+            was_cover_next: run.cover.is_next,
+        });
+    }
+    steps
+}

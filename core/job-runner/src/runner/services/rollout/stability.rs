@@ -1,0 +1,61 @@
+//! Decides when an instance has been healthy for long enough to count as ready.
+
+use caprock_jobs::spec::Service;
+use caprock_model::{DurationMs, Millis};
+
+use crate::job::{Job, Run};
+use crate::runner::lifecycle::end::STEADY;
+
+impl Run {
+    /// Returns how long an instance of a new version has to be healthy. If the previous one failed
+    /// after the minimum, this one has to outlive it, as far as the progress deadline allows.
+    fn probation(&self, minimum: DurationMs, deadline: DurationMs) -> DurationMs {
+        let failed = self.attempts.last_failure().filter(|_| self.failures > 0);
+        // Once a successor has proved itself, or was stopped on purpose, the failure is history.
+        let failed = failed.filter(|failed| {
+            let mut ended = self.attempts.iter().filter(|it| it.task != failed.task);
+            !self.serves(failed.version) && !ended.any(|it| it.started_at > Some(failed.ended_at))
+        });
+        let lifetime = failed.and_then(|it| Some(it.ended_at.since(it.started_at?)));
+        match lifetime.filter(|it| (minimum..STEADY).contains(it)) {
+            Some(lifetime) => (minimum + lifetime)
+                .min(DurationMs(deadline.0 / 2))
+                .max(minimum),
+            None => minimum,
+        }
+    }
+}
+
+impl Job {
+    /// Marks the instances that have been healthy for long enough. Returns when the next one will.
+    pub(super) fn update_stability(&mut self, now: Millis, service: &Service) -> Option<Millis> {
+        let minimum = service.min_healthy_time;
+        let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
+        let deadline = service.progress_deadline;
+        let deadline = deadline.unwrap_or(Service::PROGRESS_DEADLINE).0;
+        let new_version = (!self.is_deployed()).then_some(self.version);
+        let mut next = None;
+        let tasks = self.runs.iter_mut().flat_map(|run| {
+            let probation = run.probation(minimum, deadline);
+            run.tasks_mut().map(move |task| (task, probation))
+        });
+        for (task, probation) in tasks {
+            if !task.is_healthy() {
+                (task.healthy_since, task.stable) = (None, false);
+                continue;
+            }
+            // The registry does not record when a health check first passed. And the report that a
+            // new version has crashed may still be on its way to a new leader.
+            let is_new = Some(task.version) == new_version;
+            let started = task.running_since.filter(|_| !task.checked && !is_new);
+            let started = started.map_or(now, |started| started.min(now));
+            let needed = if is_new { probation } else { minimum };
+            let stable_at = *task.healthy_since.get_or_insert(started) + needed;
+            task.stable |= stable_at <= now;
+            if !task.stable {
+                next = Some(next.map_or(stable_at, |next: Millis| next.min(stable_at)));
+            }
+        }
+        next
+    }
+}

@@ -1,0 +1,181 @@
+//! All jobs by ID, with the indexes that find them by name and by idempotency key.
+//!
+//! `table[&id]` and `table[(id, index)]` panic if the job or the run is missing. They are for IDs
+//! that the current step has found, and for those in an index of unfinished jobs: only finished
+//! jobs are deleted, and only between steps. An ID from a request, a task or a record needs `get`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{self, Deref};
+
+use caprock_jobs::ids::parse_id;
+use caprock_jobs::{Index, JobId};
+
+use crate::job::{Job, Run};
+use crate::task::Place;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct JobTable {
+    all: BTreeMap<JobId, Job>,
+    names: BTreeMap<String, BTreeSet<JobId>>,
+    /// Pairs of the idempotency key of a job's last submission and the job.
+    keys: BTreeSet<(String, JobId)>,
+    /// The last service or schedule of each name.
+    updatable: BTreeMap<String, JobId>,
+}
+
+impl JobTable {
+    pub fn insert(&mut self, job: Job) {
+        let (id, name) = (job.id, job.spec.qualified_name());
+        self.keys.insert((job.key.clone(), id));
+        self.names.entry(name.clone()).or_default().insert(id);
+        if job.is_updatable() {
+            self.updatable.insert(name, id);
+        }
+        self.all.insert(id, job);
+    }
+
+    /// Removes a job, which must exist.
+    #[track_caller]
+    pub fn remove(&mut self, id: JobId) -> Job {
+        let Some(job) = self.all.remove(&id) else {
+            missing_job(id)
+        };
+        self.keys.remove(&(job.key.clone(), id));
+        let name = job.spec.qualified_name();
+        if self.updatable.get(&name) == Some(&id) {
+            self.updatable.remove(&name);
+        }
+        if let Some(ids) = self.names.get_mut(&name)
+            && ids.remove(&id)
+            && ids.is_empty()
+        {
+            self.names.remove(&name);
+        }
+        job
+    }
+
+    pub fn get_mut(&mut self, id: &JobId) -> Option<&mut Job> {
+        self.all.get_mut(id)
+    }
+
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
+        self.all.values_mut()
+    }
+
+    /// Replaces the idempotency key of a job that is submitted again.
+    pub fn set_key(&mut self, id: JobId, key: String) {
+        let earlier = std::mem::replace(&mut self[&id].key, key.clone());
+        self.keys.remove(&(earlier, id));
+        self.keys.insert((key, id));
+    }
+
+    /// Returns the jobs whose last submission had this idempotency key.
+    pub fn with_key<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a Job> + use<'a> {
+        let range = (key.to_owned(), JobId::MIN)..=(key.to_owned(), JobId::MAX);
+        self.keys.range(range).map(|(_, id)| &self[id])
+    }
+
+    /// Returns the jobs with a qualified name, oldest first.
+    pub fn named<'a>(&'a self, name: &str) -> impl DoubleEndedIterator<Item = &'a Job> + use<'a> {
+        let ids = self.names.get(name).into_iter().flatten();
+        ids.map(|id| &self[id])
+    }
+
+    /// Returns the service or schedule that a submission with this qualified name updates.
+    pub fn updatable_named(&self, name: &str) -> Option<&Job> {
+        Some(&self[self.updatable.get(name)?]).filter(|job| job.is_updatable())
+    }
+
+    pub fn unfinished(&self) -> impl Iterator<Item = &Job> {
+        self.values().filter(|job| !job.phase.is_finished())
+    }
+
+    pub fn run(&self, id: JobId, index: Index) -> Option<&Run> {
+        self.get(&id)?.runs.get(index.position())
+    }
+
+    pub fn run_mut(&mut self, id: JobId, index: Index) -> Option<&mut Run> {
+        self.get_mut(&id)?.runs.get_mut(index.position())
+    }
+
+    /// Returns the indexes of a job's runs.
+    pub fn indexes(&self, id: JobId) -> impl Iterator<Item = Index> + use<> {
+        let width = self.get(&id).map_or(0, |job| job.runs.len());
+        Index::first(width)
+    }
+
+    /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
+    /// not create the ID.
+    pub fn place(&self, task: &str) -> Option<Place> {
+        let (job, index, number) = parse_id(task)?;
+        let run = self
+            .get(&job)
+            .map_or(Some(Index(index)), |it| it.spec.run_of(index));
+        let index = run.unwrap_or(Index::MAX);
+        Some(Place { job, index, number })
+    }
+}
+
+impl Deref for JobTable {
+    type Target = BTreeMap<JobId, Job>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl ops::Index<&JobId> for JobTable {
+    type Output = Job;
+
+    #[track_caller]
+    fn index(&self, id: &JobId) -> &Job {
+        let Some(job) = self.all.get(id) else {
+            missing_job(*id)
+        };
+        job
+    }
+}
+
+impl ops::IndexMut<&JobId> for JobTable {
+    #[track_caller]
+    fn index_mut(&mut self, id: &JobId) -> &mut Job {
+        let Some(job) = self.all.get_mut(id) else {
+            missing_job(*id)
+        };
+        job
+    }
+}
+
+impl ops::Index<(JobId, Index)> for JobTable {
+    type Output = Run;
+
+    #[track_caller]
+    fn index(&self, (id, index): (JobId, Index)) -> &Run {
+        let Some(run) = self[&id].runs.get(index.position()) else {
+            missing_run(id, index)
+        };
+        run
+    }
+}
+
+impl ops::IndexMut<(JobId, Index)> for JobTable {
+    #[track_caller]
+    fn index_mut(&mut self, (id, index): (JobId, Index)) -> &mut Run {
+        let Some(run) = self[&id].runs.get_mut(index.position()) else {
+            missing_run(id, index)
+        };
+        run
+    }
+}
+
+// The messages name the job, so that an operator can cancel the one that stops the runner.
+
+#[track_caller]
+fn missing_job(id: JobId) -> ! {
+    panic!("job {id} does not exist")
+}
+
+#[track_caller]
+fn missing_run(id: JobId, index: Index) -> ! {
+    panic!("job {id} has no run {index}")
+}

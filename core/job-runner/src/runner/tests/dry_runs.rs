@@ -1,0 +1,93 @@
+//! Tests that a plan matches what the submission then does.
+
+use caprock_jobs::spec::Spec;
+use caprock_jobs::view::dry_run::{AgentTasks, Plan, PlannedAction};
+use caprock_model::Scalar;
+
+use super::canaries::with_canary;
+use super::rollouts::{deploy, web};
+use super::volumes::stateful;
+use super::world::{World, spec};
+
+fn plan(world: &World, specs: Vec<Spec>) -> Plan {
+    let plans = world.jobs.clone().plan(world.now, specs);
+    plans.unwrap().pop().unwrap()
+}
+
+fn agents(rows: &[AgentTasks]) -> Vec<String> {
+    let each = rows.iter().map(|row| vec![row.agent_id.clone(); row.tasks]);
+    each.flatten().collect()
+}
+
+#[test]
+fn plan_predicts_the_placement_of_a_creation_and_of_an_update() {
+    for version in [web, stateful] {
+        let mut world = World::new(&[4, 4, 4]);
+        for (command, action) in [
+            ("ok 9000", PlannedAction::Create),
+            ("ok 9001", PlannedAction::Update),
+        ] {
+            let (planned, before) = (plan(&world, vec![version(command, 4)]), world.places("web"));
+            deploy(&mut world, version(command, 4));
+            assert_eq!((planned.action, planned.unplaced), (action, 0));
+            assert_eq!(agents(&planned.starts), world.places("web"));
+            assert_eq!(agents(&planned.stops), before);
+        }
+        let planned = plan(&world, vec![version("ok 9001", 4)]);
+        assert_eq!(
+            (planned.action, planned.starts.len()),
+            (PlannedAction::Unchanged, 0)
+        );
+    }
+}
+
+#[test]
+fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, with_canary("ok 9000"));
+    let mut update = with_canary("ok 9000");
+    update.env.insert("A".to_owned(), "b".to_owned().into());
+    update.after.push("migrate".to_owned());
+    let planned = plan(&world, vec![spec("migrate", "ok 1"), update]);
+    let fields: Vec<&str> = planned.changes.iter().map(|it| it.field.as_str()).collect();
+    assert_eq!(fields, ["after", "env.A"]);
+    assert_eq!((agents(&planned.starts).len(), planned.notes.len()), (3, 2));
+}
+
+#[test]
+fn plan_names_the_missing_resources() {
+    let mut world = World::new(&[2]);
+    deploy(&mut world, web("ok 9000", 2));
+    let planned = plan(&world, vec![web("ok 9001", 2)]);
+    assert!(
+        planned.unplaced > 0 && planned.reason.contains("free cpus"),
+        "{planned:?}"
+    );
+    world.agents.insert("a2".to_owned(), super::world::host(8));
+    world.limits = [("cpus".into(), Scalar::from_units(3))].into();
+    world.run(1);
+    let planned = plan(&world, vec![web("ok 9000", 5)]);
+    assert!(
+        planned.unplaced == 2 && planned.reason.contains("quota"),
+        "{planned:?}"
+    );
+}
+
+#[test]
+fn submission_reports_a_changed_count_unless_it_keeps_the_count() {
+    let mut world = World::new(&[8]);
+    let mut keeping = web("ok 9001", 1);
+    keeping.service.as_mut().unwrap().keep_count = true;
+    let id = deploy(&mut world, keeping.clone());
+    assert_eq!(world.serving("web").len(), 1);
+    world.act(id, crate::Action::Scale(4)).unwrap();
+    world.run(20);
+    let previous_count = |spec| plan(&world, vec![spec]).previous_count;
+    assert_eq!(previous_count(web("ok 9002", 1)), Some(4));
+    assert_eq!(previous_count(web("ok 9002", 4)), None);
+    let kept = plan(&world, vec![keeping.clone()]);
+    assert_eq!((kept.previous_count, kept.changes), (None, Vec::new()));
+    keeping.command = "ok 9002".to_owned();
+    deploy(&mut world, keeping);
+    assert_eq!(world.commands("web"), ["ok 9002"; 4]);
+}

@@ -1,0 +1,249 @@
+//! Where tasks are placed, which jobs block others, and what the status says about waiting.
+
+use caprock_jobs::spec::{Port, Span, Spec};
+use caprock_jobs::view::{RolloutState, State};
+use caprock_leader::AgentState;
+use caprock_model::{Quantities, Resources, Scalar};
+
+use super::service;
+use super::world::{World, host};
+
+fn racks(world: &mut World, racks: &[&str]) {
+    for (host, rack) in world.agents.values_mut().zip(racks) {
+        host.attributes.insert("rack".into(), (*rack).into());
+    }
+}
+
+#[test]
+fn services_spread_whatever_the_load_and_wait_briefly_for_an_offered_agent() {
+    for (seconds, places) in [
+        (0, ["a1", "a2", "a3"]),
+        (3, ["a1", "a2", "a3"]),
+        (8, ["a1", "a1", "a2"]),
+    ] {
+        let mut world = World::new(&[64, 2, 2]);
+        world.withheld.insert("a3".to_owned());
+        world.submit("web", "ok 900", |spec| {
+            service(spec);
+            spec.count = 3;
+        });
+        world.run(seconds);
+        world.withheld.clear();
+        world.run(3);
+        assert_eq!(world.places("web"), places, "{seconds}");
+    }
+}
+
+#[test]
+fn jobs_without_gpus_prefer_other_agents_and_are_not_blocked_there() {
+    let mut world = World::new(&[4, 4]);
+    world.agent("a1").total += Resources::parse("gpus:1", "*").unwrap();
+    world.submit("train", "ok 900", |spec| (spec.gpus, spec.count) = (1, 2));
+    world.submit("plain", "ok 900", |spec| spec.count = 3);
+    world.run(2);
+    assert_eq!(world.places("plain"), ["a2"; 3]);
+}
+
+#[test]
+fn retries_avoid_agents_on_which_they_failed() {
+    let mut world = World::new(&[4, 4, 4]);
+    let id = world.submit("bad", "fail 1", |spec| {
+        (spec.retries, spec.backoff) = (2, Some(Span::secs(3)));
+    });
+    world.run(4);
+    world.elect();
+    world.run_until_over(id);
+    let run = world.detail(id).runs.remove(0);
+    let earlier = run.attempts.into_iter().map(|attempt| attempt.agent.id);
+    let mut agents: Vec<String> = earlier.chain(run.agent.map(|agent| agent.id)).collect();
+    agents.sort();
+    assert_eq!(agents, ["a1", "a2", "a3"]);
+}
+
+#[test]
+fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
+    type Case = (fn(&mut World), fn(&mut Spec), &'static str);
+    let cases: [Case; 8] = [
+        (|_| {}, |spec| spec.cpus = 9.0, "no agent is large enough"),
+        (|_| {}, |spec| spec.ports = 11, "no agent is large enough"),
+        (
+            |world| {
+                assert_eq!(
+                    world.submit("db", "ok 900", service),
+                    caprock_jobs::JobId(1)
+                )
+            },
+            |spec| spec.cpus = 8.0,
+            "not enough free cpus",
+        ),
+        (
+            |world| world.agent("a1").foreign = Quantities::parse("cpus:4").unwrap(),
+            |spec| spec.cpus = 5.0,
+            "not enough free cpus",
+        ),
+        (
+            |world| world.limits = [("cpus".into(), Scalar::from_units(2))].into(),
+            |spec| spec.cpus = 3.0,
+            "limits cpus to 2",
+        ),
+        (
+            |_| {},
+            |spec| spec.constraints = vec!["rack == r9".into()],
+            "no agent matches the constraints 'rack == r9'",
+        ),
+        (
+            |_| {},
+            |spec| spec.named_ports = [("http".into(), Port::Fixed(80))].into(),
+            "no agent has the ports",
+        ),
+        (
+            |world| {
+                world.agents.insert("a2".into(), host(16));
+                world.agent("a2").state = AgentState::Inactive;
+            },
+            |spec| spec.cpus = 9.0,
+            "deactivated",
+        ),
+    ];
+    for (prepare, change, cause) in cases {
+        let mut world = World::new(&[8]);
+        prepare(&mut world);
+        world.run(2);
+        let stuck = world.submit("stuck", "ok 1", change);
+        let small = world.submit("small", "ok 1", |_| {});
+        world.run(5);
+        assert_eq!(world.state(small), State::Succeeded, "{cause}");
+        let reason = world.reason(stuck);
+        assert!(reason.contains(cause), "{cause}: {reason}");
+    }
+}
+
+#[test]
+fn large_job_is_not_starved_but_does_not_block_services() {
+    let mut world = World::new(&[4]);
+    world.submit("first", "ok 20", |spec| spec.cpus = 2.0);
+    let large = world.submit("large", "ok 1", |spec| {
+        (spec.cpus, spec.priority) = (3.0, 0);
+    });
+    world.submit("small", "ok 1", |_| {});
+    world.run(3);
+    world.submit("web", "ok 900", |spec| {
+        service(spec);
+        spec.priority = -1;
+    });
+    world.run(3);
+    assert_eq!((world.starts("small"), world.starts("web")), (0, 1));
+    world.run_until_over(large);
+}
+
+#[test]
+fn constraints_and_spread_follow_attributes() {
+    let mut world = World::new(&[8, 8, 8, 8, 8]);
+    racks(&mut world, &["r1", "r1", "r1", "r2", "r3"]);
+    world.run(1);
+    world.submit("web", "ok 900", |spec| {
+        service(spec);
+        (spec.count, spec.spread) = (4, Some("rack".into()));
+        spec.constraints = vec!["rack != r3".into()];
+    });
+    world.run(3);
+    assert_eq!(world.places("web"), ["a1", "a2", "a4", "a4"]);
+}
+
+#[test]
+fn exclusive_services_update_in_place_when_no_agent_is_spare() {
+    let changes: [fn(&mut Spec); 2] = [
+        |spec| spec.one_per_agent = true,
+        |spec| spec.named_ports = [("http".into(), Port::Fixed(105))].into(),
+    ];
+    for (change, agents) in changes.into_iter().flat_map(|one| [(one, 2), (one, 3)]) {
+        let mut world = World::new(&vec![8; agents]);
+        let change = |spec: &mut Spec| {
+            service(spec);
+            change(spec);
+            spec.count = 2;
+        };
+        world.submit("web", "ok 900", change);
+        world.run(15);
+        world.submit("web", "ok 901", change);
+        for _ in 0..40 {
+            world.run(1);
+            let places = world.places("web");
+            assert!(places.windows(2).all(|two| two[0] != two[1]), "{places:?}");
+            assert!(places.len() >= agents - 1, "{places:?}");
+        }
+        assert_eq!(world.commands("web"), ["ok 901"; 2]);
+    }
+}
+
+#[test]
+fn every_agent_service_follows_the_agents() {
+    let mut world = World::new(&[2, 2, 2]);
+    racks(&mut world, &["r1", "r1", "r2"]);
+    let change = |spec: &mut Spec| {
+        service(spec);
+        (spec.every_agent, spec.constraints) = (true, vec!["rack != r2".into()]);
+    };
+    let id = world.submit("logs", "ok 900", change);
+    let rollout = world.detail(id).rollout.unwrap();
+    assert_eq!(rollout.state, RolloutState::Progressing);
+    world.run(3);
+    assert_eq!(world.places("logs"), ["a1", "a2"]);
+    world.agents.insert("a4".into(), host(2));
+    world.elect();
+    world.run(3);
+    assert_eq!(world.places("logs"), ["a1", "a2", "a4"]);
+    assert_eq!(world.starts("logs"), 3);
+    world.agent("a1").state = AgentState::Draining;
+    world.run(3);
+    world.elect();
+    assert_eq!(world.detail(id).runs.len(), 2);
+    world.agent("a1").state = AgentState::Active;
+    world.submit("logs", "ok 901", change);
+    world.run(60);
+    assert_eq!(world.places("logs"), ["a1", "a2", "a4"]);
+    assert_eq!(world.commands("logs"), ["ok 901"; 3]);
+    world.jobs.cancel(world.now, "logs").unwrap();
+    world.run_until_over(id);
+}
+
+#[test]
+fn named_ports_keep_their_order_after_a_failover() {
+    let mut world = World::new(&[2]);
+    let id = world.submit("web", "ok 900", |spec| {
+        spec.ports = 1;
+        let ports = [("admin", Port::Auto), ("web-ui", Port::Fixed(100))];
+        spec.named_ports = ports.map(|(name, port)| (name.into(), port)).into();
+    });
+    world.run(3);
+    world.elect();
+    let run = world.detail(id).runs.remove(0);
+    assert_eq!(
+        (run.ports, run.named_ports["admin"]),
+        (vec![101, 102, 100], 102)
+    );
+    let command = world.serving("web")[0].command.clone().unwrap();
+    let variables = command.environment.unwrap().variables;
+    for (name, value) in [("PORT0", "101"), ("PORT_WEB_UI", "100"), ("LOGNAME", "me")] {
+        let found = variables.iter().find(|variable| variable.name == name);
+        assert_eq!(found.unwrap().value(), value);
+    }
+}
+
+#[test]
+fn max_running_limits_an_array_and_blocks_nothing() {
+    let mut world = World::new(&[8]);
+    let id = world.submit("array", "ok 4", |spec| {
+        (spec.count, spec.max_running) = (7, 2);
+    });
+    world.submit("other", "ok 1", |_| {});
+    world.run(2);
+    assert_eq!(world.starts("other"), 1);
+    assert_eq!(world.reason(id), "max_running allows 2 at a time");
+    for _ in 0..30 {
+        world.elect();
+        world.run(1);
+        assert!(world.serving("array").len() <= 2);
+    }
+    assert_eq!(world.state(id), State::Succeeded);
+}

@@ -1,0 +1,457 @@
+//! Builds the responses of `GET /jobs` from the state of the runner, for one reader.
+
+pub(super) mod explain;
+mod filter;
+mod log;
+mod obstacle;
+pub(super) mod reason;
+mod task;
+mod timeline;
+
+use std::collections::BTreeSet;
+
+use caprock_jobs::spec::Spec;
+use caprock_jobs::view::{
+    Counts, Detail, Queue, Rollout, RolloutState, SCHEDULED, SERVICE, Schedule, State, Summary,
+    Task, VersionSummary,
+};
+use caprock_jobs::{Index, JobId};
+use caprock_registry::readiness;
+
+use crate::job::{Job, Live, Outcome, Phase, Run, Version};
+use crate::runner::{Explainer, Jobs, Refusal};
+use obstacle::visible_obstacle;
+use reason::{Reader, Reason};
+use task::task;
+
+/// How many upcoming start times of a schedule are shown.
+const NEXT_STARTS: usize = 3;
+const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
+
+impl Jobs {
+    /// Lists the jobs by ID. If `all` is set, the finished jobs that have details are included.
+    pub fn list(&self, all: bool) -> Vec<Summary> {
+        self.list_for(Reader::Cluster, all, |_| true)
+    }
+
+    pub(crate) fn list_for(
+        &self,
+        reader: Reader<'_>,
+        all: bool,
+        is_visible: impl Fn(&Spec) -> bool,
+    ) -> Vec<Summary> {
+        let is_listed = |job: &&Job| !job.phase.is_finished() || (all && job.expired.is_none());
+        let explainer = Explainer::new(self).for_reader(reader);
+        let jobs = self.jobs.values().filter(is_listed);
+        let jobs = jobs.filter(|job| is_visible(&job.spec));
+        jobs.map(|job| summary(job, &explainer)).collect()
+    }
+
+    /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
+    /// explain a long queue.
+    pub fn services_and_failures(&self) -> Vec<Summary> {
+        let jobs = self.jobs.values().filter(|job| {
+            (job.phase == Phase::Failed && job.expired.is_none())
+                || (job.is_service() && !job.phase.is_finished())
+        });
+        let explainer = Explainer::new(self);
+        jobs.map(|job| summary(job, &explainer)).collect()
+    }
+
+    /// Returns one job with its tasks.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn detail(&self, text: &str) -> Result<Detail, Refusal> {
+        self.detail_for(Reader::Cluster, text)
+    }
+
+    pub(crate) fn detail_for(&self, reader: Reader<'_>, text: &str) -> Result<Detail, Refusal> {
+        let id = self.find(text)?;
+        let job = self.jobs.get(&id);
+        let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
+        let explainer = Explainer::new(self).for_reader(reader);
+        Ok(Detail {
+            summary: summary(job, &explainer),
+            framework_id: self.framework_id(),
+            after: job.after.iter().map(|dependency| dependency.job).collect(),
+            expected_ms: self.queue.expected(job).filter(|_| !job.is_service()),
+            version: job.version,
+            revision: self.preconditions().revision(id),
+            details_expired: job.expired.is_some(),
+            spec: (*job.spec).clone(),
+            runs: tasks(job, &explainer),
+            timeline: timeline::timeline(job, &explainer),
+            cancelled_by: job.timeline.cancelled_by.clone(),
+            rollout: job.is_service().then(|| rollout(job)),
+            history: history(job),
+            deployments: job.deployments.iter().cloned().collect(),
+            schedule: self
+                .jobs
+                .get(&job.started_by.unwrap_or(id))
+                .and_then(schedule),
+            volumes: match self.mode.is_copy {
+                true => Vec::new(),
+                false => self.volumes_of_service(id),
+            },
+            notes: match job.expired {
+                Some(_) => vec![EXPIRED.to_owned()],
+                None => {
+                    let notes = self.secrets.notes(job, &self.clock).into_iter();
+                    notes.chain(job.note_on_earlier_limits()).collect()
+                }
+            },
+        })
+    }
+
+    /// Adds the position, the expected start and the obstacle to the summaries of waiting jobs. It
+    /// is a step of its own, because its cost grows with the queue even for one job.
+    pub(crate) fn add_outlooks(&self, reader: Reader<'_>, summaries: &mut [Summary]) {
+        let explainer = Explainer::new(self).for_reader(reader);
+        for summary in summaries {
+            let job = self.jobs.get(&summary.id);
+            if let Some(outlook) = job.and_then(|job| explainer.outlook(job)) {
+                summary.position = Some(outlook.position);
+                summary.expected_start = outlook.expected_start;
+                summary.obstacle = outlook.obstacle.map(|it| visible_obstacle(it, &explainer));
+            }
+        }
+    }
+
+    /// Returns a summary of the queue.
+    pub fn queue(&self) -> Queue {
+        let counts = self.jobs.values().map(counts);
+        let sum = |sum: Counts, next: Counts| Counts {
+            waiting: sum.waiting + next.waiting,
+            running: sum.running + next.running,
+            ..sum
+        };
+        let all = counts.fold(Counts::default(), sum);
+        Queue {
+            rules: self.rules(),
+            waiting: all.waiting,
+            running: all.running,
+            usage: self.usage(),
+        }
+    }
+}
+
+fn state(job: &Job, tasks: &Counts) -> State {
+    match job.phase {
+        Phase::Blocked => State::Blocked,
+        Phase::Active if job.is_scheduled() => State::Scheduled,
+        Phase::Active if tasks.running > 0 || tasks.waiting == 0 => State::Running,
+        Phase::Active => State::Queued,
+        Phase::Cancelling => State::Cancelling,
+        Phase::Succeeded => State::Succeeded,
+        Phase::Failed => State::Failed,
+        Phase::Cancelled => State::Cancelled,
+    }
+}
+
+fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
+    let tasks = counts(job);
+    let state = state(job, &tasks);
+    let kind = match (job.is_service(), job.is_scheduled()) {
+        (true, _) => SERVICE,
+        (_, true) => SCHEDULED,
+        _ => "batch",
+    };
+    let (reason, crashes) = (
+        reason(job, explainer),
+        timeline::crashes_of(job, explainer.now()),
+    );
+    Summary {
+        id: job.id,
+        name: job.spec.name.clone(),
+        kind: kind.to_owned(),
+        state,
+        user: job.spec.user.clone(),
+        principal: job.principal.clone(),
+        team: job.spec.team().map(str::to_owned),
+        priority: job.spec.priority,
+        submitted_at: job.submitted_at,
+        ended_at: job.ended_at,
+        reason: match &crashes {
+            Some(crashes) => timeline::describe_crashes(crashes, &reason),
+            None => reason,
+        },
+        crashes,
+        tasks,
+        unhealthy: unhealthy(job),
+        unreachable: unreachable(job),
+        on_hold: job.is_on_hold,
+        position: None,
+        expected_start: None,
+        obstacle: None,
+        next_start: job.next_start,
+        started_by: job.started_by,
+        labels: job.spec.labels.clone(),
+    }
+}
+
+fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
+    if job.phase.is_finished() {
+        return job.reason.clone();
+    }
+    if let Some(trouble) = explainer.trouble().or_else(|| explainer.why_held(job)) {
+        return trouble;
+    }
+    if job.is_on_hold && job.phase != Phase::Cancelling {
+        return format!("on hold until 'caprock job release {}'", job.id);
+    }
+    let blockers = || {
+        let describe = |id: &JobId| match job.awaited_readiness(*id) {
+            Some(_) => format!("{id} to be ready"),
+            None => id.to_string(),
+        };
+        let ids: Vec<String> = job.blockers.keys().map(describe).collect();
+        format!("waiting for job {}", ids.join(", "))
+    };
+    match job.phase {
+        Phase::Blocked => return blockers(),
+        Phase::Active => {}
+        _ => return String::new(),
+    }
+    let mut parts = Vec::new();
+    if job.pending.is_some() {
+        parts.push(format!("the update is {}", blockers()));
+    }
+    if !job.update_failed.is_empty() {
+        parts.push(job.update_failed.clone());
+    }
+    if job.is_scheduled() {
+        parts.extend(Some(schedule_reason(job)).filter(|it| !it.is_empty()));
+        return parts.join("; ");
+    }
+    let (ready, canaries) = (job.ready_canaries(), job.canaries());
+    if job.awaits_promotion() {
+        let name = &job.spec.name;
+        parts.push(format!("{ready} of {canaries} canaries ready"));
+        if ready == canaries {
+            parts.push(format!(
+                "run 'caprock job promote {name}' or 'caprock job rollback {name}'"
+            ));
+        }
+    } else if job.fallback.is_some() && !job.is_suspended_update() {
+        let Rollout { ready, desired, .. } = rollout(job);
+        parts.push(format!(
+            "rolling update: {ready} of {desired} instances ready"
+        ));
+    } else if job.progress.stalled {
+        parts.push("instances did not become healthy within the progress deadline".to_owned());
+    } else if job.is_service() && job.used_runs().next().is_none() {
+        parts.push(match job.spec.every_agent {
+            true => "no active agent matches the constraints".to_owned(),
+            false => "scaled to zero".to_owned(),
+        });
+    }
+    if job.is_service() && job.live().any(|live| live.draining && !live.has_volumes) {
+        parts.push("moving instances off a draining agent".to_owned());
+    } else if job.is_service() && job.live().any(|it| it.draining && it.killed.is_none()) {
+        parts.push("an instance on a draining agent runs until the others are ready".to_owned());
+    }
+    if let surplus @ 1.. = kept_surplus(job).count() {
+        parts.push(format!(
+            "surplus instances ({surplus}) run until the others are ready"
+        ));
+    }
+    let waits_for_agent = |live: &Live| live.has_volumes && live.lost_since().is_some();
+    let mut runs = job.used_runs();
+    if let Some((index, _)) = runs.find(|(_, run)| run.live.as_ref().is_some_and(waits_for_agent)) {
+        parts.push(format!(
+            "instance {index} has its volumes on an agent without contact and waits for it; if \
+             its data is lost, 'caprock job detach {} {index}' starts it elsewhere with empty \
+             volumes",
+            job.spec.name
+        ));
+    }
+    parts.extend(eviction_reason(job, explainer));
+    parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
+    if parts.is_empty() && unreachable(job).is_some() {
+        parts.push("no contact with an agent: see 'caprock agent list'".to_owned());
+    }
+    parts.join("; ")
+}
+
+/// Says why tasks were evicted that have not started again.
+fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
+    // A gang that is being stopped has its own explanation.
+    if !job.spec.preemptible || (job.spec.gang && job.live().next().is_some()) {
+        return None;
+    }
+    let open = job.runs.iter().filter(|run| run.outcome.is_none());
+    let mut evictions = open.filter_map(|run| {
+        run.eviction
+            .as_ref()
+            .filter(|it| run.next_number() - 1 == it.number)
+    });
+    let cause = evictions.find_map(|eviction| match (eviction.for_job, &eviction.for_role) {
+        (Some(id), _) => Some(explainer.say(Reason::EvictedFor(id))),
+        (None, Some(role)) => Some(explainer.say(Reason::EvictedForRole(role))),
+        (None, None) => eviction.by_agent.then(|| eviction.reason.clone()),
+    });
+    cause.map(|cause| format!("tasks were {cause}"))
+}
+
+fn retry_reason(job: &Job) -> Option<String> {
+    let is_delayed = |run: &&Run| run.not_before.is_some() && run.live.is_none();
+    let last = job.runs.iter().rfind(is_delayed)?.attempts.last()?;
+    Some(match last.message.is_empty() {
+        true => format!("retrying after {}", last.text()),
+        false => format!("retrying after: {}", last.message),
+    })
+}
+
+fn schedule_reason(job: &Job) -> String {
+    let log = &job.schedule;
+    let mut parts = Vec::new();
+    if log.paused {
+        parts.push("paused".to_owned());
+    }
+    if !log.skip_reason.is_empty() {
+        parts.push(format!("skipped the last run: {}", log.skip_reason));
+    }
+    match log.failed {
+        0 => {}
+        1 => parts.push(format!("the last run failed ({})", log.failure)),
+        count => parts.push(format!("the last {count} runs failed ({})", log.failure)),
+    }
+    parts.join("; ")
+}
+
+fn schedule(job: &Job) -> Option<Schedule> {
+    job.is_scheduled().then(|| Schedule {
+        id: job.id,
+        paused: job.schedule.paused,
+        next_starts: job.next_starts(NEXT_STARTS),
+        time_zone_release: (job.zone_rules.as_ref()).map(|it| it.release.as_str().to_owned()),
+        skipped: job.schedule.skipped,
+        failed: job.schedule.failed,
+        reason: schedule_reason(job),
+    })
+}
+
+fn rollout(job: &Job) -> Rollout {
+    let runs = || job.used_runs().map(|(_, run)| run);
+    let ready = runs().filter(|run| run.serves(job.version)).count();
+    let desired = runs().count();
+    let state = if job.phase == Phase::Blocked || job.pending.is_some() {
+        RolloutState::Blocked
+    } else if job.phase != Phase::Active || !job.update_failed.is_empty() {
+        RolloutState::Failed
+    } else {
+        job.progress_state()
+    };
+    let promoted = job.fallback.as_ref().filter(|_| job.awaits_promotion());
+    Rollout {
+        state,
+        ready,
+        desired,
+        promoted_version: promoted.map(|old| old.version),
+    }
+}
+
+fn history(job: &Job) -> Vec<VersionSummary> {
+    let before = std::iter::once(None).chain(job.history.values().map(Some));
+    let summary = |((number, version), before): ((&u32, &Version), Option<&Version>)| {
+        let state = match (*number == job.version, version.failure.is_empty()) {
+            (true, _) => "current",
+            (_, false) => "rolled back",
+            _ if version.deployed => "deployed",
+            _ => "superseded",
+        };
+        let changes = before.map(|before| changed_fields(&before.spec, &version.spec));
+        VersionSummary {
+            version: *number,
+            created_at: version.created_at,
+            state: state.to_owned(),
+            changes: changes.unwrap_or_default(),
+            failure: version.failure.clone(),
+        }
+    };
+    job.history.iter().zip(before).map(summary).collect()
+}
+
+/// Lists the names of the changed fields. Values are omitted, because fields such as `env` may hold
+/// secrets.
+fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
+    let (old, new) = (serde_json::json!(old), serde_json::json!(new));
+    let objects = [&old, &new].into_iter().filter_map(|spec| spec.as_object());
+    let names = objects.flat_map(|fields| fields.keys());
+    let changed = names.filter(|name| old.get(name.as_str()) != new.get(name.as_str()));
+    let changed: BTreeSet<&String> = changed.collect();
+    changed.into_iter().cloned().collect()
+}
+
+/// Counts the instances that fail a check while no other version serves in their place.
+fn unhealthy(job: &Job) -> Option<usize> {
+    let fails = |task: &Live| {
+        let reason = task.unready().map(|it| it.reason);
+        matches!(
+            reason,
+            Some(readiness::Reason::CheckFailing | readiness::Reason::SidecarFailing)
+        )
+    };
+    let runs = job.used_runs().take_while(|_| job.is_service());
+    let runs = runs.filter(|(_, run)| run.tasks().any(fails) && !run.tasks().any(Live::is_healthy));
+    Some(runs.count()).filter(|count| *count > 0)
+}
+
+/// Counts the runs that have tasks, but contact with none of them.
+fn unreachable(job: &Job) -> Option<usize> {
+    let open = job.used_runs().filter(|(_, run)| run.outcome.is_none());
+    let placed = open.filter(|(_, run)| run.tasks().next().is_some());
+    let lost = placed.filter(|(_, run)| !run.tasks().any(Live::has_contact));
+    Some(lost.count()).filter(|count| *count > 0)
+}
+
+fn counts(job: &Job) -> Counts {
+    let mut counts = Counts::default();
+    if let Some(totals) = job.expired {
+        return Counts {
+            succeeded: totals.succeeded,
+            failed: totals.failed,
+            cancelled: totals.cancelled,
+            ..counts
+        };
+    }
+    for (_, run) in job.used_runs() {
+        let place = match run.outcome {
+            Some(Outcome::Succeeded) => &mut counts.succeeded,
+            Some(Outcome::Failed) => &mut counts.failed,
+            Some(Outcome::Cancelled) => &mut counts.cancelled,
+            None if run.tasks().next().is_some() => &mut counts.running,
+            None => &mut counts.waiting,
+        };
+        *place += 1;
+    }
+    counts
+}
+
+/// Returns the surplus runs that are still serving.
+fn kept_surplus(job: &Job) -> impl Iterator<Item = (Index, &Run)> {
+    job.surplus_runs()
+        .filter(|(_, run)| run.kept().next().is_some())
+}
+
+fn tasks(job: &Job, explainer: &Explainer<'_>) -> Vec<Task> {
+    let mut tasks = Vec::new();
+    for (index, run) in job.used_runs().chain(kept_surplus(job)) {
+        let index = Index(job.spec.task_index(index));
+        tasks.push(task(index, run, explainer));
+        // The entry of a run has room for its live task and for one other.
+        tasks.extend(run.previous.iter().skip(1).map(|other| {
+            let live = Some(other.clone());
+            task(
+                index,
+                &Run {
+                    live,
+                    ..Run::default()
+                },
+                explainer,
+            )
+        }));
+    }
+    tasks
+}

@@ -1,0 +1,143 @@
+//! Shows a run as its live task, or else as its last one.
+
+use std::collections::BTreeMap;
+
+use caprock_jobs::Index;
+use caprock_jobs::timeline::Ended;
+use caprock_jobs::view::Task;
+use caprock_proto::mesos::v1::TaskState;
+
+use super::timeline::{attempt_of, visible};
+use crate::job::{Live, Outcome, Run};
+use crate::runner::Explainer;
+
+pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
+    let empty = waiting(index, run);
+    let attempts = |all: &[Ended]| all.iter().map(|it| attempt_of(it, explainer)).collect();
+    if let Some(live) = run.tasks().next() {
+        let replaced = run.previous.first().filter(|_| run.live.is_some());
+        return Task {
+            message: last_message(run, live),
+            replaces: replaced.map(|previous| Box::new(live_task(previous, &empty))),
+            attempts: attempts(&run.attempts),
+            ..live_task(live, &empty)
+        };
+    }
+    let outcome = run.outcome.map(|outcome| match outcome {
+        Outcome::Succeeded => "succeeded",
+        Outcome::Failed => "failed",
+        Outcome::Cancelled => "cancelled",
+    });
+    let state = outcome.unwrap_or("waiting").to_owned();
+    let Some((last, earlier)) = run.attempts.split_last() else {
+        // A run that is cancelled in the queue has no attempt that says by whom.
+        let requested_by = run.cancelled_by.clone();
+        return Task {
+            state,
+            requested_by,
+            ..empty
+        };
+    };
+    let cause = visible(&last.cause, explainer);
+    Task {
+        state,
+        id: Some(last.task.clone()),
+        agent: Some(last.agent.clone()),
+        started_at: last.started_at,
+        ended_at: Some(last.ended_at),
+        message: last.message.clone(),
+        reason: Some(cause.reason),
+        requested_by: cause.by,
+        evicted_for_job: cause.for_job,
+        evicted_for_role: cause.for_role,
+        exit_code: last.exit.code,
+        signal: last.exit.signal,
+        cpu_ms: last.exit.used.cpu_ms,
+        peak_mem_bytes: last.exit.used.peak_mem_bytes,
+        has_sidecars: Some(last.has_sidecars),
+        attempts: attempts(earlier),
+        ..empty
+    }
+}
+
+/// Shows a run that has never had a task.
+fn waiting(index: Index, run: &Run) -> Task {
+    Task {
+        index,
+        state: "waiting".to_owned(),
+        id: None,
+        agent: None,
+        ports: Vec::new(),
+        started_at: None,
+        ended_at: None,
+        healthy: None,
+        ready: None,
+        unready_reason: None,
+        unready_message: None,
+        failures: run.failures,
+        next_try: run.not_before.filter(|_| run.live.is_none()),
+        message: String::new(),
+        reason: None,
+        requested_by: None,
+        evicted_for_job: None,
+        evicted_for_role: None,
+        exit_code: None,
+        signal: None,
+        cpu_ms: None,
+        peak_mem_bytes: None,
+        named_ports: BTreeMap::new(),
+        version: None,
+        has_sidecars: None,
+        replaces: None,
+        attempts: Vec::new(),
+    }
+}
+
+/// Adds a live task to the view of its run.
+fn live_task(live: &Live, empty: &Task) -> Task {
+    let is_instance = live.version > 0;
+    let unready = live.unready().filter(|_| is_instance);
+    Task {
+        state: state_name(live).to_owned(),
+        id: Some(live.task.clone()),
+        agent: Some(live.agent.clone()),
+        ports: live.ports.clone(),
+        named_ports: live.named_ports.clone(),
+        version: Some(live.version).filter(|version| *version > 0),
+        has_sidecars: Some(live.has_sidecars),
+        started_at: live.running_since,
+        healthy: live.healthy.filter(|_| live.lost_since().is_none()),
+        ready: is_instance.then_some(unready.is_none()),
+        unready_reason: unready.map(|it| it.reason.as_str().to_owned()),
+        unready_message: unready.map(|it| it.to_string()),
+        ..empty.clone()
+    }
+}
+
+/// Returns why the live task is evicted, why the attempt before it did not succeed, or that it
+/// borrows.
+fn last_message(run: &Run, live: &Live) -> String {
+    if let Some(eviction) = run.eviction_of(live) {
+        return eviction.reason.clone();
+    }
+    let before = run
+        .attempts
+        .last()
+        .filter(|_| run.failures > 0 || run.eviction.is_some());
+    let before = before.filter(|_| live.number > 1);
+    let before = before.map(|last| format!("previous attempt: {}", last.message));
+    let borrows = (live.borrows()).then(|| "uses revocable resources".to_owned());
+    Vec::from_iter(borrows.into_iter().chain(before)).join("; ")
+}
+
+fn state_name(live: &Live) -> &'static str {
+    match live.state {
+        _ if !live.has_contact() => "unreachable",
+        _ if live.killed.is_some() => "stopping",
+        TaskState::TaskStaging | TaskState::TaskStarting => "starting",
+        TaskState::TaskRunning => "running",
+        TaskState::TaskKilling => "stopping",
+        TaskState::TaskUnreachable => "unreachable",
+        other => other.as_str_name(),
+    }
+}

@@ -1,0 +1,198 @@
+//! Turns a task with sidecars into a task group.
+//!
+//! The executor has the ID of the main task, and holds what must last until the last container has
+//! exited: the ports, the network and the persistent volumes. Its label makes the agent start the
+//! containers in order and end them together, so the runner only has to follow the main task.
+
+use caprock_jobs::Index;
+use caprock_jobs::spec::{Sidecar, Spec, Volume};
+use caprock_model::task::{DRAIN_LAST_LABEL, INIT_LABEL, PRIORITY_LABEL, START_ORDER_LABEL};
+use caprock_model::{Name, Quantities, Resources, Scalar};
+use caprock_proto::mesos::v1::offer::operation::LaunchGroup;
+use caprock_proto::mesos::v1::volume::{Mode, Source, source};
+use caprock_proto::mesos::v1::{
+    self, ContainerInfo, ExecutorInfo, Label, Labels, TaskGroupInfo, TaskInfo, container_info,
+    executor_info,
+};
+
+use super::resources::select_scalars;
+use super::{AssignedPorts, Place, container, volumes};
+use crate::job::Job;
+
+/// The label of the main task with the resources of the whole group, which older leaders read.
+pub(super) const RESOURCES: &str = "caprock_job_resources";
+/// The least CPUs and memory that an executor may have, and disk space for a job that names none.
+const EXECUTOR: [(&str, f64); 3] = [("cpus", 0.01), ("mem", 32.0), ("disk", 32.0)];
+
+fn quantities<const N: usize>(amounts: [(&str, f64); N]) -> Quantities {
+    let amounts = amounts.map(|(name, amount)| (Name::from(name), Scalar::from_f64(amount)));
+    amounts.into_iter().collect()
+}
+
+fn demand_of(sidecar: &Sidecar) -> Quantities {
+    quantities([("cpus", sidecar.cpus), ("mem", sidecar.mem.0)])
+}
+
+/// Returns the resources that a job needs in addition to those of its main container.
+pub(super) fn overhead(spec: &Spec) -> Quantities {
+    match spec.sidecars.is_empty() {
+        true => Quantities::new(),
+        false => spec
+            .sidecars
+            .iter()
+            .fold(quantities(EXECUTOR), |sum, it| sum + &demand_of(it)),
+    }
+}
+
+/// Builds the group of a task that holds all of the group's `resources`, and its `volumes`. The
+/// main task is the last one.
+pub(crate) fn launch(
+    (job, place, framework): (&Job, &Place, String),
+    mut main: TaskInfo,
+    resources: &Resources,
+    volumes: Vec<v1::Resource>,
+) -> Option<LaunchGroup> {
+    let spec = job.target(place.index).0;
+    let ports = super::assign_ports(spec, resources);
+    let (mut shared, mut rest) = resources.partition(|entry| entry.name().as_str() == "ports");
+    let mut take = |amounts: &Quantities| {
+        let part = select_scalars(&rest, amounts)?;
+        rest -= &part;
+        Some(part)
+    };
+    shared += &take(&quantities(EXECUTOR))?;
+    let mut tasks = Vec::new();
+    for sidecar in &spec.sidecars {
+        let resources = take(&demand_of(sidecar))?;
+        tasks.push(sidecar_task(
+            (spec, place),
+            sidecar,
+            &main,
+            &resources,
+            &ports,
+        ));
+    }
+    let ids = tasks
+        .iter()
+        .chain([&main])
+        .map(|task| task.task_id.value.as_str());
+    let order = label(START_ORDER_LABEL, ids.collect::<Vec<_>>().join(","));
+    let executor = ExecutorInfo {
+        r#type: Some(executor_info::Type::Default as i32),
+        executor_id: main.task_id.value.clone().into(),
+        framework_id: Some(framework.into()),
+        resources: [shared.to_protos(), volumes].concat(),
+        container: network(spec, &ports),
+        labels: Some(Labels {
+            labels: [order].into_iter().chain(super::team_label(spec)).collect(),
+        }),
+        ..ExecutorInfo::default()
+    };
+    let labels = main.labels.get_or_insert_default();
+    labels.labels.push(resources_label(resources));
+    main.resources = rest.to_protos();
+    let index = Index(spec.task_index(place.index));
+    main.container = Some(nested(Spec::clone(spec), &spec.volumes, index, &ports));
+    main.discovery = (!ports.is_empty()).then(|| super::discovery(spec, &ports));
+    main.executor = Some(executor.clone());
+    tasks.push(main);
+    let task_group = TaskGroupInfo { tasks };
+    Some(LaunchGroup {
+        executor,
+        task_group,
+    })
+}
+
+/// Builds the task of a sidecar, which takes its ID, its agent and its limits from the main task.
+fn sidecar_task(
+    (spec, place): (&Spec, &Place),
+    sidecar: &Sidecar,
+    main: &TaskInfo,
+    resources: &Resources,
+    ports: &AssignedPorts,
+) -> TaskInfo {
+    let alone = spec.of_sidecar(sidecar);
+    let index = Index(spec.task_index(place.index));
+    let instance = (place.job, index);
+    let labels = [
+        (INIT_LABEL, sidecar.init),
+        (DRAIN_LAST_LABEL, spec.every_agent),
+    ];
+    let labels = labels.iter().filter(|(_, is_set)| *is_set);
+    let labels = labels
+        .map(|(key, _)| label(key, "true".to_owned()))
+        .chain(
+            spec.preemptible
+                .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
+        )
+        .chain(super::team_label(spec))
+        .collect();
+    TaskInfo {
+        name: format!("{}.{}", spec.name, sidecar.name),
+        task_id: format!("{}.{}", main.task_id.value, sidecar.name).into(),
+        agent_id: main.agent_id.clone(),
+        resources: resources.to_protos(),
+        command: Some(super::command(&alone, instance, ports)),
+        container: Some(nested(alone.clone(), &spec.volumes, index, ports)),
+        health_check: sidecar
+            .health
+            .as_ref()
+            .map(|it| super::health_check(&alone, it, ports)),
+        labels: Some(Labels { labels }),
+        max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
+        kill_policy: main.kill_policy,
+        ..TaskInfo::default()
+    }
+}
+
+fn resources_label(resources: &Resources) -> Label {
+    let total = resources.counts();
+    let total = total.iter().map(|(name, it)| format!("{name}:{it}"));
+    label(RESOURCES, total.collect::<Vec<_>>().join(";"))
+}
+
+fn label(key: &str, value: String) -> Label {
+    let (key, value) = (key.to_owned(), Some(value));
+    Label { key, value }
+}
+
+fn plain() -> ContainerInfo {
+    ContainerInfo {
+        r#type: container_info::Type::Mesos as i32,
+        ..ContainerInfo::default()
+    }
+}
+
+fn network(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
+    Some(ContainerInfo {
+        network_infos: vec![container::network(spec, spec.own_network()?, ports)],
+        ..plain()
+    })
+}
+
+/// Builds a container that has the executor's network, and mounts the job's volumes from it.
+fn nested(mut spec: Spec, shared: &[Volume], index: Index, ports: &AssignedPorts) -> ContainerInfo {
+    (spec.network, spec.volumes) = (None, Vec::new());
+    let mut info = container::info(&spec, index, ports).unwrap_or_else(plain);
+    let mounts = shared.iter().enumerate().filter_map(|(number, volume)| {
+        let path = match (&volume.host_path, &volume.name) {
+            (Some(_), _) => return container::mount(volume),
+            (None, Some(_)) => volumes::sandbox_path(volume),
+            (None, None) => format!("shared-{number}"),
+        };
+        let r#type = Some(source::sandbox_path::Type::Parent as i32);
+        Some(v1::Volume {
+            mode: Mode::Rw as i32,
+            container_path: volume.path.clone(),
+            source: Some(Source {
+                r#type: Some(source::Type::SandboxPath as i32),
+                sandbox_path: Some(source::SandboxPath { r#type, path }),
+                ..Source::default()
+            }),
+            ..v1::Volume::default()
+        })
+    });
+    // Files may be inside a volume, so they are mounted after it.
+    info.volumes.splice(..0, mounts);
+    info
+}

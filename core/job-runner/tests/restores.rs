@@ -1,0 +1,440 @@
+//! What a restored cluster holds back, with the real job runner, leader and agents.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+use caprock_core_testing::ClusterRig;
+use caprock_job_runner::Action;
+use caprock_jobs::view::State;
+use caprock_jobs::view::quarantine::Restart;
+use caprock_jobs::{Index, JobId, Spec};
+use caprock_model::lending::Lending;
+use caprock_proto::MesosMessage;
+use caprock_proto::caprock::registry::DiscardHeld;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::mesos::v1::master;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+const FOREVER: &str = "9000000";
+
+fn cluster() -> ClusterRig {
+    let mut rig = ClusterRig::new(&["cpus:4;mem:4096;disk:1000"; 2], &Lending::default());
+    rig.leader.is_allocator_checked = false;
+    rig
+}
+
+fn submit(rig: &mut ClusterRig, name: &str, seconds: &str, mut fields: Value) -> JobId {
+    (fields["name"], fields["command"]) = (name.into(), seconds.into());
+    fields["user"] = "ann".into();
+    let id = rig.submit(serde_json::from_value::<Spec>(fields).unwrap());
+    rig.run(2.0);
+    id
+}
+
+fn service() -> Value {
+    json!({"service": {}})
+}
+
+fn database(constraints: &[&str]) -> Value {
+    let volumes = json!([{"name": "data", "path": "data", "size": "10MB"}]);
+    json!({"service": {}, "volumes": volumes, "constraints": constraints})
+}
+
+fn starts(rig: &ClusterRig, name: &str) -> usize {
+    let all = rig.processes.iter();
+    all.filter(|it| it.task.starts_with(name)).count()
+}
+
+/// Returns the tasks that run and have not been asked to stop, each with its agent.
+fn running(rig: &ClusterRig) -> Vec<String> {
+    let all = rig.running().filter(|it| !it.is_stopped);
+    let mut all = Vec::from_iter(all.map(|it| format!("{} on {}", it.task, it.agent)));
+    all.sort();
+    all
+}
+
+fn held(rig: &ClusterRig) -> Vec<String> {
+    let items = rig.held().into_iter();
+    items
+        .map(|it| format!("{} {}", it.action, it.name))
+        .collect()
+}
+
+fn resolve(rig: &mut ClusterRig, name: &str, discard: bool) {
+    let mut items = rig.held();
+    items.retain(|it| it.name == name);
+    assert!(!items.is_empty(), "{name} is not held");
+    for _ in 0..2 {
+        rig.request(|jobs, now| jobs.resolve_held(now, &items, discard).unwrap());
+    }
+    rig.run(30.0);
+}
+
+fn state(rig: &ClusterRig, id: JobId) -> State {
+    let jobs = rig.runner.jobs.list(true);
+    jobs.iter().find(|job| job.id == id).unwrap().state
+}
+
+fn volumes(rig: &ClusterRig) -> usize {
+    let agents = rig.leader.registry.agents();
+    let resources = agents.flat_map(|agent| agent.total.iter());
+    resources.filter(|it| it.persistence_id().is_some()).count()
+}
+
+#[test]
+fn jobs_of_the_snapshot_wait_for_the_operator_and_new_jobs_do_not() {
+    let mut rig = cluster();
+    let invoices = submit(&mut rig, "invoices", "20", json!({}));
+    submit(&mut rig, "mail", "1", json!({"after": "invoices"}));
+    let purge = submit(&mut rig, "purge", "1", json!({"after": "invoices"}));
+    let snapshot = rig.snapshot();
+    rig.request(|jobs, now| jobs.cancel_id(now, purge, false));
+    rig.run(60.0);
+
+    rig.restore(&snapshot, Restart::Restore);
+    submit(&mut rig, "new", "1", json!({}));
+    rig.run(100.0);
+    rig.fail_over();
+    rig.run(100.0);
+    let all = |rig: &ClusterRig| ["invoices", "mail", "purge", "new"].map(|it| starts(rig, it));
+    assert_eq!(all(&rig), [1, 1, 0, 1]);
+    // The agent still has the result of the task that the snapshot knows.
+    assert_eq!(held(&rig), ["run mail", "run purge"]);
+
+    resolve(&mut rig, "purge", true);
+    assert_eq!(all(&rig), [1, 1, 0, 1]);
+    resolve(&mut rig, "mail", false);
+    assert_eq!(all(&rig), [1, 2, 0, 1]);
+    let states = [invoices, purge].map(|id| state(&rig, id));
+    assert_eq!(states, [State::Succeeded, State::Cancelled]);
+    assert_eq!(held(&rig), [""; 0]);
+}
+
+#[test]
+fn task_that_a_job_of_the_snapshot_started_later_finishes_that_job() {
+    let mut rig = cluster();
+    submit(&mut rig, "first", "10", json!({}));
+    let gang = json!({"after": "first", "gang": true, "count": 2, "cpus": 3});
+    let second = submit(&mut rig, "second", "300", gang);
+    let snapshot = rig.snapshot();
+    rig.run(30.0);
+    let before = running(&rig);
+    assert_eq!(before.len(), 2);
+
+    rig.late.insert(1);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(100.0);
+    rig.rejoin(1);
+    rig.run(1.0);
+    resolve(&mut rig, "second", true);
+    assert_eq!(running(&rig), before);
+    rig.run(300.0);
+    assert_eq!(
+        (state(&rig, second), starts(&rig, "second")),
+        (State::Succeeded, 2)
+    );
+}
+
+#[test]
+fn task_of_a_held_job_survives_however_late_its_agent_is() {
+    let mut rig = cluster();
+    submit(
+        &mut rig,
+        "training",
+        FOREVER,
+        json!({"count": 2, "cpus": 3}),
+    );
+    let before = running(&rig);
+    rig.late.insert(1);
+    rig.restore(&rig.snapshot(), Restart::Restore);
+    rig.run(1500.0);
+    rig.rejoin(1);
+    rig.run(100.0);
+    assert_eq!(running(&rig), before);
+}
+
+#[test]
+fn tasks_of_newer_jobs_run_until_the_operator_kills_them() {
+    for restart in [Restart::Restore, Restart::Recovery] {
+        let mut rig = cluster();
+        let snapshot = rig.snapshot();
+        submit(&mut rig, "web", FOREVER, service());
+        submit(&mut rig, "api", FOREVER, service());
+        submit(&mut rig, "report", "500", json!({}));
+        let before = running(&rig);
+
+        rig.restore(&snapshot, restart);
+        rig.run(100.0);
+        rig.fail_over();
+        rig.run(100.0);
+        assert_eq!(running(&rig), before);
+        assert_eq!(held(&rig), ["kill web", "kill api", "kill report"]);
+
+        resolve(&mut rig, "web", false);
+        resolve(&mut rig, "api", true);
+        rig.run(300.0);
+        rig.fail_over();
+        rig.run(100.0);
+        assert_eq!(running(&rig), before[..1]);
+        assert_eq!(held(&rig), [""; 0]);
+    }
+}
+
+#[test]
+fn restore_without_a_hold_repeats_and_kills() {
+    let mut rig = cluster();
+    submit(&mut rig, "first", "10", json!({}));
+    submit(&mut rig, "old", "1", json!({"after": "first"}));
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "web", FOREVER, service());
+    rig.run(30.0);
+    rig.restore(&snapshot, Restart::RestoreWithoutHold);
+    rig.run(60.0);
+    assert_eq!((starts(&rig, "old"), rig.running().count()), (2, 0));
+    assert_eq!(held(&rig), [""; 0]);
+}
+
+#[test]
+fn recovery_continues_the_jobs() {
+    let mut rig = cluster();
+    submit(&mut rig, "first", "10", json!({}));
+    let second = submit(&mut rig, "second", "1", json!({"after": "first"}));
+    rig.restore(&rig.snapshot(), Restart::Recovery);
+    rig.run(30.0);
+    assert_eq!(state(&rig, second), State::Succeeded);
+    assert_eq!(held(&rig), [""; 0]);
+}
+
+#[test]
+fn resubmitted_database_waits_for_a_late_agent_and_gets_its_volume() {
+    for restart in [Restart::Restore, Restart::RestoreWithoutHold] {
+        let mut rig = cluster();
+        let snapshot = rig.snapshot();
+        submit(&mut rig, "db", FOREVER, database(&["hostname == host2"]));
+
+        rig.late.insert(1);
+        rig.restore(&snapshot, restart);
+        let id = submit(&mut rig, "db", FOREVER, database(&[]));
+        rig.run(100.0);
+        assert_eq!((starts(&rig, "db"), volumes(&rig)), (1, 0));
+        rig.rejoin(1);
+        rig.run(60.0);
+        assert_eq!(running(&rig), [format!("db.{id}.0.1 on 1")]);
+        assert!(rig.processes[0].ends_at <= rig.processes[1].started_at);
+        assert_eq!((volumes(&rig), held(&rig).len()), (1, 0));
+    }
+}
+
+/// Moves a database to the second agent after a snapshot, and restores that without this agent.
+fn restore_before_a_move() -> ClusterRig {
+    let mut rig = cluster();
+    let id = submit(&mut rig, "db", FOREVER, database(&["hostname == host1"]));
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "db", FOREVER, database(&[]));
+    rig.run(60.0);
+    let agents = Vec::from_iter(rig.leader.registry.agents().cloned());
+    let first = agents
+        .iter()
+        .find(|it| it.info.hostname == "host1")
+        .unwrap();
+    let call = json!({
+        "type": "DEACTIVATE_AGENT",
+        "deactivate_agent": {"agent_id": {"value": first.id.as_str()}},
+    });
+    let call = master::Call::from_json(call.to_string().as_bytes()).unwrap();
+    rig.leader.operate(None, call);
+    rig.run(2.0);
+    rig.request(|jobs, now| jobs.act(now, id, Action::Detach(Index(0)), "").unwrap());
+    rig.run(60.0);
+    assert_eq!(volumes(&rig), 2);
+    rig.late.insert(1);
+    rig.restore(&snapshot, Restart::Restore);
+    rig
+}
+
+#[test]
+fn instance_that_has_moved_since_the_snapshot_keeps_its_newer_volume() {
+    let mut rig = restore_before_a_move();
+    let earlier = rig.processes.len();
+    rig.run(20.0);
+    rig.rejoin(1);
+    rig.run(100.0);
+    submit(&mut rig, "db", "8000000", database(&[]));
+    rig.run(60.0);
+    assert_eq!(
+        Vec::from_iter(rig.processes[earlier..].iter().map(|it| it.agent)),
+        [1]
+    );
+}
+
+#[test]
+fn submission_does_not_kill_a_task_on_other_volumes_than_those_of_its_instance() {
+    let mut rig = restore_before_a_move();
+    let moved = rig.processes.len() - 1;
+    rig.run(100.0);
+    rig.rejoin(1);
+    submit(&mut rig, "db", "8000000", database(&[]));
+    rig.run(60.0);
+    assert!(!rig.processes[moved].is_stopped);
+    assert_eq!(held(&rig), ["kill db"]);
+}
+
+#[test]
+fn operator_ends_the_wait_for_an_agent() {
+    let mut rig = cluster();
+    rig.late.insert(1);
+    rig.restore(&rig.snapshot(), Restart::Restore);
+    submit(&mut rig, "db", FOREVER, database(&[]));
+    assert_eq!(held(&rig), ["stop waiting host2"]);
+    assert_eq!(starts(&rig, "db"), 0);
+    let items = rig.held().into_iter().map(|it| it.item).collect();
+    let entry = caprock_registry::entry(rig.now(), Command::DiscardHeld(DiscardHeld { items }));
+    let registry = &mut rig.leader.registry;
+    registry.apply(registry.applied() + 1, &entry).unwrap();
+    rig.run(5.0);
+    assert_eq!(starts(&rig, "db"), 1);
+}
+
+#[test]
+fn resubmitted_service_replaces_the_lost_one_when_it_is_ready() {
+    let mut rig = cluster();
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "web", FOREVER, service());
+    rig.restore(&snapshot, Restart::Restore);
+    let slow = json!({"service": {"min_healthy_time": "20secs"}});
+    let id = submit(&mut rig, "web", FOREVER, slow);
+    assert_eq!(running(&rig).len(), 2);
+    rig.run(60.0);
+    assert_eq!(rig.running().count(), 1);
+    assert!(running(&rig)[0].starts_with(&format!("web.{id}.")));
+}
+
+#[test]
+fn newer_version_of_a_service_runs_until_it_is_submitted_again() {
+    let mut rig = cluster();
+    submit(&mut rig, "web", FOREVER, service());
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "web", "8000000", service());
+    rig.run(60.0);
+    let before = running(&rig);
+
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(700.0);
+    assert_eq!(
+        (running(&rig), held(&rig)),
+        (before, vec!["kill web".to_owned()])
+    );
+
+    // This version gets the number of the lost one, which must not count as up to date.
+    submit(&mut rig, "web", "7000000", service());
+    rig.run(60.0);
+    let alive = Vec::from_iter(rig.running().map(|it| (it.ends_at - it.started_at).0));
+    assert_eq!((alive, held(&rig).len()), (vec![7_000_000_000], 0));
+}
+
+#[test]
+fn service_of_the_snapshot_is_kept_alive_without_reusing_a_task_id() {
+    let mut rig = cluster();
+    submit(&mut rig, "web", "100", service());
+    let snapshot = rig.snapshot();
+    rig.run(150.0);
+    let before = running(&rig);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(20.0);
+    assert_eq!((running(&rig), held(&rig).len()), (before, 0));
+    rig.run(60.0);
+    assert!(
+        running(&rig)[0].starts_with("web.1.0.1001 "),
+        "{:?}",
+        running(&rig)
+    );
+}
+
+#[test]
+fn missed_run_of_a_schedule_is_held_and_later_runs_start() {
+    let mut rig = cluster();
+    submit(&mut rig, "report", "1", json!({"schedule": "*/5 * * * *"}));
+    let snapshot = rig.snapshot();
+    rig.run(300.0);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(60.0);
+    assert_eq!(
+        (starts(&rig, "report"), held(&rig)),
+        (1, vec!["run report".to_owned()])
+    );
+    rig.fail_over();
+    rig.run(300.0);
+    assert_eq!(starts(&rig, "report"), 2);
+    resolve(&mut rig, "report", false);
+    assert_eq!((starts(&rig, "report"), held(&rig).len()), (3, 0));
+}
+
+/// Submits or cancels one of a few jobs, and lets some time pass.
+fn act(rig: &mut ClusterRig, (kind, number, seconds): (u8, u32, u32)) {
+    let (name, count) = (format!("j{kind}-{}", number % 2), 1 + number % 3);
+    let mut fields = match kind {
+        0 => json!({"count": count, "max_running": 2}),
+        1 => json!({"count": count, "gang": true}),
+        2 | 3 => json!({"count": count, "service": {}}),
+        4 => database(&[]),
+        _ => {
+            let jobs = rig.runner.jobs.list(false);
+            if let Some(job) = jobs.get(number as usize) {
+                rig.request(|jobs, now| jobs.cancel_id(now, job.id, false));
+            }
+            return rig.run(seconds.into());
+        }
+    };
+    fields["cpus"] = 0.25.into();
+    let duration = if kind < 2 { 20 } else { 1_000_000 } * (1 + number);
+    submit(rig, &name, &duration.to_string(), fields);
+    rig.run(seconds.into());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// Whatever has happened since the snapshot, no batch task starts, and a task is stopped only
+    /// in favour of an equal instance. Once all is resolved, no unknown task is left.
+    #[test]
+    fn nothing_is_killed_or_repeated_before_the_operator_agrees(
+        before in prop::collection::vec((0u8..6, 0u32..6, 0u32..20), 0..6),
+        after in prop::collection::vec((0u8..6, 0u32..6, 0u32..40), 1..8),
+        late in prop::option::of(0usize..2),
+        fails_over in any::<bool>(),
+    ) {
+        let mut rig = cluster();
+        before.into_iter().for_each(|it| act(&mut rig, it));
+        let snapshot = rig.snapshot();
+        after.into_iter().for_each(|it| act(&mut rig, it));
+        rig.run(60.0);
+        let was_stopped = Vec::from_iter(rig.processes.iter().map(|it| it.is_stopped));
+
+        rig.late.extend(late);
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(20.0);
+        if fails_over {
+            rig.fail_over();
+        }
+        late.into_iter().for_each(|agent| rig.rejoin(agent));
+        rig.run(120.0);
+        for new in &rig.processes[was_stopped.len()..] {
+            prop_assert!(!new.task.starts_with("j0") && !new.task.starts_with("j1"), "{new:?}");
+        }
+        for (old, was_stopped) in rig.processes.iter().zip(was_stopped) {
+            let (run, _) = old.task.rsplit_once('.').unwrap();
+            let has_successor = rig.running().any(|it| it.task.starts_with(run));
+            let is_replaced = late.is_some() && !old.task.starts_with("j4") && has_successor;
+            prop_assert!(old.is_stopped == was_stopped || is_replaced, "{old:?}");
+        }
+        let agents = rig.leader.registry.agents();
+        let ids = agents.flat_map(|it| it.total.iter().filter_map(|it| it.persistence_id()));
+        prop_assert_eq!(std::collections::BTreeSet::from_iter(ids).len(), volumes(&rig));
+
+        let items = rig.held();
+        rig.request(|jobs, now| jobs.resolve_held(now, &items, false).unwrap());
+        rig.run(400.0);
+        let known = rig.runner.jobs.list(false).iter().map(|it| it.tasks.running).sum::<usize>();
+        prop_assert_eq!((rig.running().count(), held(&rig).len()), (known, 0));
+    }
+}

@@ -1,0 +1,70 @@
+//! The steps of the job runner when it is behind with its events.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+use std::sync::Arc;
+
+use caprock_core_testing::ClusterRig;
+use caprock_job_runner::session::{EVENTS_PER_STEP, task_ids};
+use caprock_job_runner::{Jobs, Submission};
+use caprock_jobs::Spec;
+use caprock_leader::Reply;
+use caprock_model::Millis;
+use caprock_model::lending::Lending;
+use caprock_proto::mesos::v1::scheduler::{Event, event};
+
+fn job(name: &str) -> Spec {
+    Spec {
+        user: "user".to_owned(),
+        ..Spec::new(name, "1000")
+    }
+}
+
+/// Returns a cluster whose runner is subscribed and has free resources.
+fn cluster() -> ClusterRig {
+    let mut rig = ClusterRig::new(&["cpus:4;mem:4096"], &Lending::default());
+    rig.submit(job("first"));
+    rig.run(1.0);
+    assert_eq!(rig.running().count(), 1);
+    rig
+}
+
+/// Takes one step with this many events, and returns the tasks that it launches.
+fn step(rig: &mut ClusterRig, spec: Option<Spec>, events: usize) -> Vec<String> {
+    let request = spec.map(|spec| {
+        let submission = Submission {
+            specs: vec![spec],
+            ..Submission::default()
+        };
+        |jobs: &mut Jobs, now: Millis| jobs.submit(now, submission).unwrap()
+    });
+    let heartbeat = Arc::new(Event {
+        r#type: Some(event::Type::Heartbeat as i32),
+        ..Event::default()
+    });
+    let (now, events) = (rig.now(), vec![heartbeat; events]);
+    rig.runner.step(now, &rig.leader, request, events);
+    let claims = rig.runner.take_effects().claims;
+    claims.iter().flat_map(task_ids).collect()
+}
+
+#[test]
+fn launches_wait_until_the_runner_has_caught_up_with_its_events() {
+    let mut rig = cluster();
+    let launched = step(&mut rig, Some(job("next")), EVENTS_PER_STEP);
+    assert_eq!(launched, [""; 0]);
+    assert_eq!(step(&mut rig, None, EVENTS_PER_STEP), [""; 0]);
+    // The full batch may have been the last one, so the next step must not wait for an event.
+    assert!(rig.runner.next_step(rig.now(), &rig.leader) <= rig.now());
+    assert_eq!(step(&mut rig, None, EVENTS_PER_STEP - 1), ["next.2.0.1"]);
+}
+
+#[test]
+fn call_on_a_closed_stream_causes_no_reconciliation() {
+    let mut rig = cluster();
+    let (now, text) = (rig.now(), || "refused".to_owned());
+    rig.runner.answered(now, &[], &Reply::Forbidden(text()));
+    assert!(!rig.runner.reconcile_if_due(now, &rig.leader));
+    rig.runner.answered(now, &[], &Reply::Conflict(text()));
+    assert!(rig.runner.reconcile_if_due(now, &rig.leader));
+}

@@ -1,0 +1,196 @@
+//! Placement constraints such as `rack == r1, r2` and `hostname != db-*`.
+
+use std::borrow::Cow;
+
+use caprock_proto::mesos::v1::AgentInfo;
+
+/// Stands for any attribute. It finds the features of Slurm, which have values but no names.
+const ANY_ATTRIBUTE: &str = "*";
+
+/// A condition on one attribute of an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Constraint {
+    attribute: String,
+    negated: bool,
+    patterns: Vec<String>,
+}
+
+/// A constraint that cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid constraint '{0}': expected 'ATTRIBUTE == VALUE' or 'ATTRIBUTE != VALUE', such as \
+     'rack == r1, r2' or 'hostname != db-*'"
+)]
+pub(crate) struct InvalidConstraint(String);
+
+impl Constraint {
+    pub fn parse(text: &str) -> Result<Self, InvalidConstraint> {
+        let invalid = || InvalidConstraint(text.to_owned());
+        let (attribute, values, negated) = match (text.split_once("!="), text.split_once("==")) {
+            (Some((attribute, values)), None) => (attribute, values, true),
+            (None, Some((attribute, values))) => (attribute, values, false),
+            _ => return Err(invalid()),
+        };
+        let attribute = attribute.trim().to_owned();
+        let patterns = values.split(',').map(|value| value.trim().to_owned());
+        let patterns: Vec<String> = patterns.collect();
+        // Quotes, lists and operators of other schedulers would otherwise silently match nothing.
+        let is_special = |c: char| c.is_whitespace() || "='\"[]{}|&".contains(c);
+        let is_bad = |word: &String| word.is_empty() || word.contains(is_special);
+        if is_bad(&attribute) || patterns.iter().any(is_bad) {
+            return Err(invalid());
+        }
+        Ok(Self {
+            attribute,
+            negated,
+            patterns,
+        })
+    }
+
+    /// Returns whether an agent satisfies the constraint. An agent without the attribute
+    /// matches only `!=`.
+    pub fn matches(&self, agent: &AgentInfo) -> bool {
+        let is_match = |value: &str| {
+            let mut patterns = self.patterns.iter();
+            patterns.any(|pattern| glob(pattern, value) || is_same_number(pattern, value))
+        };
+        let has = |name: &str| attribute(agent, name).as_deref().is_some_and(is_match);
+        let found = match self.is_for_any_attribute() {
+            true => agent.attributes.iter().any(|it| {
+                let mut items = it.set.iter().flat_map(|set| &set.item);
+                has(&it.name) || items.any(|item| is_match(item))
+            }),
+            false => has(&self.attribute),
+        };
+        found != self.negated
+    }
+
+    pub fn is_for_any_attribute(&self) -> bool {
+        self.attribute == ANY_ATTRIBUTE
+    }
+}
+
+/// All constraints of a job.
+#[derive(Clone, Debug)]
+pub struct Constraints(Option<Vec<Constraint>>);
+
+impl Constraints {
+    /// Parses the constraints. One that only a newer release can parse matches no agent.
+    pub fn of(texts: &[String]) -> Self {
+        let parsed = texts.iter().map(|text| Constraint::parse(text).ok());
+        Self(parsed.collect())
+    }
+
+    pub fn matches(&self, agent: &AgentInfo) -> bool {
+        let all = self.0.as_ref();
+        all.is_some_and(|all| all.iter().all(|one| one.matches(agent)))
+    }
+}
+
+/// Returns whether both are the same number. An agent reports an attribute such as `5.10` or `07`
+/// as a number, so its spelling is lost.
+fn is_same_number(pattern: &str, value: &str) -> bool {
+    let is_numeric = |c: char| c.is_ascii_digit() || matches!(c, '.' | '-');
+    let number = pattern
+        .parse::<f64>()
+        .ok()
+        .filter(|_| pattern.chars().all(is_numeric));
+    number.is_some_and(|number| number.to_string() == value)
+}
+
+/// Matches `text` against a pattern in which `*` stands for any characters.
+fn glob(pattern: &str, text: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else {
+        return false;
+    };
+    let Some(last) = parts.next_back() else {
+        return rest.is_empty();
+    };
+    for part in parts {
+        match rest.split_once(part) {
+            Some((_, after)) => rest = after,
+            None => return false,
+        }
+    }
+    rest.ends_with(last)
+}
+
+/// The pseudo-attribute that holds an agent's host name.
+const HOSTNAME: &str = "hostname";
+
+/// Returns a value that constraints can match: a text or numeric attribute, or `hostname`.
+pub fn attribute<'a>(agent: &'a AgentInfo, name: &str) -> Option<Cow<'a, str>> {
+    if name == HOSTNAME {
+        return Some(Cow::Borrowed(&agent.hostname));
+    }
+    let mut named = agent.attributes.iter().filter(|it| it.name == name);
+    named.find_map(|attribute| {
+        let text = attribute.text.as_ref().map(|it| Cow::Borrowed(&*it.value));
+        text.or_else(|| Some(Cow::Owned(attribute.scalar?.value.to_string())))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agent(attributes: &str) -> AgentInfo {
+        AgentInfo {
+            hostname: "web-7.example".to_owned(),
+            attributes: caprock_model::attribute::parse(attributes).unwrap(),
+            ..AgentInfo::default()
+        }
+    }
+
+    #[test]
+    fn constraints_match_lists_and_wildcards() {
+        let agent = agent("rack:r1;features:{avx2,ib}");
+        for (text, expected) in [
+            ("* == r1", true),
+            ("* == a100, ib", true),
+            ("* == avx", false),
+            ("* != avx2", false),
+            ("rack == r1", true),
+            ("rack==r2, r1", true),
+            ("rack == r", false),
+            ("rack != r1, r2", false),
+            ("hostname == web-*.example", true),
+            ("hostname == *7*7*", false),
+            ("rack == r1*1", false),
+            ("rack == *", true),
+            ("zone == *", false),
+            ("zone != a", true),
+        ] {
+            let matches = Constraint::parse(text).unwrap().matches(&agent);
+            assert_eq!(matches, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn numeric_attributes_match_as_they_were_written() {
+        let text = "kernel:5.10;generation:2.0;row:07;model:1e3;serial:12345678901234567890";
+        let agent = agent(text);
+        let matches = |text: &str| Constraint::parse(text).unwrap().matches(&agent);
+        for (name, value) in text.split(';').filter_map(|pair| pair.split_once(':')) {
+            assert!(matches(&format!("{name} == {value}")), "{name}");
+            assert!(!matches(&format!("{name} != 3, {value}")), "{name}");
+        }
+        assert!(!matches("kernel == 5.11") && !matches("model == 1000") && !matches("row == 7e0"));
+    }
+
+    #[test]
+    fn syntax_of_other_schedulers_is_rejected() {
+        for text in [
+            "rack",
+            "rack=a",
+            "rack:LIKE:a",
+            "a == 'b'",
+            "a == [b]",
+            "a ==",
+            "a === b",
+        ] {
+            assert!(Constraint::parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The shell commands that enter a job's `work_dir` and open its `output`.
+//!
+//! They precede the job's command in the same shell, so they run as the task's user and inside its
+//! container. The agent never touches these paths: it could not on NFS with root squashing, a link
+//! could mislead it, and a file server that hangs would block it. A blocked task can be killed.
+
+pub mod slurm;
+
+use std::fmt::Write;
+
+use caprock_model::Invalid;
+
+use super::{Spec, shell_word};
+use crate::ids::{Index, JobId};
+
+/// The exit codes of a task whose command was not started.
+const BAD_WORK_DIR: u8 = 200;
+const BAD_OUTPUT: u8 = 201;
+const BAD_INPUT: u8 = 202;
+/// Each of the task's two logs names the file that replaces it.
+const OUTPUT_NOTE: &str = "the output is in %s";
+const ERROR_NOTE: &str = "the standard error is in %s";
+/// The widest padding of a number, as in Slurm.
+const WIDTH_MAX: usize = 10;
+const SANDBOX: &str = r#""$MESOS_SANDBOX"/"#;
+
+/// Returns the job's command with its prologue.
+pub fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String {
+    let mut text = String::new();
+    // The shell has no positional parameters, so `$1` holds each path without hiding a variable.
+    // Writing to a string cannot fail.
+    if let Some(path) = &spec.work_dir {
+        let base = if path.starts_with('/') { "" } else { SANDBOX };
+        let _ = write!(text, "set -- {base}{}; ", shell_word(path));
+        // The `cd` of dash does not report the cause, but a redirection does.
+        let _ = write!(
+            text,
+            r#"cd "$1" 2>/dev/null || {{ true <"$1/."; {}exit {BAD_WORK_DIR}; }}; "#,
+            report("cannot enter the work_dir %s", 2),
+        );
+    }
+    if let Some(slurm) = &spec.slurm {
+        return text + &slurm::shell_command((spec, slurm), (job, index.0));
+    }
+    if let Some(pattern) = &spec.output {
+        let base = base_of(spec, pattern);
+        // Submitted patterns are valid.
+        let path = output_path(spec, pattern, (job, index)).unwrap_or_else(|_| shell_word(pattern));
+        let _ = write!(
+            text,
+            r#"set -- {base}{path}; {}{}{}exec >>"$1" 2>&1; "#,
+            open(">>"),
+            report(OUTPUT_NOTE, 1),
+            report(ERROR_NOTE, 2),
+        );
+    }
+    if !text.is_empty() {
+        text.push_str("set --; ");
+    }
+    text + &spec.command
+}
+
+/// Returns the directory that precedes a path, as the beginning of a word of the shell.
+fn base_of(spec: &Spec, path: &str) -> &'static str {
+    match &spec.work_dir {
+        _ if path.starts_with('/') => "",
+        Some(_) => r#""$PWD"/"#,
+        None => SANDBOX,
+    }
+}
+
+/// Returns commands that create the file in `$1` with this redirection, or end the task.
+fn open(redirection: &str) -> String {
+    let fifo = "the output %s is a FIFO, which could block the task: name a file";
+    let exit = |why| format!("{{ {}exit {BAD_OUTPUT}; }}", report(why, 2));
+    let (fifo, failed) = (exit(fifo), exit("cannot open the output %s"));
+    format!(r#"[ ! -p "$1" ] || {fifo}; true {redirection}"$1" || {failed}; "#)
+}
+
+/// Returns a command that writes a line about the path in `$1` to one of the task's logs.
+fn report(format: &str, descriptor: u8) -> String {
+    format!(r#"printf 'caprock: {format}\n' "$1" >&{descriptor}; "#)
+}
+
+/// Fills in the placeholders of an `output`, and returns one word of the shell.
+pub(crate) fn output_path(
+    spec: &Spec,
+    pattern: &str,
+    (job, index): (JobId, Index),
+) -> Result<String, Invalid> {
+    let (mut word, mut text, mut rest) = (String::new(), String::new(), pattern);
+    while let Some((before, after)) = rest.split_once('%') {
+        text.push_str(before);
+        let mut letters = after
+            .trim_start_matches(|c: char| c.is_ascii_digit())
+            .chars();
+        let digits = &after[..after.len() - letters.as_str().len()];
+        let width = digits.parse().unwrap_or(0).min(WIDTH_MAX);
+        let padded = |number: String| format!("{number:0>width$}");
+        match letters.next() {
+            // In Slurm, each task of an array has a job ID of its own.
+            Some('j') if spec.count > 1 && !spec.gang => {
+                text += &format!("{}_{index}", padded(job.to_string()));
+            }
+            Some('j' | 'A') => text += &padded(job.to_string()),
+            Some('a' | 't') => text += &padded(index.to_string()),
+            Some('x') => text += &spec.name,
+            Some('u') => text += &spec.user,
+            Some('N') => word += &(shell_word(&std::mem::take(&mut text)) + r#""$(uname -n)""#),
+            Some('%') => text.push('%'),
+            other => {
+                let letter = other.map(String::from).unwrap_or_default();
+                return Err(Invalid::from(format!(
+                    "there is no placeholder '%{digits}{letter}': use %j, %A, %a, %t, %x, %u or \
+                     %N, or %% for a percent sign"
+                )));
+            }
+        }
+        rest = letters.as_str();
+    }
+    Ok(word + &shell_word(&(text + rest)))
+}
+
+/// Explains an exit code that the prologue of this job uses.
+pub fn explain_exit(spec: &Spec, code: u8) -> Option<String> {
+    let what = match code {
+        BAD_WORK_DIR => format!("enter its work_dir '{}'", spec.work_dir.as_ref()?),
+        BAD_OUTPUT if spec.slurm.as_ref().is_some_and(|it| it.error.is_some()) => {
+            "open one of its output files".to_owned()
+        }
+        BAD_OUTPUT => format!("open its output '{}'", spec.output.as_ref()?),
+        BAD_INPUT => format!("open its input '{}'", spec.slurm.as_ref()?.input.as_ref()?),
+        _ => return None,
+    };
+    Some(format!(
+        "the status of a task that cannot {what}; 'caprock job logs' shows the cause"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_have_their_meanings_from_slurm() {
+        let mut spec = Spec::new("fit", "true");
+        spec.user = "ann".to_owned();
+        for (count, gang, pattern, expected) in [
+            (1, false, "%x-%j.out", "fit-17.out"),
+            (4, false, "%j.out", "17_3.out"),
+            (4, true, "%j.%t", "17.3"),
+            (4, false, "/%u/%A_%3a", "/ann/17_003"),
+            (1, false, "%99j", "0000000017"),
+            (1, false, "it's 5%%j", r"'it'\''s 5%j'"),
+            (1, false, "a.%N.b", r#"a."$(uname -n)".b"#),
+        ] {
+            (spec.count, spec.gang) = (count, gang);
+            let path = output_path(&spec, pattern, (JobId(17), Index(3)));
+            assert_eq!(path.unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn job_without_these_fields_keeps_its_command_and_its_exit_codes() {
+        let spec = Spec::new("fit", "true");
+        assert_eq!(shell_command(&spec, (JobId(1), Index(0))), "true");
+        assert_eq!(explain_exit(&spec, BAD_WORK_DIR), None);
+    }
+}
